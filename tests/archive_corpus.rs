@@ -31,8 +31,8 @@ fn for_each_corpus_file(target: &str, mut replay: impl FnMut(&Path)) {
 
 /// Calls `unpack` with a temporary root directory and asserts that nothing was written outside the root.
 fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRoot)) {
-    // Include the corpus name, because different corpora have files with the same name and their tests run in
-    // parallel.
+    // Include the corpus name in the name of the temporary directory. Different corpora have files with the
+    // same name, and their tests run in parallel.
     let name = name
         .components()
         .rev()

@@ -64,7 +64,8 @@ fn replays_response_and_websocket_corpora() {
         .for_each(|(_, bytes)| http::websocket(bytes));
 }
 
-/// Generates the concatenation of two corpus files with up to three bytes changed.
+/// Returns a proptest strategy that concatenates two files from the corpus of `target` and changes up to
+/// three bytes.
 fn mutated_corpus_input(target: &'static str) -> impl Strategy<Value = Vec<u8>> {
     let files: Vec<Vec<u8>> = corpus(target).into_iter().map(|(_, bytes)| bytes).collect();
     let pair = (prop::sample::select(files.clone()), prop::sample::select(files));

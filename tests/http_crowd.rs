@@ -88,7 +88,8 @@ fn unconnected_socket() -> OwnedFd {
     .unwrap()
 }
 
-/// Both scenarios share one test because the descriptor limit is process-wide.
+/// Tests both many concurrent clients and running out of file descriptors. The two scenarios share one test,
+/// because the descriptor limit applies to the whole process.
 #[test]
 fn serves_thousand_clients_and_survives_fd_exhaustion() {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
@@ -120,8 +121,8 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
         assert_eq!(&head, b"HTTP/1.1 200 OK");
     }
 
-    // One more client is served by evicting an idle connection. After that, the idle event loop must not wake
-    // up early.
+    // At its connection limit, the server closes an idle connection to serve one more client. Afterwards the
+    // server is idle, so its event loop must not wake up before the timeout.
     harness.round_trip();
     assert_eq!(harness.server.connection_count(), 1000);
     let before = monotonic::millis();
@@ -149,8 +150,8 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard).unwrap();
 }
 
-/// The workload that the system call count test traces. The two getppid(2) calls mark the start and end of a
-/// hundred requests.
+/// Sends a hundred HTTP requests. Another test traces this function to count the system calls per request.
+/// Two getppid(2) calls mark the start and the end of the requests in the trace.
 #[test]
 #[ignore = "started by the test below"]
 fn hundred_requests_workload() {

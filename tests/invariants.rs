@@ -14,8 +14,8 @@ use std::path::Path;
 /// Source files that are exempt from a check, each with the reason for the exemption.
 type ExemptFiles = &'static [(&'static str, &'static str)];
 
-/// Asserts that every source line that matches `is_violation` is in a file in `allowlist`, and that every
-/// file in `allowlist` still has such a line.
+/// Asserts that `is_violation` matches source lines only in the files in `allowlist`. Also asserts that every
+/// file in `allowlist` still has a matching line, so that the list does not become stale.
 fn assert_only_exempt_files_match(allowlist: ExemptFiles, hint: &str, is_violation: impl Fn(&str) -> bool) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let (mut violations, mut used_exemptions) = (Vec::new(), Vec::new());
@@ -40,8 +40,8 @@ fn assert_only_exempt_files_match(allowlist: ExemptFiles, hint: &str, is_violati
     assert!(stale.is_empty(), "no longer needed in the list: {stale:#?}");
 }
 
-/// Files that may write to the terminal without `cli::output`, which prevents untrusted text from controlling
-/// the terminal.
+/// Source files that may write to the terminal directly. All other code must use `cli::output`, which
+/// prevents untrusted text from controlling the terminal.
 const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
     ("cli/output.rs", "the guard itself"),
     (
@@ -84,8 +84,9 @@ fn terminal_output_goes_through_sanitizer() {
     });
 }
 
-/// Files that may build a host path by joining onto the project directory, where a symlink could point
-/// anywhere. Build steps must instead read files with `Project::read` or through a `Root`.
+/// Source files that may build a host path by appending to the path of the project directory. This is unsafe
+/// in general, because a symlink in the project could point anywhere. Build steps must instead read files
+/// with `VaggaProject::read` or through a `ConfinedRoot`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
         "vagga/build/alpine/system.rs",

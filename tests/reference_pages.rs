@@ -18,12 +18,14 @@ use orchestration::config::{KeySchema, ValueSchema, YamlTagSchema};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
-/// A prefix to print before each key name, and the keys of one reference table.
+/// The configuration keys of one table in the reference manual, preceded by a prefix that is printed before
+/// each key name.
 type KeyTable = (&'static str, &'static [KeySchema]);
 
 struct ReferencePage {
     name: &'static str,
-    /// The tagged types whose YAML tags the page documents.
+    /// The schemas of the configuration values that are selected by a YAML tag, such as `!Tar`, and that this
+    /// manual page documents.
     tagged: &'static [ValueSchema],
     /// Looks up a table by the name that is used in a `<!-- keys: … -->` marker.
     keys: fn(&str) -> Option<KeyTable>,
@@ -60,7 +62,7 @@ mod vagga {
         },
     ];
 
-    /// Returns the keys of the table called `name`.
+    /// Returns the configuration keys that the manual lists in the table called `name`.
     fn keys(name: &str) -> Option<KeyTable> {
         let process = split(CommandInfo::KEYS, "after");
         let keys = match name {
@@ -95,8 +97,8 @@ mod lithos {
         keys,
     }];
 
-    /// Returns the keys of the table called `name`. A name such as `sandbox:image-dir..auto-clean` selects an
-    /// inclusive range of the keys.
+    /// Returns the configuration keys that the manual lists in the table called `name`. A name such as
+    /// `sandbox:image-dir..auto-clean` selects only the keys from `image-dir` to `auto-clean`, inclusive.
     fn keys(name: &str) -> Option<KeyTable> {
         let (name, part) = name.split_once(':').unwrap_or((name, ""));
         let (prefix, keys) = match name {
@@ -125,7 +127,8 @@ fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> {
     })
 }
 
-/// Renders the table rows for one name in a marker, such as `!Tar` or `container`.
+/// Renders the Markdown table rows that document the configuration keys of `name`. The name comes from a
+/// `<!-- keys: … -->` comment in the manual page, for example `!Tar` or `container`.
 fn rows(name: &str, page: &ReferencePage) -> String {
     if let Some((prefix, keys)) = (page.keys)(name) {
         // An upper bound of `i64::MAX` means no limit, so it is omitted.
@@ -135,7 +138,8 @@ fn rows(name: &str, page: &ReferencePage) -> String {
     tag_rows(tag.unwrap_or_else(|| panic!("the code has no keys of {name}")))
 }
 
-/// Returns the page with a regenerated table after each comment that starts with `marker`.
+/// Regenerates the tables in the manual page text `current`, and returns the new text. Each table follows an
+/// HTML comment that starts with `marker`.
 fn with_tables(current: &str, marker: &str, tables: &dyn Fn(&str) -> String) -> String {
     let mut text = String::new();
     let mut lines = current.lines().peekable();

@@ -25,7 +25,8 @@ fn every_template_prefix_renders_or_reports_location() {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).expect("text");
         let cut_offsets = text.char_indices().map(|(offset, _)| offset).chain([text.len()]);
-        // Do not truncate `loops.trm`. It is slow in a debug build, and its prefixes add no coverage.
+        // Test only the complete text of `loops.trm`, and not its prefixes. That template is slow in a debug
+        // build, and its prefixes add no coverage.
         for offset in cut_offsets.filter(|offset| *offset == text.len() || name != "loops.trm") {
             match render(&name, &text[..offset], &variables) {
                 Ok(_) => rendered += 1,

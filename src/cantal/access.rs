@@ -17,7 +17,9 @@ pub enum ProcessListAccess {
 }
 
 impl ProcessListAccess {
-    /// Restricts remote clients without the cluster key, if there is a key. Local clients can read `/proc` anyway.
+    /// Determines the access level of a client. If the cluster has a key, a remote client that does not
+    /// authenticate with that key is restricted. Local clients get full access, because they can read `/proc`
+    /// anyway.
     pub fn for_request(
         state: &AgentState,
         request: &HttpRequest,
@@ -30,9 +32,9 @@ impl ProcessListAccess {
         }
     }
 
-    /// Returns `process` as the client may see it. The restricted view shows the kernel's process name
-    /// instead of the first argument, because many servers overwrite that argument with their whole command
-    /// line.
+    /// Returns `process` as the client may see it. The restricted view replaces the command line with the
+    /// kernel's name for the process. The first argument is not safe to show, because many servers overwrite
+    /// it with their whole command line.
     pub fn view(self, process: &ProcessSnapshot) -> Cow<'_, ProcessSnapshot> {
         if self == ProcessListAccess::Full || process.cmdline.is_empty() {
             return Cow::Borrowed(process);

@@ -39,7 +39,8 @@ const SIGNAL_TOKEN: u64 = 2;
 const STORAGE_TOKEN: u64 = 3;
 /// Start of the poller token range for carbon connections.
 const FIRST_CARBON_TOKEN: u64 = 100;
-/// MAC domain of gossip packets. Other daemons use the same cluster key with different domains.
+/// The purpose string that is included in the MAC of gossip packets. Other daemons use the same cluster key
+/// with different purpose strings, so their messages are not valid as gossip.
 const MAC_PURPOSE: &str = "cantal";
 /// Maximum number of packets to read per loop iteration, so that other work is not starved.
 const MAX_PACKETS_PER_ITERATION: usize = 100;
@@ -52,8 +53,8 @@ const MAX_DAY_HISTORY_BYTES: usize = 24 << 20;
 const CLOCK_JUMP_THRESHOLD_MS: u64 = 5000;
 /// Interval between checks for changes to this node's IP addresses and cluster keys.
 const REFRESH_INTERVAL_MS: u64 = 10_000;
-/// Number of scans after which initial discovery is complete. Code pages and memory that only startup needed
-/// are then released to the kernel.
+/// Number of scans after which the agent has finished starting up. The agent then returns the code pages and
+/// memory that only startup needed to the kernel.
 const WARMUP_SCANS: u64 = 5;
 
 /// The monitoring daemon, which owns the sockets, the poller and the agent's state.
@@ -63,7 +64,8 @@ pub struct MonitoringAgent {
     poller: EpollPoller,
     server: HttpServer,
     fan_out: QueryFanOut,
-    /// GraphQL subscribers, grouped by the access that they had when they connected.
+    /// GraphQL subscriptions, grouped by the process list access level that each client had when it
+    /// connected.
     subscriptions: [(ProcessListAccess, GraphqlSubscriptions); 2],
     /// POST requests that are waiting to be handled, one per loop iteration.
     queued_requests: VecDeque<(http::HttpConnectionId, http::HttpRequest)>,

@@ -56,7 +56,7 @@ struct AgentStatusResponse<'a> {
     id: Option<MachineId>,
     kernel: &'a str,
     name: &'a str,
-    /// The subnets given with `--network`. `verwalter_ctl join` inherits them.
+    /// The subnets given with `--network`. `verwalter_ctl join` reads this field to use the same subnets.
     networks: Vec<String>,
     num_peers: usize,
     num_stale: usize,
@@ -357,7 +357,8 @@ impl AgentState {
             peers: Vec<GossipPeerView<'a>>,
             pending: Vec<PendingPeerJson>,
             startup_time: u64,
-            /// `None` if the agent is not in a cluster, in which case no node can be added.
+            /// True if the agent has a cluster key. `None` if the agent is not in a cluster, in which case no
+            /// node can be added.
             has_cluster_key: Option<bool>,
         }
         let gossip = self.gossip.iter();

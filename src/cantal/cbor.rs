@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(encode_query_results(&values), expected);
     }
 
-    /// An empty sum is encoded as `[998]`, and any other empty result as an empty list.
+    /// In CBOR, an empty sum is encoded as `[998]`, and any other empty query result as an empty list.
     #[test]
     fn empty_results_have_two_encodings() {
         let empty = |is_sum| MetricQueryResult::Series {

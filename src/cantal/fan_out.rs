@@ -76,7 +76,8 @@ pub struct QueryFanOut {
 }
 
 impl QueryFanOut {
-    /// Creates a fan-out with no pending queries. `part` is passed to the constructor of the HTTP client.
+    /// Creates a fan-out with no pending queries. `part` is the component ID of the HTTP client, which must
+    /// be unique among the servers and clients on `poller`.
     pub fn new(poller: &EpollPoller, part: u8) -> QueryFanOut {
         QueryFanOut {
             client: HttpClient::new(poller, part),

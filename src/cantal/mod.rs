@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `agent` | the event loop, which does all waiting and network I/O |
 //! | `host` | system information about this node |
-//! | `known` | the agent's in-memory state |
+//! | `state` | the agent's in-memory state |
 //! | `routes`, `api`, `page`, `cbor` | HTTP requests and responses |
 //! | `scan` | metric collection |
 //! | `history` | time series: one hour for every metric, one day for most |

@@ -22,7 +22,7 @@ const SAVE_INTERVAL_MS: u64 = 300_000;
 /// file is the only record of the peers.
 const PEER_CHECK_INTERVAL_MS: u64 = 5000;
 const HISTORY_FILE: &str = "history";
-/// Same file name as in cantal 0.6.
+/// Name of the file that stores the peer addresses. cantal 0.6 uses the same name.
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
 
@@ -86,7 +86,7 @@ pub struct AgentStorage {
     has_seen_peer: bool,
     /// Contents of the peers file, with sorted addresses.
     peers: SavedGossipPeers,
-    /// The serialized alerts, once they have changed.
+    /// The serialized alerts to save, or `None` if the alerts have not changed since startup.
     alerts: Option<Vec<u8>>,
     /// Change counter of the alerts at the time they were serialized.
     alerts_change: u64,
@@ -152,7 +152,8 @@ impl AgentStorage {
         std::fs::read(self.file.with_file_name(ALERTS_FILE)).unwrap_or_default()
     }
 
-    /// Schedules the alerts to be saved at the next check, if the change counter `change` has advanced.
+    /// Schedules the alerts to be saved at the next check if they have changed. `change` is the current
+    /// change counter of the alerts, and `text` serializes them.
     pub fn update_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         if change != self.alerts_change {
             (self.alerts, self.alerts_change, self.alerts_dirty) = (Some(text()), change, true);

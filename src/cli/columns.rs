@@ -29,7 +29,8 @@ pub fn aligned_table<const N: usize>(alignments: [ColumnAlignment; N], rows: &[[
     for row in rows {
         let mut line = String::new();
         for ((cell, width), alignment) in row.iter().zip(widths).zip(alignments) {
-            // A width in `format!` panics above 65535, and a cell can hold a command line of any length.
+            // Pad manually, because `format!` panics for a width above 65535 and a cell can hold a command
+            // line of any length.
             let padding = " ".repeat(width - cell.chars().count());
             line.extend(match alignment {
                 ColumnAlignment::Left => [cell.as_str(), padding.as_str(), COLUMN_GAP],

@@ -30,7 +30,8 @@ pub fn page<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
 
 fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
-    // A program with subcommands that are not in the table declares its own positional argument for them.
+    // Add a `COMMAND` placeholder only if the program declares no positional arguments. A program that also
+    // accepts subcommands outside its table declares its own positional argument for them.
     if !tool.commands.is_empty() && tool.positionals.is_empty() {
         text.push_str(" \\fICOMMAND\\fR [\\fIOPTIONS\\fR]");
     }

@@ -99,8 +99,8 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
 
     /// Parses a simple command line without building the `argparse` parser, which is slow.
     ///
-    /// Handles only exact option names with any value in the next argument, which is how the programs invoke
-    /// each other. Returns `None` if the full parser is needed.
+    /// This function accepts only exact option names, and an option's value must be in the next argument. The
+    /// programs use this form when they invoke each other. Returns `None` if the full parser is needed.
     fn parse_fast_path(&self, args: &[String]) -> Option<ParsedArgs<K>> {
         if self
             .positionals

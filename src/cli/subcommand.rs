@@ -71,10 +71,10 @@ impl MulticallSubcommand {
         127
     }
 
-    /// Returns this subcommand's entry for the parent's help, man page and completions.
+    /// Returns the description of this subcommand for the parent command's help, man page and completions.
     ///
-    /// Nested commands, as in `lithos crypt encrypt`, become a positional argument, and their options are
-    /// merged.
+    /// The subcommand may have its own commands, as in `lithos crypt encrypt`. These are described as one
+    /// positional argument, and their options are merged into one list.
     fn command(&self) -> CliCommand<()> {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
@@ -128,7 +128,8 @@ pub fn requests_documentation(args: &[OsString]) -> bool {
         .is_some_and(|first| options.iter().any(|option| first == option))
 }
 
-// The tables are `'static`, so combining them leaks a few kilobytes once per process.
+// Command-line definitions hold `'static` slices, so combining definitions leaks a few kilobytes once per
+// process.
 impl<K: Copy + PartialEq> CliDefinition<K> {
     /// Returns this definition with its option keys erased, so that definitions of different programs can be
     /// combined.

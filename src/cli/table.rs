@@ -28,8 +28,8 @@ pub struct CliOption<K> {
     pub repeat: bool,
     /// Description for the help text.
     pub help: &'static str,
-    /// Number of leading `names` that completion suggests for a bare `-`. The other names are suggested once
-    /// a letter is typed.
+    /// Number of leading entries of `names` that shell completion suggests when the user has typed only `-`.
+    /// The other names are suggested once a letter is typed.
     pub suggested_names: usize,
 }
 
@@ -46,14 +46,15 @@ impl<K: Copy> CliOption<K> {
         }
     }
 
-    /// Makes the option repeatable and take one value, shown as `name` in the help text.
+    /// Makes the option take one value and allows it to be repeated. `name` is the placeholder for the value
+    /// in the help text.
     pub const fn takes(mut self, name: &'static str) -> CliOption<K> {
         self.value = OptionValueKind::One(name);
         self.repeat = true;
         self
     }
 
-    /// Makes the option repeatable and take all arguments up to the next option.
+    /// Makes the option take all arguments up to the next option and allows it to be repeated.
     pub const fn takes_many(mut self, name: &'static str) -> CliOption<K> {
         self.value = OptionValueKind::Many(name);
         self.repeat = true;
@@ -66,7 +67,8 @@ impl<K: Copy> CliOption<K> {
         self
     }
 
-    /// Limits completion of a bare `-` to the first `n` names of the option.
+    /// Makes shell completion suggest only the first `n` names of the option when the user has typed only
+    /// `-`.
     pub const fn suggest_first(mut self, n: usize) -> CliOption<K> {
         self.suggested_names = n;
         self
@@ -95,11 +97,11 @@ pub enum CompletionSource {
     Directories,
     /// A fixed list of words.
     Words(&'static [&'static str]),
-    /// The names of files in a directory (first field) that have a suffix (second field), with the suffix
-    /// removed.
+    /// The names of the files in a directory that end with a suffix, with the suffix removed. The first field
+    /// is the directory, and the second is the suffix.
     NamesIn(&'static str, &'static str),
-    /// Names of the given kind that only the program can list. The program provides its own completion for
-    /// them.
+    /// Names that only the program can list at run time. The field describes the kind of name. The program
+    /// provides its own shell completion for these names.
     Dynamic(&'static str),
 }
 

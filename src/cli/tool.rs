@@ -157,7 +157,8 @@ impl<K: Copy + PartialEq + 'static> CliDefinition<K> {
         }
     }
 
-    /// Parses `args`, which must not include the program name. Otherwise behaves like `parse_process_args`.
+    /// Parses `args`, which must not include the program name. Returns `Err` with the exit code after
+    /// printing the help, the version, the man page or a usage error.
     pub fn parse_args(&self, args: Vec<OsString>) -> Result<ParsedArgs<K>, i32> {
         let args: Result<Vec<String>, OsString> = args.into_iter().map(OsString::into_string).collect();
         let args = args.map_err(|arg| self.usage_error(&format!("Argument {arg:?} is not valid UTF-8")))?;

@@ -14,7 +14,8 @@ use super::ClusterKey;
 use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
-/// Lifetime of a signature that has no challenge. It allows for clock skew.
+/// Lifetime of a request signature that contains an expiry time instead of a server challenge. The lifetime
+/// is long enough to allow for clock skew.
 const SIGNATURE_LIFETIME_SECS: u64 = 60;
 /// Idle timeout for GET requests, which a daemon can serve without lengthy work.
 const GET_IDLE_TIMEOUT_MS: u64 = 5000;

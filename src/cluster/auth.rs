@@ -7,9 +7,9 @@
 //! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
-//! `INTERVAL_RANGE_SECS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
-//! every port of a host and so to every other site on it. `/live.js` stores the token where only pages served
-//! from the same port can read it.
+//! `SECONDS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
+//! every port of a host and therefore to every other site on that host. `/live.js` stores the token where
+//! only pages served from the same port can read it.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,8 @@ use rustc_serialize::hex::ToHex;
 use super::{AuthChallenges, ClockReading, ClusterKey, MAC_LEN};
 use crate::http::{HttpRequest, HttpResponse};
 
-/// MAC domain of HTTP requests and logins. Packets and schedule fetches use different domains.
+/// The purpose string that is included in the MAC of HTTP requests and logins. Packets and schedule fetches
+/// use different purpose strings, so a MAC for one use is not valid for another.
 const HTTP_MAC_PURPOSE: &str = "verwalter-http";
 const SCHEDULE_MAC_PURPOSE: &str = "verwalter-fetch";
 /// The scheme prefix in the `Authorization` and `WWW-Authenticate` headers.

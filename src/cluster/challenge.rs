@@ -20,8 +20,8 @@ const MAX_USED_CHALLENGES: usize = 10_000;
 pub struct AuthChallenges {
     /// A random value that distinguishes this process from other nodes and from earlier runs on this node.
     process_nonce: String,
-    /// Number of the latest challenge: its monotonic issue time in milliseconds, or the previous number plus
-    /// one if that is larger.
+    /// Number of the most recently issued challenge. A challenge's number is its monotonic issue time in
+    /// milliseconds, increased if necessary to exceed the previous number.
     last_issued: u64,
     /// Numbers of the challenges that have already been redeemed.
     used: BTreeSet<u64>,

@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::sys::monotonic;
 
-/// A change in the offset between the two clocks that is smaller than this value is treated as rounding
-/// error.
+/// Tolerance for the offset between the wall clock and the monotonic clock. A smaller change in the offset is
+/// treated as rounding error.
 const ROUNDING_TOLERANCE_MS: u64 = 5;
 
 /// A simultaneous reading of the wall clock and the monotonic clock, in milliseconds.
@@ -44,8 +44,8 @@ impl ClockReading {
     }
 }
 
-/// Reads the wall clock and the monotonic clock, and keeps their offset constant until the system time is
-/// set.
+/// Reads the wall clock and the monotonic clock together. The offset between the two returned times stays
+/// constant until the system time is set.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DualClock {
     last: ClockReading,

@@ -26,7 +26,8 @@ const ROTATION_SUFFIXES: [&str; 2] = [".new", ".old"];
 #[derive(Debug, Clone, Default)]
 pub struct ClusterKeyring {
     file: Option<PathBuf>,
-    /// True if the key file is optional until it has been loaded for the first time.
+    /// True if a missing key file is not an error. This applies only until the file has been loaded for the
+    /// first time.
     may_be_missing: bool,
     /// The accepted keys. The first key is the signing key.
     keys: Vec<ClusterKey>,
@@ -81,8 +82,8 @@ impl ClusterKeyring {
 
     /// Reloads the key files if they have changed. Returns true if the keys were reloaded.
     ///
-    /// Fails if a file is invalid, or is missing in the middle of a rotation. The previous keys then stay in
-    /// use.
+    /// Fails if a key file is invalid, or is missing in the middle of a key rotation. The previous keys then
+    /// stay in use.
     pub fn reload(&mut self) -> Result<bool, String> {
         let Some(file) = &self.file else {
             return Ok(false);

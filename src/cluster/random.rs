@@ -1,7 +1,8 @@
 //! A seeded random number generator for delays and choices, which makes simulations reproducible. It is not
 //! suitable for secrets.
 
-/// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
+/// A seeded SplitMix64 random number generator (Steele, Lea, Flood: Fast Splittable Pseudorandom Number
+/// Generators, 2014).
 #[derive(Debug, Clone)]
 pub struct SeededRng(u64);
 

@@ -57,7 +57,8 @@ fn network_address(ip: IpAddr, prefix_len: u32) -> Option<IpAddr> {
 impl FromStr for IpSubnet {
     type Err = String;
 
-    /// Host bits are ignored, so an address can be copied from the output of `ip address`.
+    /// Parses a subnet in CIDR notation. Host bits are ignored, so an address can be copied from the output
+    /// of `ip address`.
     fn from_str(text: &str) -> Result<IpSubnet, String> {
         let subnet = text.split_once('/').and_then(|(ip, prefix_len)| {
             let prefix_len = prefix_len.parse().ok()?;
@@ -74,8 +75,8 @@ impl fmt::Display for IpSubnet {
     }
 }
 
-/// Returns true unless `ip` is in a range that the internet does not route: RFC 1918, RFC 6598 (used by VPNs such as Tailscale),
-/// unique local, link-local and loopback addresses.
+/// Returns true if `ip` is routable on the internet. The non-routable ranges are RFC 1918, RFC 6598 (used by
+/// VPNs such as Tailscale), and the unique local, link-local and loopback addresses.
 pub fn is_public(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => {

@@ -75,7 +75,8 @@ impl<'a> SchemaValidator<'a> {
                 other => {
                     let text = match scalar {
                         ValueSchema::Path(_) => "expected a path",
-                        // YAML parses `run: echo "Error: none"` as a mapping.
+                        // YAML parses an unquoted value that contains `: `, such as `run: echo "Error:
+                        // none"`, as a mapping. Suggest quoting the value.
                         _ if matches!(other, Ast::Map(..)) => {
                             "expected a single value, not a mapping; if the value contains \": \", put \
                              all of it in quotes"
@@ -416,8 +417,8 @@ impl<'a> SchemaValidator<'a> {
         self.check(item, &key.kind)
     }
 
-    /// Reports a missing required key as two lines. The second line gives the path of the mapping instead of
-    /// a source excerpt.
+    /// Reports a missing required key. The message has two lines, and the second line gives the path of the
+    /// enclosing mapping instead of a source excerpt.
     fn report_missing_key(&mut self, key: &KeySchema, location: ConfigSourceLocation) {
         let location = self.sources.skip_whitespace(location);
         let lines = [
@@ -506,10 +507,10 @@ impl<'a> SchemaValidator<'a> {
     }
 }
 
-/// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `DEV_NULL_PATH`.
+/// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `NULL`.
 ///
-/// `Null` and `DEV_NULL_PATH` only count where null is allowed. Elsewhere they remain strings, for compatibility with
-/// older configurations.
+/// `Null` and `NULL` count as null only where the schema allows null. Elsewhere they remain strings, for
+/// compatibility with older configurations.
 fn is_null(ast: &Ast) -> bool {
     match ast {
         Ast::Null(..) => true,

@@ -2,8 +2,8 @@
 
 use super::schema::{StructSchema, YamlTagSchema};
 
-/// Hints for unknown keys. Each entry has the unknown key, a valid key that identifies the enclosing mapping,
-/// and the hint. The first match wins.
+/// Hints for unknown keys. Each entry has three fields: the unknown key, a valid key of the mapping in which
+/// the hint applies, and the hint. The first matching entry is used.
 #[rustfmt::skip]
 const KEY_HINTS: &[(&str, &str, &str)] = &[
     ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),

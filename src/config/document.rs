@@ -253,7 +253,8 @@ struct YamlDocumentLoader {
     /// If set, the directory that must contain all included files.
     include_root: Option<PathBuf>,
     sources: RefCell<ConfigSourceMap>,
-    /// The values that were replaced with placeholders in the text passed to quire.
+    /// The real values of the scalars that were replaced with placeholders before the text was passed to the
+    /// quire parser.
     scalars: RefCell<YamlPlaceholderTable>,
     problems: RefCell<Vec<ConfigDiagnostic>>,
     /// The chain of files currently being read, outermost first.
@@ -512,8 +513,9 @@ pub fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
     read_regular_file(options.read(true).custom_flags(libc::O_NONBLOCK).open(path)?)
 }
 
-/// Like `read_limited`, but the file must be inside `include_root` after resolving symlinks. Use
-/// [`is_escape_error`] to recognize the error for a file outside it.
+/// Reads a regular file that must be inside `include_root` after resolving symlinks. Reading stops one byte
+/// past the size limit, so that the caller can detect an oversized file. Use [`is_escape_error`] to recognize
+/// the error for a file outside `include_root`.
 pub fn read_inside(include_root: &Path, path: &Path) -> io::Result<Vec<u8>> {
     read_regular_file(ConfinedRoot::open(include_root)?.read_inside(std::path::absolute(path)?)?)
 }

@@ -41,7 +41,8 @@ pub fn fingerprint(ast: &Ast, ignored_keys: &[&str]) -> u64 {
     state.0
 }
 
-/// Hashes `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
+/// Hashes `ast` recursively. The recursion is bounded, because the `guard` module limits the nesting depth of
+/// a document.
 fn hash_node(state: &mut Fnv1aHasher, ast: &Ast) {
     match ast {
         Ast::Map(_, t, map) => {

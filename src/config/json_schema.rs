@@ -13,7 +13,8 @@ use super::schema::{
 
 /// JSON types of all non-null scalars, for values that are read verbatim as strings.
 const SCALAR_TYPES: [&str; 3] = ["string", "number", "boolean"];
-/// Matches the file name that an editor sees in place of an `!*Include` that it does not resolve.
+/// Matches the name of a YAML file. An editor does not resolve `!*Include`, so it sees the file name in place
+/// of the included value.
 const INCLUDED_FILE_PATTERN: &str = "\\.ya?ml$";
 
 /// Returns the JSON Schema for documents of type `kind`, with the URL `id` and the name `title`.
@@ -53,7 +54,8 @@ impl JsonSchemaBuilder {
                 let fraction = json!({ "type": "number", "minimum": 0, "maximum": max });
                 any_of(&[number(0, *max), fraction, string_matching(DURATION_PATTERN)])
             }
-            // An editor may read `0755` as a decimal number and must not flag it as too large.
+            // An editor may read the octal mode `0755` as the decimal number 755. Use the octal digits of
+            // `max` as a decimal limit, so that the editor does not flag the mode as too large.
             ValueSchema::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
             ValueSchema::Digits => any_of(&[
                 json!({"type": "integer", "minimum": 0}),
@@ -193,7 +195,8 @@ impl JsonSchemaBuilder {
         any_of(&forms)
     }
 
-    /// Adds `key` to `properties` in both spellings. Editors only suggest the spelling with dashes.
+    /// Adds `key` to `properties` twice, spelled with dashes and with underscores. Editors suggest only the
+    /// spelling with dashes.
     fn property(&mut self, key: &'static KeySchema, properties: &mut Map<String, Json>) {
         let mut schema = self.kind(&key.kind);
         if matches!(key.default, KeyDefault::Null | KeyDefault::TextOrNull(_)) {

@@ -96,7 +96,8 @@ impl HasConfigSchema for BTreeMap<u16, u16> {
     const MISSING: KeyDefault = KeyDefault::Map;
 }
 
-/// Converts the default in a `keys!` declaration, which is a literal or a `KeyDefault`, to a `KeyDefault`.
+/// Wraps the default value of a key in a `keys!` declaration, so that `value` can convert it to a
+/// `KeyDefault`. The wrapped value is either a literal or already a `KeyDefault`.
 pub struct DeclaredKeyDefault<T>(pub T);
 
 impl DeclaredKeyDefault<bool> {
@@ -142,7 +143,8 @@ pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::Con
     ValidatedConfigValue::Map(keys.iter().copied().filter_map(|key| value(&key)).collect()).decode()
 }
 
-/// Splits `keys` just before the key `name`, for tags that accept only some of a type's keys.
+/// Splits `keys` into the keys before `name` and the keys from `name` onwards. This lets a schema accept only
+/// some of a type's keys.
 pub const fn split(keys: &'static [KeySchema], name: &str) -> (&'static [KeySchema], &'static [KeySchema]) {
     let mut index = 0;
     while !bytes_equal(keys[index].name.as_bytes(), name.as_bytes()) {
@@ -151,8 +153,8 @@ pub const fn split(keys: &'static [KeySchema], name: &str) -> (&'static [KeySche
     keys.split_at(index)
 }
 
-/// Returns a copy of `keys` in which every key is optional and has no default, for files that only extend
-/// other files.
+/// Returns a copy of `keys` in which every key is optional and has no default. This suits configuration files
+/// that only extend other files.
 pub const fn without_defaults<const N: usize>(keys: &'static [KeySchema]) -> [KeySchema; N] {
     let mut all = [keys[0]; N];
     let mut index = 0;

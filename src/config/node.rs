@@ -93,7 +93,8 @@ impl YamlDocument {
     }
 }
 
-/// Converts `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
+/// Converts `ast` into a located node, recursively. The recursion is bounded, because the `guard` module
+/// limits the nesting depth of a document.
 fn convert_node(ast: &Ast, location: ConfigSourceLocation, sources: &ConfigSourceMap) -> LocatedYamlNode {
     let node_location = sources.location(&ast.pos());
     let content = match ast {

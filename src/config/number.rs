@@ -53,8 +53,9 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
 
 /// Parses file permission bits. `0o755`, `0755` and `755` are equivalent.
 ///
-/// Numbers without a leading zero that are not in `COMMON_FILE_MODES` are decimal, because generated files
-/// contain `493` for `0o755`. No common mode is ambiguous between the two interpretations.
+/// A number without a leading zero is read as octal only if that gives one of the `COMMON_FILE_MODES`. Any
+/// other such number is decimal, because generated files contain `493` for `0o755`. No common mode is
+/// ambiguous between the two interpretations.
 pub fn parse_mode(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());

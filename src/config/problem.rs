@@ -40,7 +40,8 @@ pub struct ConfigDiagnostic {
     pub text: String,
     /// Whether to show the source line and a caret below the message.
     pub excerpt: bool,
-    /// Name of the file that could not be read. Such a file has no source entry to take the name from.
+    /// Name of the file, if the problem is that the file could not be read. An unreadable file is not in the
+    /// source map, so its name cannot be looked up there.
     pub unreadable_file: Option<String>,
 }
 

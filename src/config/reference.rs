@@ -128,7 +128,8 @@ pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static KeySchema>) ->
     .collect()
 }
 
-/// Returns the rows for the nested keys or tags of the key `name` that no other table documents.
+/// Returns the Markdown table rows for the keys or tags that are nested in the value of the key `name`. Only
+/// nested keys and tags that no other reference table documents get a row.
 #[cfg(any(test, feature = "internals"))]
 fn inner_rows(name: &str, kind: &ValueSchema) -> String {
     match kind {

@@ -96,7 +96,7 @@ pub enum ValueSchema {
         /// The tag to assume for an untagged value. If `None`, a tag is required.
         default: Option<&'static str>,
     },
-    /// No value is allowed, as for a tag that stands alone.
+    /// A schema that allows no value. It is used for tags that are written without a value.
     Nothing,
 }
 
@@ -141,7 +141,7 @@ pub enum KeyDefault {
     Bool(bool),
     Number(i64),
     Text(&'static str),
-    /// A default string or path that an explicit null disables.
+    /// A default string or path. An explicit null unsets the key instead of selecting this default.
     TextOrNull(&'static str),
     /// An empty list.
     List,

@@ -23,8 +23,8 @@ pub const FILE_START: ConfigSourceLocation = ConfigSourceLocation {
     column: 1,
 };
 
-/// Maps a column of a rewritten YAML line to the original column. The same offset applies to the columns that
-/// follow.
+/// Maps a column in a YAML line that was rewritten for the parser to the column in the user's original text.
+/// The same offset applies to the following columns of that line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct YamlColumnShift {
     /// One-based line number.
@@ -147,10 +147,10 @@ impl ConfigSourceMap {
         }
     }
 
-    /// Returns the start of the line on which a value is missing.
+    /// Returns the location of the start of the line on which a value is missing.
     ///
-    /// quire reports a missing value at the end of its line or at the next token, which is the location
-    /// `reported`.
+    /// `reported` is the location that quire gave for the error. quire points either at the end of that line
+    /// or at the next token.
     pub fn missing_value_location(&self, reported: ConfigSourceLocation) -> ConfigSourceLocation {
         let Some(source) = self.get(reported.source) else {
             return reported;

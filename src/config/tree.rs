@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
-/// Returns a deep copy of `ast`. The recursion is bounded by the depth limit of the YAML guard.
+/// Returns a deep copy of `ast`. The recursion is bounded, because the `guard` module limits the nesting
+/// depth of a document.
 pub fn copy(ast: &Ast) -> Ast {
     match ast {
         Ast::Map(pos, t, map) => {

@@ -59,8 +59,8 @@ pub enum MountOpSource {
     Root(PathBuf),
 }
 
-/// The owner of a new file or of all files in a copy. `None` keeps the kernel's default or the ID of the
-/// original file.
+/// The user and group to assign to a new file, or to all files in a copy. A field that is `None` keeps the
+/// kernel's default for a new file, or the original ID for a copied file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OwnerOverride {
     /// User ID inside the user namespace.
@@ -113,8 +113,8 @@ pub enum MountOp {
     /// A procfs for the current PID namespace.
     Proc {
         target: PathBuf,
-        /// If true, the `/proc` entries through which the host's root user could modify the host are made
-        /// read-only.
+        /// If true, some `/proc` entries are made read-only, so that the host's root user cannot modify the
+        /// host through them.
         guard: bool,
     },
     /// A new instance of devpts.
@@ -152,7 +152,8 @@ pub enum MountOp {
         /// The mode of the directory. Mode 000 denies access to everyone except root.
         mode: u32,
     },
-    /// A tmpfs that contains a copy of the directory it covers, or of the same path in another root.
+    /// A tmpfs that contains a copy of a directory. The copy is made from the directory at `target`, either
+    /// in the new root or in the root given by `from`.
     Snapshot {
         /// The mount point. It gets the mode and owner of the copied directory.
         target: PathBuf,

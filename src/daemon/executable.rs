@@ -24,8 +24,8 @@ pub fn current_path() -> Result<PathBuf, String> {
 
 /// Returns the path of the executable `name` in the directory of the running executable.
 ///
-/// If the file is missing, the error suggests reinstalling the tool that `name` starts with, such as `lithos`
-/// for `lithos_knot`.
+/// If the file is missing, the error suggests reinstalling the tool that it belongs to, such as `lithos` for
+/// `lithos_knot`.
 pub fn sibling(name: &str) -> Result<PathBuf, String> {
     let path = current_path()?.with_file_name(name);
     match path.is_file() {

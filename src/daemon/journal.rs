@@ -55,8 +55,8 @@ impl DaemonLogger {
         }
     }
 
-    /// Logs to syslog instead of the file. The file still receives the messages that syslog does not accept.
-    /// If `syslog` is an error, it is logged as a warning.
+    /// Makes the logger send messages to syslog instead of the log file. The file still receives the messages
+    /// that syslog does not accept. If the `syslog` argument is an error, that error is logged as a warning.
     pub fn with_syslog(mut self, syslog: Result<Option<SyslogClient>, String>) -> DaemonLogger {
         match syslog {
             Ok(syslog) => self.syslog = syslog,

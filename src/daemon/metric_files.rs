@@ -13,9 +13,10 @@ pub const CANTAL_PATH: &str = "CANTAL_PATH";
 
 /// Returns the base path of the metric files: `CANTAL_PATH` if it is an absolute path, otherwise `default`.
 ///
-/// In the second case, if `may_reexec` is true, `program` is re-executed with `CANTAL_PATH` set to `default`
-/// so that cantal can see it. Call this function at startup, while there is no state to lose. Pass
-/// `may_reexec = false` after a [handover](super::handover).
+/// cantal can see only the environment that a process was executed with. If `default` is used and
+/// `may_reexec` is true, `program` is therefore re-executed with `CANTAL_PATH` set to `default`. Call this
+/// function at startup, while there is no state to lose. Pass `may_reexec = false` after a
+/// [handover](super::handover).
 pub fn resolve_base_path(program: &Path, default: &Path, may_reexec: bool) -> PathBuf {
     if let Some(path) = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute()) {
         return path.into();

@@ -10,7 +10,7 @@
 //! | Re-executing a newer version | [`handover`], [`executable`] |
 //! | Publishing the daemon's own metrics | [`metric_files`], with [`crate::metrics`] |
 //! | Reporting the daemon's resource usage | [`usage`] |
-//! | Checking whether a service is ready | [`readiness`] |
+//! | Checking whether a service is ready | [`ready_notification`] |
 
 pub mod executable;
 pub mod handover;
@@ -26,6 +26,6 @@ pub mod syslog;
 pub mod usage;
 pub mod worker;
 
-/// The environment variable in which verwalter passes a role's `once` daemons to `lithos_switch`,
-/// separated by commas.
+/// The environment variable in which verwalter passes the names of a role's `once` daemons to
+/// `lithos_switch`. The names are separated by commas.
 pub const ONCE_VARIABLE: &str = "LITHOS_ONCE";

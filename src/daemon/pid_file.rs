@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::sys::fs::{lock, try_lock_file, FileLock};
 use crate::sys::proc::running_name;
 
-/// Maximum time to wait for the lock of a killed daemon to be released. A child that the daemon had just
-/// forked holds the lock until it calls `exec`.
+/// Maximum time to wait for a killed daemon's lock on the PID file to be released. If the daemon had just
+/// forked a child, the child holds the lock until it calls `exec`.
 const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A locked PID file, held for the lifetime of the daemon. The lock survives `exec` if its descriptor is
@@ -40,9 +40,9 @@ impl PidFile {
         }
     }
 
-    /// Ensures that the lock is on the file at `path`, which the next daemon will check. The locked file may
-    /// have been removed, or the configured path may have changed. Keeps the old lock if no file can be
-    /// created at `path`.
+    /// Ensures that this daemon holds the lock on the PID file at `path`, because another instance would
+    /// check that file. Since the lock was taken, the locked file may have been removed or the configured
+    /// path may have changed. The old lock is kept if no file can be created at `path`.
     ///
     /// Fails if another instance has started in the meantime.
     pub fn ensure_locked_at(self, path: &Path) -> Result<PidFile, String> {

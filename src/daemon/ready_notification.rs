@@ -15,12 +15,13 @@ pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
     addresses.any(|address| TcpStream::connect_timeout(address, timeout).is_ok())
 }
 
-/// Determines the owner of the socket that listens on `address`. All visible processes are assumed to belong
-/// to the container.
+/// Determines whether the socket that listens on `address` belongs to a process in this container. Every
+/// process that is visible in the container's own `/proc` is assumed to belong to the container.
 pub fn listener_owner(address: &SocketAddr) -> ListenerOwner {
     let find_owner = || -> io::Result<ListenerOwner> {
         let mut proc = ProcReader::open(Path::new("/proc"))?;
-        // A container that cannot mount its own procfs also sees processes outside the container.
+        // A container that could not mount its own procfs also sees outside processes. In that case the owner
+        // of the socket cannot be determined.
         let has_own_procfs = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
         let container_pids = proc.pids()?;
         if has_own_procfs {
@@ -32,23 +33,24 @@ pub fn listener_owner(address: &SocketAddr) -> ListenerOwner {
     find_owner().unwrap_or(ListenerOwner::Unknown)
 }
 
-/// Returns the inodes of the sockets of any process that listen on `address`. The list is empty if they
-/// cannot be read.
+/// Returns the inodes of all sockets that listen on `address`, whichever process owns them. The list is empty
+/// if the socket tables cannot be read.
 pub fn listening_sockets(address: &SocketAddr) -> Vec<u64> {
     let sockets =
         ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::listener_inodes(&proc, address));
     sockets.unwrap_or_default()
 }
 
-/// Returns the addresses on which any process listens on `port`. The list is empty if they cannot be read.
+/// Returns all addresses on which a socket listens on `port`, whichever process owns it. The list is empty if
+/// the socket tables cannot be read.
 pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
     let addresses =
         ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::addresses_on_port(&proc, port));
     addresses.unwrap_or_default()
 }
 
-/// Returns the inodes of the sockets that listen on `address`, except for sockets that this process has open
-/// and may pass to the service.
+/// Returns the inodes of the sockets that other processes use to listen on `address`. Sockets that this
+/// process has open are excluded, because it may pass them to the service.
 pub fn foreign_sockets(address: &SocketAddr) -> Vec<u64> {
     let mut sockets = listening_sockets(address);
     let proc = ProcReader::open(Path::new("/proc"));

@@ -105,7 +105,7 @@ impl SyslogClient {
     }
 
     /// Connects to the syslog daemon and loads the time zone. A process must call this before it leaves the
-    /// host's root, because neither is reachable afterwards.
+    /// host's root, because the syslog socket and the time zone file are unreachable afterwards.
     pub fn connected(mut self) -> SyslogClient {
         let found = SYSLOG_SOCKET_PATHS
             .iter()

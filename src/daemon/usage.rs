@@ -39,7 +39,8 @@ pub struct ResourceUsageReport {
 /// The values of the resource counters at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct ResourceUsageSample {
-    /// The time of the sample and the start time of the process, both in milliseconds since boot.
+    /// The time of the sample, in milliseconds since boot. `start` is the start time of the process in the
+    /// same unit.
     uptime: u64,
     start: u64,
     /// User and system CPU time of the process, and CPU time of its exited children, in milliseconds.
@@ -142,7 +143,7 @@ fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUs
 
 /// Returns the busy and total time of all CPUs, read from `/proc/stat`.
 fn host_cpu_times(proc: &mut ProcReader) -> Option<[u64; 2]> {
-    // user nice system idle iowait irq softirq steal
+    // The first eight columns are user, nice, system, idle, iowait, irq, softirq and steal.
     let cpu_times: Vec<u64> = parse_numbers(find_field(proc.read_all("stat").ok()?, "cpu")?)
         .take(8)
         .collect();
@@ -151,8 +152,8 @@ fn host_cpu_times(proc: &mut ProcReader) -> Option<[u64; 2]> {
     Some([sum - idle, sum])
 }
 
-/// Returns the busy and total CPU time from the cgroup of a container, where reading `/proc/stat` may hang.
-/// `uptime` is in milliseconds.
+/// Returns the busy and total CPU time from the container's cgroup. This is used in containers in which
+/// reading `/proc/stat` may hang. `uptime` is in milliseconds.
 fn cgroup_cpu_times(uptime: u64) -> Option<[u64; 2]> {
     let read = |name| std::fs::read(Path::new("/sys/fs/cgroup").join(name)).ok();
     let micros: u64 = match read("cpu.stat") {

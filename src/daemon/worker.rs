@@ -36,7 +36,8 @@ impl ForkedWorker {
         ForkedWorker::start_with_fd(None, name, work)
     }
 
-    /// Forks a worker like `start`, but also keeps `fd` open in the worker.
+    /// Forks a worker that runs `work`. In addition to the standard descriptors and its output pipe, the
+    /// worker keeps `fd` open. See `start` for `name` and the possible errors.
     pub fn start_with_fd(
         fd: Option<BorrowedFd<'_>>,
         name: &CStr,
@@ -102,8 +103,9 @@ impl ForkedWorker {
     }
 }
 
-/// Blocks all signals except faults, which still terminate the worker. The daemon's signal handlers write to
-/// descriptors that the worker has closed or reused.
+/// Blocks all signals in the worker, except for faults, which still terminate it. The signal handlers
+/// inherited from the daemon must not run, because they write to descriptors that the worker has closed or
+/// reused.
 fn block_signals() {
     let mut blocked = SigSet::all();
     let faults = [

@@ -16,8 +16,8 @@ use super::GraphqlError;
 /// Maximum nesting depth of a query. The limit is checked before parsing, and it also rejects recursive
 /// fragments. Introspection queries are about half as deep.
 const MAX_QUERY_DEPTH: usize = 30;
-/// Limits on the number of fields in a query. The fields of a fragment count once per use. Top-level fields
-/// have a lower limit because each one calls the resolver.
+/// Maximum number of fields in a query. The fields of a fragment count once per use. Top-level fields have a
+/// separate, lower limit, because each of them calls the resolver.
 const MAX_FIELDS: usize = 5000;
 const MAX_TOP_LEVEL_FIELDS: usize = 100;
 

@@ -11,7 +11,7 @@ use serde_json::{json, Value as Json};
 const BUILTIN_DEFINITIONS: &str = include_str!("introspection.graphql");
 
 type StaticStr = &'static str;
-/// Names of the root operation types.
+/// Name of the root type of query operations.
 pub const QUERY: StaticStr = "Query";
 pub const MUTATION: StaticStr = "Mutation";
 pub const SUBSCRIPTION: StaticStr = "Subscription";

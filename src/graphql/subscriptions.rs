@@ -18,7 +18,7 @@ use super::plan::{plan, QueryPlan};
 use super::{FieldResolver, GraphqlError, GraphqlSchema};
 use crate::http::{HttpConnectionId, HttpRequest, HttpServer, WebSocketMessage};
 
-/// Limits on the number of active subscriptions, per connection and in total.
+/// Maximum number of active subscriptions on one connection.
 const MAX_SUBSCRIPTIONS_PER_CLIENT: usize = 100;
 const MAX_TOTAL_SUBSCRIPTIONS: usize = 1000;
 
@@ -143,7 +143,7 @@ impl GraphqlSubscriptions {
     }
 
     /// Executes all subscriptions again and sends the results according to `policy`. A client that has not
-    /// read its previous update is skipped and gets the current state with a later update.
+    /// read its previous update is skipped. That client gets the current state with a later update.
     pub fn publish_updates(
         &mut self,
         server: &mut HttpServer,

@@ -112,7 +112,8 @@ fn returns_selected_fields_in_query_order() {
     }
 }
 
-/// The GraphQL specification rejects both queries, but existing scripts rely on them.
+/// The GraphQL specification rejects several operations without an `operationName`, and an object field
+/// without subfields. Both are accepted here, because existing scripts rely on them.
 #[test]
 fn defaults_to_first_operation_and_to_all_subfields() {
     let first = execute(json!({"query": "query a { status { name } } query b { peers { name } }"}));
@@ -325,7 +326,8 @@ fn handles_mutated_fuzz_corpus() {
     }
 }
 
-/// Updates of 200 kB would overflow any queue if they were sent to a client that does not read them.
+/// The server must skip updates for a client that does not read them. Otherwise, the 200 kB updates in this
+/// test would overflow any send queue.
 #[test]
 fn skips_updates_for_slow_client() {
     struct LargeResponseResolver;

@@ -96,7 +96,8 @@ struct InFlightHttpRequest {
     written: usize,
     parser: HttpResponseParser,
     deadline: u64,
-    /// True if the request uses a keep-alive connection, which the server may have just closed.
+    /// True if the request is sent on a connection that an earlier request left open. The server may have
+    /// just closed such a connection.
     reuses_connection: bool,
     /// True once part of the response has arrived.
     response_started: bool,
@@ -293,8 +294,8 @@ impl HttpClient {
 }
 
 impl InFlightHttpRequest {
-    /// Writes the rest of the request, then reads once if `buffer` is given. Returns the response when it is
-    /// complete.
+    /// Writes the rest of the request. If `buffer` is given, also performs one read from `stream`. Returns
+    /// the response once it is complete.
     fn advance(
         &mut self,
         stream: &mut TcpStream,

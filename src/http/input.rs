@@ -20,7 +20,8 @@ impl HttpInputBuffer {
         self.bytes.get(self.consumed..).unwrap_or_default()
     }
 
-    /// Consumes `count` bytes. An empty buffer frees its memory, because most connections are idle.
+    /// Consumes `count` bytes. If the buffer becomes empty, its memory is freed, because most connections are
+    /// idle.
     pub fn consume(&mut self, count: usize) {
         self.consumed += count;
         if self.consumed >= self.bytes.len() {

@@ -17,8 +17,8 @@ pub struct HttpLimits {
     /// Maximum total size of the responses that clients have not read yet. Beyond it, requests get status
     /// 503. A single response may exceed the limit.
     pub max_buffered_response_bytes: usize,
-    /// Timeout from accepting a connection to its first byte, and from the first byte to the end of the
-    /// request head.
+    /// Timeout for receiving a request head. It applies twice: from accepting the connection to the first
+    /// byte, and from the first byte to the end of the head.
     pub head_timeout_ms: u64,
     /// Timeout from the end of the request head to the end of the body.
     pub body_timeout_ms: u64,

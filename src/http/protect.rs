@@ -10,7 +10,7 @@ use super::{HttpRequest, HttpResponse};
 /// `names` lists the [host names](crate::sys::names::host_aliases) of this host. IP addresses and
 /// `localhost` are always allowed.
 ///
-/// * The `Host` header must name this host, because a foreign name that resolves to it indicates DNS
+/// * The `Host` header must name this host. Any other name that resolves to this host indicates DNS
 ///   rebinding. Non-browser clients may read under any name. Browsers are recognized by `Accept-Language`,
 ///   which a page cannot remove.
 /// * State-changing requests and WebSocket handshakes must come from a page with the same host and port.

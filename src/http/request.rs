@@ -225,8 +225,9 @@ fn split_absolute_target(target: &str) -> Option<(&str, &str)> {
     (is_http && !host.is_empty() && !host.contains('@')).then_some((host, path))
 }
 
-/// Percent-decodes a request path. Returns `None` if the path does not start with a slash, or if it has a
-/// segment that a file system or a second decoder could interpret differently.
+/// Percent-decodes a request path. Returns `None` if the path does not start with a slash. Also returns
+/// `None` if a segment, such as `..` or an encoded slash, could be interpreted differently by a file system
+/// or by a second decoder.
 fn decoded_path(path: &str) -> Option<String> {
     let parts = path.strip_prefix('/')?.split('/');
     let mut decoded = String::with_capacity(path.len());

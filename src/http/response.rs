@@ -68,7 +68,7 @@ impl CachedHttpBody {
     }
 }
 
-/// A response to an HTTP request. The `Content-Length` and `HttpServerConnection` headers are added when the response
+/// A response to an HTTP request. The `Content-Length` and `Connection` headers are added when the response
 /// is sent.
 #[derive(Debug)]
 pub struct HttpResponse {

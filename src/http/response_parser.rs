@@ -5,7 +5,7 @@ use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
 use super::HttpHeaders;
 
-/// Limits on the number of headers and on the size of a response head.
+/// Maximum number of headers in a response.
 const MAX_HEADERS: usize = 100;
 const MAX_HEAD_BYTES: usize = 16 << 10;
 

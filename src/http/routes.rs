@@ -19,8 +19,8 @@ pub struct HttpRoute<H: 'static> {
     /// * `/status.*` accepts an optional extension that selects the format: `.json`, `.pretty`, `.gron`,
     ///   `.cbor`, `.txt` or `.html`.
     pub path: &'static str,
-    /// A one-sentence description of the route. This field, `request_doc` and `response_doc` may contain code
-    /// in backticks.
+    /// A one-sentence description of the route. Like `request_doc` and `response_doc`, it may contain code in
+    /// backticks.
     pub summary: &'static str,
     /// A description of the parameters or request body. May be empty.
     pub request_doc: &'static str,

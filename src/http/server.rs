@@ -14,17 +14,17 @@ use crate::sys::{listen, listeners, monotonic, stream};
 const MAX_ACCEPTS_PER_POLL: usize = 64;
 /// Maximum number of bytes read from one connection per poll iteration.
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// Limits on the number of writes to one connection per poll iteration, and on the size of one sendfile(2)
-/// call.
+/// Maximum number of writes to one connection per poll iteration.
 const MAX_WRITES_PER_POLL: usize = 8;
 const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Delay before accepting connections again after reaching the connection limit or running out of file
 /// descriptors.
 const ACCEPT_BACKOFF_MS: u64 = 100;
-/// Only responses above this size are replaced with a 503 error when too much output is buffered.
+/// Size above which a response counts as large. While too much output is buffered, large responses are
+/// replaced with a 503 error, and smaller responses are still sent.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
-/// Bit positions of the component ID and of the connection's generation number within a poll token. The
-/// lowest bits hold the slot index.
+/// Bit position of the component ID within a poll token. The bits below it hold the connection's generation
+/// number and, in the lowest bits, the slot index.
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
 const TOKEN_GENERATION_SHIFT: u32 = 16;
 
@@ -46,8 +46,8 @@ pub struct HttpServer {
     limits: HttpLimits,
     listeners: Vec<TcpListener>,
     slots: Vec<Option<HttpConnectionSlot>>,
-    /// The deadline of each slot. Deadlines are stored apart from the slots because every poll iteration
-    /// scans all of them.
+    /// The deadline of the connection in each slot. Deadlines are stored separately from the slots, because
+    /// every poll iteration scans all deadlines.
     deadlines: Vec<u64>,
     free_slots: Vec<usize>,
     generation: u64,
@@ -55,7 +55,8 @@ pub struct HttpServer {
     buffer: Vec<u8>,
     /// The time until which no new connections are accepted.
     accept_paused_until: Option<u64>,
-    /// The path prefix that a reverse proxy leaves on its requests. May be empty.
+    /// The path prefix, such as `/cantal`, that a reverse proxy does not strip from the requests it forwards.
+    /// May be empty.
     path_prefix: String,
 }
 
@@ -90,7 +91,7 @@ impl HttpServer {
         self
     }
 
-    /// Marks the server's traffic as low-priority bulk data. See [`stream::carry_bulk`].
+    /// Marks the server's traffic as low-priority bulk data. See [`stream::configure_bulk_transfer`].
     #[cfg(feature = "verwalter")]
     pub fn mark_as_bulk_traffic(&self) -> io::Result<()> {
         self.listeners
@@ -126,8 +127,8 @@ impl HttpServer {
     /// Returns the time at which `process_events` must be called even without I/O events, or `None` if there
     /// is no deadline.
     pub fn deadline(&self) -> Option<u64> {
-        // Sending a response can release a pipelined request. The poller must not block while such an event
-        // is queued.
+        // Sending a response can make the next pipelined request available as an event. The poller must not
+        // block while such an event is queued.
         if !self.events.is_empty() {
             return Some(0);
         }
@@ -287,8 +288,9 @@ impl HttpServer {
     fn accept(&mut self, index: usize, now: u64) {
         for accepted in 0..MAX_ACCEPTS_PER_POLL {
             if self.connection_count() >= self.limits.max_connections {
-                // The poller only guarantees one pending connection. It reports any others in the next
-                // iteration.
+                // The connection limit is reached. Evict an idle connection only for the first accept,
+                // because the poller guarantees only one pending connection. The poller reports any further
+                // pending connections in the next iteration.
                 if accepted > 0 {
                     return;
                 }
@@ -393,8 +395,9 @@ impl HttpServer {
                 }
             }
             _ if event.hung_up => slot.connection.abort(),
-            // The connection does not want input in this state, so drop the read interest to avoid repeated
-            // wakeups. This is done lazily because most responses are sent immediately.
+            // The connection does not want input in this state, so stop polling it for reads to avoid
+            // repeated wakeups. This happens only once input arrives, because most responses are sent before
+            // that.
             _ if event.readable => slot.set_interest(&self.poller, false, slot.interest.includes_write()),
             _ => {}
         }

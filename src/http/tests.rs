@@ -147,8 +147,8 @@ fn limits_memory_of_unread_responses() {
     };
     let statuses: Vec<String> = stalled_clients.iter_mut().map(&mut status).collect();
     assert_eq!(statuses, ["200", "200", "200", "503"]);
-    // Small responses are still sent. Large responses are sent again once the stalled clients have
-    // disconnected.
+    // While the stalled clients hold buffered output, small responses are still sent. Large responses are
+    // accepted again once the stalled clients have disconnected.
     for size in [1000, 20 << 20] {
         let mut client = harness.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -262,7 +262,7 @@ fn closes_connection_reset_before_response() {
     let (id, _) = harness.wait_for_request();
     (&client).write_all(b"x").unwrap();
     harness.poll_once(1000);
-    // The unread byte turns the close into a TCP reset.
+    // Closing the socket with an unread byte in its receive buffer sends a TCP reset.
     drop(client);
     harness.server.respond(id, HttpResponse::text(200, "x"));
     while harness.server.connection_count() > 0 {

@@ -16,7 +16,8 @@
 //! ```
 //!
 //! A single-file image (squashfs or erofs) is recognized by a different block size. It is described as a
-//! directory that contains only the image file, and `CONTENT` is the file's [content digest](super::seal).
+//! directory that contains only the image file, and `CONTENT` is the file's [content
+//! digest](super::content_digest).
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -171,8 +172,8 @@ pub struct ImageDescription {
     pub index: String,
     /// The attribute list, in the `ATTRIBUTES.v1` format.
     pub attributes: String,
-    /// A message that names the format limit that the image exceeds, if any. Readers reject such a
-    /// description, but its ID is still valid.
+    /// If the image exceeds a limit of the description format, a message that names that limit. Readers
+    /// reject such a description, but the image ID is still valid.
     pub exceeded_limit: Option<&'static str>,
 }
 
@@ -183,7 +184,8 @@ impl ImageDescription {
         hasher.finalize().to_hex()
     }
 
-    /// Returns the prefix of the image ID that image names end with.
+    /// Returns the shortened image ID, which is the first `SHORT_ID_LEN` digits of the full ID. Image names
+    /// end with this value.
     pub fn short_id(&self) -> String {
         self.id().chars().take(SHORT_ID_LEN).collect()
     }

@@ -21,7 +21,8 @@ const MAGIC: &str = "DIRSIGNATURE.v1";
 pub const BLOCK_SIZE_BYTES: u64 = 32768;
 /// The largest block size that the parser accepts.
 const MAX_BLOCK_BYTES: u64 = 1 << 24;
-/// The header key for `ImageIndex::attributes`. The format requires other readers to ignore unknown keys.
+/// The key under which the index header stores `ImageIndex::attributes`. Other readers are unaffected,
+/// because the format requires them to ignore unknown keys.
 const ATTRIBUTES_KEY: &str = "attributes=";
 
 /// A directory, file or symlink in an image index.
@@ -76,7 +77,8 @@ impl ImageIndex {
     }
 }
 
-/// The hash function, block size and attribute digest from the header of an index, followed by its footer.
+/// The values parsed from the header and footer of an image index: the hash function, the block size, the
+/// attribute digest, and the footer line.
 pub(super) type IndexHeaderAndFooter<'a> = (IndexHashAlgorithm, u64, Option<String>, &'a str);
 
 /// Parses an index and calls `on_entry` for each entry, in order. The error for an invalid entry includes its

@@ -95,8 +95,8 @@ impl ImageLayout {
                     .into(),
             );
         }
-        // No index line can start with the attribute header, because names are escaped and follow a slash or
-        // two spaces.
+        // Searching for the attribute header is safe, because no index line can start with it. File names in
+        // the index are escaped and always follow a slash or two spaces.
         let at = texts
             .find(&format!("\n{ATTRIBUTES_HEADER}"))
             .ok_or("the attributes section is missing")?;
@@ -266,7 +266,8 @@ impl ImageLayout {
                 attributes,
             },
         );
-        // Blocks refer to entries by position, so they have to be numbered again.
+        // Blocks refer to their entries by position, and the new entry has shifted these positions. Parse the
+        // description again to renumber them.
         let description = layout.description();
         ImageLayout::parse(&(description.index + &description.attributes))
     }
@@ -332,7 +333,7 @@ impl ImageLayout {
     }
 
     /// Returns the content digest that image signatures cover. The result equals the digest that
-    /// [`super::content_digest::of_tree`] computes from the files on disk.
+    /// [`super::content_digest::digest_tree`] computes from the files on disk.
     pub fn content_digest(&self) -> String {
         if let (true, Some(ImageEntryKind::File { content, .. })) =
             (self.is_single_file(), self.entries.last().map(|last| &last.kind))

@@ -1,8 +1,8 @@
 //! The image signature file `IMAGE.sig`, which is stored next to the image.
 //!
-//! The file has one line, `lithos-image-v1:DIGEST:SIGNATURE`. `DIGEST_BYTES` is the image's [content
-//! digest](super::seal). `SIGNATURE` is a base64-encoded Ed25519 signature of the text before the second
-//! colon.
+//! The file has one line, `lithos-image-v1:DIGEST:SIGNATURE`. `DIGEST` is the image's [content
+//! digest](super::content_digest). `SIGNATURE` is a base64-encoded Ed25519 signature of the text before the
+//! second colon.
 
 use std::fmt;
 

@@ -17,7 +17,8 @@ use super::config::ProcessesConfig;
 use crate::sys::fs::replace;
 use crate::sys::proc::boot_id;
 
-/// The files that record a sandbox's singleton daemons and the boot ID of its last `lithos_switch` run.
+/// The two state files that keep a sandbox's singleton daemons from starting after a reboot. One lists these
+/// daemons, which may run on only one node. The other holds the boot ID of the last `lithos_switch` run.
 #[derive(Debug)]
 pub struct SingletonStateFiles {
     list: PathBuf,
@@ -53,8 +54,8 @@ impl SingletonStateFiles {
                 _ => Ok(()),
             };
         }
-        // Write the boot ID first. A list without a matching boot ID would stop the listed daemons at the
-        // next reload.
+        // Write the boot ID before the list of singleton entries. If the list existed without a matching boot
+        // ID, the next reload would stop the listed daemons.
         self.write_boot_id()
             .map_err(|e| format_io_error("write", &self.confirmation, &e))?;
         let text: String = entries.iter().map(|name| format!("{name}\n")).collect();

@@ -165,8 +165,8 @@ impl fmt::Display for InstanceStateMetric {
     }
 }
 
-/// Parses the text of a `state` metric. Returns `None` if the text is not an instance status, or if a
-/// concurrent write left parts of two texts.
+/// Parses the text of a `state` metric. Returns `None` if the text is not an instance status. That includes a
+/// mix of old and new text, which a read during a write can produce.
 pub fn parse(text: &str) -> Option<InstanceStateMetric> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;

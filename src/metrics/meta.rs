@@ -18,8 +18,8 @@ use serde_json::Value as Json;
 pub const MAX_METADATA_BYTES: usize = 1 << 20;
 /// Maximum number of fields in a metrics file.
 pub const MAX_FIELDS: usize = 10_000;
-/// Limits on the number of bucket bounds of a histogram and on the size of its description. The description
-/// is limited because every bucket gets a copy.
+/// Maximum number of bucket bounds in a histogram. The size of a histogram's description is limited too,
+/// because every bucket gets a copy of it.
 const MAX_HISTOGRAM_BOUNDS: usize = 100;
 const MAX_HISTOGRAM_DESCRIPTION_BYTES: usize = 1000;
 /// The label that distinguishes the fields of a histogram. Its value is the upper bound of a bucket, as in

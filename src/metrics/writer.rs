@@ -117,9 +117,11 @@ impl MetricsWriter {
             .store(index, self.words.load(index).wrapping_add(count));
     }
 
-    /// Sets a state metric. `numeric_count` is the number of numeric metrics in the file, and `index` counts
-    /// state metrics only. `since_ms` is the state's start as Unix time. A text that does not fit is
-    /// truncated.
+    /// Sets a state metric to `text`, which is truncated if it does not fit.
+    ///
+    /// `numeric_count` is the number of numeric metrics in the file. `index` is the metric's position among
+    /// the state metrics. `since_ms` is the time at which the state began, in milliseconds since the Unix
+    /// epoch.
     pub fn set_state(&self, numeric_count: usize, index: usize, since_ms: u64, text: &str) {
         let first = numeric_count + index * STATE_WORDS;
         // Unset the state while its text changes, so that readers do not use a partially written text.
@@ -172,7 +174,8 @@ impl PreviousMetricFiles {
             _ => (f.is_readable() && f.length == WORD_BYTES).then_some(1),
         };
         let count = fields.iter().map(words).sum::<Option<usize>>()?;
-        // A counter's word index is taken from its line number, so states must come last.
+        // Reject a file in which a state metric precedes a numeric one. A counter's position in the values
+        // file is derived from its line number, which works only if all earlier metrics take one word each.
         if !fields.is_sorted_by_key(|f| f.kind == MetricFieldKind::State) {
             return None;
         }
@@ -250,8 +253,8 @@ fn create(
     let mut file = create_new_file(&temporary)?;
     file.write_all(text.as_bytes())
         .map_err(add_path_context(&temporary))?;
-    // Keep the old modification time. The cantal agent uses it to tell that the counters did not just start
-    // from 0.
+    // Keep the modification time of the old `.meta` file. The cantal agent uses it to detect that the
+    // counters continue from earlier values and did not just start from 0.
     if let Some(old) = old {
         file.set_modified(old.modified)
             .map_err(add_path_context(&temporary))?;

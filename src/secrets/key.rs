@@ -22,7 +22,7 @@ impl Ed25519PublicKey {
     /// curve.
     pub fn new(ed25519: [u8; 32]) -> Option<Ed25519PublicKey> {
         let mut y = ed25519;
-        // The sign of x does not matter: u = (1 + y) / (1 - y).
+        // Clear the sign bit of x. The conversion to curve25519 depends only on y: u = (1 + y) / (1 - y).
         y[31] &= 0x7f;
         let point = CompressedEdwardsY(y).decompress()?;
         Some(Ed25519PublicKey {

@@ -20,7 +20,8 @@ pub use sealed::{encrypt, DecryptedSecret, EncryptedSecret, SecretDecryptError};
 /// Decrypts `value` with the first matching key. The secret's namespace must exactly equal one of
 /// `namespaces`.
 ///
-/// On failure, an error from a matching key takes precedence over key mismatch errors.
+/// If decryption fails although a key matched the secret, returns that key's error and not the key mismatch
+/// error of another key.
 pub fn decrypt_value(
     keys: &[Ed25519PrivateKey],
     value: &str,

@@ -347,8 +347,8 @@ mod tests {
             let at = at % payload.len();
             payload[at] ^= 1 << bit;
             let text = [&fields[..4].join(":"), ":", &base64::encode(&payload)].concat();
-            // curve25519 ignores the highest bit of a key (RFC 7748 §5), but flipping that bit still changes
-            // the nonce.
+            // Every bit flip must be detected. That includes the highest bit of the ephemeral public key:
+            // curve25519 ignores it (RFC 7748 §5), but it still changes the nonce.
             prop_assert_eq!(open(&text).unwrap_err(), SecretDecryptError::Tampered);
         }
 

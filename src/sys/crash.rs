@@ -43,13 +43,16 @@ pub fn restart_on_fatal_signals(program: &Path, argv: &[OsString], env: &[OsStri
     FATAL_SIGNALS
         .iter()
         .try_for_each(|signal| install_handler(*signal))?;
-    // The previous program image blocked these signals before it called exec.
+    // Unblock the fatal signals. If this program was started by a re-exec, its predecessor blocked them
+    // before calling exec.
     set_fatal_signals_blocked(false)
 }
 
-/// Blocks or unblocks the fatal signals. Blocking keeps a signal from another process pending between
-/// execve(2) and the installation of the new handlers, so that it is neither lost nor fatal. A CPU fault
-/// still terminates the process.
+/// Blocks or unblocks the fatal signals.
+///
+/// After execve(2), the new program has no handlers until it installs them. A blocked signal that another
+/// process sends in that window stays pending, so it is neither lost nor fatal. A CPU fault still terminates
+/// the process.
 pub fn set_fatal_signals_blocked(blocked: bool) -> io::Result<()> {
     let how = if blocked {
         libc::SIG_BLOCK
@@ -116,9 +119,10 @@ extern "C" fn restart(signal: libc::c_int) {
         tv_sec: 0,
         tv_nsec: RESTART_DELAY_NS,
     };
-    // SAFETY: all calls are async-signal-safe, and the strings and arrays are never freed. In a forked child,
-    // or if `execve` fails, the signal's default action, restored by `SA_RESETHAND`, runs when the handler
-    // returns.
+    // SAFETY: all calls are async-signal-safe, and the strings and arrays are never freed.
+    //
+    // The handler returns if it runs in a forked child or if `execve` fails. `SA_RESETHAND` has restored the
+    // signal's default action, which then runs.
     unsafe {
         if libc::getpid() as u32 == HANDLER_PID.load(Ordering::SeqCst) {
             libc::nanosleep(&delay, ptr::null_mut());

@@ -11,8 +11,8 @@ use super::process::check_errno;
 
 /// Closes all descriptors numbered `first` or higher, except those in `keep`.
 ///
-/// This is meant for a newly forked child. Values inherited from the parent that own a closed descriptor must
-/// not be used or dropped afterwards.
+/// This is meant for a newly forked child. The child's copies of `File` and `OwnedFd` values may still refer
+/// to the closed descriptors, so it must not use or drop them afterwards.
 pub fn close_all_but(first: i32, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut keep: Vec<i32> = keep
         .iter()
@@ -50,7 +50,7 @@ pub fn take_inherited(number: i32) -> Option<OwnedFd> {
 /// Prepares for exec by duplicating each descriptor in `mappings` to its target number and closing all other
 /// descriptors from 3 up. Sources and targets may overlap, as in `[(5, 6), (6, 5)]`.
 ///
-/// As with [`close_all_but`], values that own other descriptors must not be used or dropped afterwards.
+/// Any `File` or `OwnedFd` whose descriptor is closed by this call must not be used or dropped afterwards.
 pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
     // Put the temporary copies above all target numbers, so that no copy is overwritten.
     let first_free = mappings.iter().map(|(_, number)| number + 1).fold(3, i32::max);
@@ -72,7 +72,8 @@ pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
 
 /// Marks all descriptors numbered `first` or higher as close-on-exec, including inherited ones.
 pub fn close_at_exec(first: i32) {
-    /// Upper bound for the fallback loop. Programs do not normally pass on higher descriptors.
+    /// If close_range(2) is unavailable, descriptors are marked one by one up to this number. Programs do not
+    /// normally pass on higher descriptors.
     const FALLBACK_FD_LIMIT: i32 = 4096;
     // SAFETY: the call takes only integer arguments and closes no descriptor yet.
     let result = unsafe {
@@ -126,9 +127,10 @@ fn close_between(from: i32, to: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Marks this process as non-dumpable until the next exec. Other processes then need `CAP_SYS_PTRACE`, in the
-/// user namespace in which this program was executed, to use ptrace or to access `/proc/PID/fd`, `root`,
-/// `exe` and `mem`. Does not fail in practice.
+/// Marks this process as non-dumpable until the next exec. Does not fail in practice.
+///
+/// Other processes then need `CAP_SYS_PTRACE` to trace it or to access its `/proc/PID/fd`, `root`, `exe` and
+/// `mem`. They need that capability in the user namespace in which this program was executed.
 pub fn set_non_dumpable() -> io::Result<()> {
     // SAFETY: the call takes only integer arguments.
     check_errno(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })

@@ -46,7 +46,7 @@ pub fn script_problem(head: &[u8]) -> Option<&'static str> {
         .split(|b| matches!(b, b' ' | b'\t'))
         .filter(|word| !word.is_empty());
     let name = words.next()?;
-    // With env(1), the program that is looked up is the argument.
+    // For a line such as `#!/usr/bin/env python`, the interpreter is the argument of env(1).
     let program = match name.ends_with(b"/env") {
         true => words.next_back().unwrap_or(name),
         false => name,
@@ -74,8 +74,8 @@ pub fn elf_loader(head: &[u8]) -> Option<Option<&[u8]>> {
             bytes.iter().rev().fold(0, add)
         })
     };
-    // The word size, the offsets of `e_phoff`, `e_phentsize` and `e_phnum` in the ELF header, and the offsets
-    // of `p_offset` and `p_filesz` in a program header.
+    // The values are, in order: the word size, the offsets of `e_phoff`, `e_phentsize` and `e_phnum` in the
+    // ELF header, and the offsets of `p_offset` and `p_filesz` in a program header.
     let (word, table, entry, count, name, length) = match is_64_bit {
         true => (8, 32, 54, 56, 8, 32),
         false => (4, 28, 42, 44, 4, 16),

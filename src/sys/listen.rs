@@ -169,12 +169,13 @@ mod tests {
         let free = tcp("127.0.0.1:0".parse().unwrap(), &options).unwrap();
         let address = listening_address(free.as_fd()).unwrap();
         drop(free);
-        // Bind to an explicit port, because the kernel keeps such a port after a shutdown.
+        // Bind to an explicit port number. The socket then keeps its port after shutdown(2), unlike with a
+        // port that the kernel chose.
         let fd = tcp(address, &options).unwrap();
         let number = fd.as_raw_fd();
         let other = "127.0.0.1:1".parse().unwrap();
         assert!(take_inherited(number, other, &options).is_none());
-        // A descriptor that was not taken over stays open for its original owner.
+        // The rejected `take_inherited` call has left the descriptor open, so it can still be shut down here.
         nix::sys::socket::shutdown(number, nix::sys::socket::Shutdown::Both).unwrap();
         assert!(TcpStream::connect(address).is_err());
         std::mem::forget(fd);

@@ -29,7 +29,7 @@ pub enum ListenerOwner {
 }
 
 /// Checks whether one of `candidate_pids` listens on `address` in the current network namespace. The PIDs
-/// must be those used by `proc`.
+/// must belong to the PID namespace of the `/proc` mount that `proc` reads.
 ///
 /// If several sockets match, the most specific bind address wins, as in the kernel.
 pub fn listener_owner(
@@ -72,8 +72,8 @@ pub fn listener_inodes(proc: &ProcReader, address: &SocketAddr) -> io::Result<Ve
     Ok(matching.into_iter().map(|(_, inode)| inode).collect())
 }
 
-/// Returns the addresses that the processes `pids` listen on. All of them must be in the network namespace of
-/// the first. Processes that cannot be inspected are skipped.
+/// Returns the addresses that the processes `pids` listen on. All processes must be in the same network
+/// namespace. Processes that cannot be inspected are skipped.
 pub fn addresses_of_processes(proc: &ProcReader, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
     let Some(first) = pids.first() else {
         return Ok(Vec::new());
@@ -108,7 +108,8 @@ pub fn addresses_on_port(proc: &ProcReader, port: u16) -> io::Result<Vec<SocketA
     Ok(addresses)
 }
 
-/// Appends the match rank and inode of each socket in `table` that listens on `address`.
+/// Finds the sockets in `table` that listen on `address`, and appends a rank and the inode of each to
+/// `matching`. A lower rank means a more specific bind address.
 fn collect_matching_listeners(
     table: File,
     address: &SocketAddr,
@@ -120,8 +121,9 @@ fn collect_matching_listeners(
     })
 }
 
-/// Calls `visit` with the address and inode of each listening socket in `table`. The kernel lists these
-/// sockets first, so reading stops before the possibly thousands of connections.
+/// Calls `visit` with the address and inode of each listening socket in `table`, which is `/proc/net/tcp` or
+/// `/proc/net/tcp6`. The kernel lists listening sockets first, so reading stops at the first connection.
+/// There may be thousands of connections.
 fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
     for line in BufReader::new(table).split(b'\n').skip(1) {
         let line = line?;
@@ -138,9 +140,10 @@ fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)
     Ok(())
 }
 
-/// Returns the UID that owns the established local TCP connection from `from` to `to`. Returns `None` if the
-/// connection is in another network namespace or has been closed. The kernel would show root as the owner of
-/// a closed connection.
+/// Returns the UID that owns the established local TCP connection from `from` to `to`.
+///
+/// Returns `None` if the connection is in another network namespace or has been closed. Closed connections
+/// are ignored because the kernel shows root as their owner.
 pub fn connection_uid(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let ends = [from, to].map(canonical);
@@ -204,8 +207,8 @@ pub fn has_socket_open(proc: &ProcReader, pid: u32, sockets: &[u64]) -> io::Resu
     for fd in at::list(dir.as_fd())? {
         match at::read_link(dir.as_fd(), &fd.name) {
             Ok(link) if is_match(link.as_bytes()) => return Ok(true),
-            // Listing the directory only requires the same user. Reading a link also requires all
-            // capabilities that the process has.
+            // Reading a link can be denied although listing the directory succeeded. Listing only requires
+            // the same user, but reading a link also requires all capabilities of the inspected process.
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(e),
             // The descriptor may have been closed in the meantime.
             _ => {}
@@ -214,9 +217,11 @@ pub fn has_socket_open(proc: &ProcReader, pid: u32, sockets: &[u64]) -> io::Resu
     Ok(false)
 }
 
-/// Returns whether process `pid` could own a socket. This is false for a process that has exited or is
-/// exiting, which can take long if it has much memory. It is also false for a forked child that has not
-/// called exec yet, which opens no sockets but inherits its parent's non-dumpable flag.
+/// Returns whether process `pid` could own a socket. Returns `false` in two cases:
+///
+/// * The process has exited or is exiting. Exiting can take a long time for a process with a lot of memory.
+/// * The process is a forked child that has not called exec yet. Such a child opens no sockets, but it
+///   inherits its parent's non-dumpable flag, which prevents inspection.
 fn may_own_sockets(proc: &mut ProcReader, pid: u32) -> bool {
     let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
     stat.is_some_and(|stat| stat.is_alive() && !stat.is_exiting && stat.has_executed)

@@ -186,7 +186,8 @@ mod tests {
         File::open(first.path()).unwrap().read_exact(&mut read).unwrap();
         assert_eq!(&read, b"xxxxxxxx");
         drop((first, second));
-        // Child processes of other tests hold copies of the descriptors until they exit.
+        // Wait for the loop device to be freed. Child processes of other tests may have inherited its
+        // descriptors, and hold them until they exit.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while find_existing(&file).unwrap().is_some() {
             assert!(std::time::Instant::now() < deadline, "it is still there");

@@ -20,9 +20,10 @@ pub fn release_unused() -> io::Result<()> {
     }
 }
 
-/// Lets malloc keep up to `bytes` of freed memory for reuse until `release_unused` is called. This helps
-/// programs that constantly allocate and free large buffers, whose pages the kernel would otherwise reclaim
-/// and zero each time.
+/// Lets malloc keep up to `bytes` of freed memory for reuse until `release_unused` is called.
+///
+/// This helps programs that constantly allocate and free large buffers. Otherwise the kernel would reclaim
+/// the pages on every free and zero them on every allocation.
 #[cfg(feature = "verwalter")]
 pub fn retain_freed(bytes: i32) {
     #[cfg(target_env = "gnu")]

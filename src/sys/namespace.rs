@@ -60,9 +60,9 @@ impl IdMap {
         self.0.len() <= 340 && self.to_string().len() < page
     }
 
-    /// Splits the ranges so that each lies within a single range of `parent`, the map of the parent
-    /// namespace. The kernel rejects other ranges with `EPERM`. IDs that `parent` does not map are left
-    /// unchanged.
+    /// Splits this map's ranges at the range boundaries of `parent`, the map of the parent namespace. The
+    /// kernel rejects a range with `EPERM` if it spans several of the parent's ranges. IDs that `parent` does
+    /// not map are left unchanged.
     pub fn split_by(&self, parent: &IdMap) -> IdMap {
         let mut lines = Vec::new();
         for m in &self.0 {

@@ -148,7 +148,8 @@ pub enum PollCondition<'a> {
     Changed(BorrowedFd<'a>),
 }
 
-/// Like [`wait`], but also waits for `conditions`. Their flags follow the flags of `fds` in the result.
+/// Waits like [`wait`] until one of `fds` is readable or one of `conditions` is met. The result has one
+/// readiness flag for each descriptor in `fds`, followed by one for each condition.
 pub fn wait_with_conditions<'a>(
     fds: &[BorrowedFd<'_>],
     conditions: impl IntoIterator<Item = PollCondition<'a>>,
@@ -193,8 +194,11 @@ pub fn has_hung_up(fd: BorrowedFd<'_>) -> bool {
     poll(&mut polls, Some(Instant::now())).unwrap_or(false)
 }
 
-/// Waits until a kernel pseudo-file signals with `POLLPRI` that it has changed since it was last read from
-/// the start. This works for `cgroup.events`, `memory.events` and `mountinfo`. Returns `false` on timeout.
+/// Waits until a kernel pseudo-file has changed since it was last read from the start. Returns `false` on
+/// timeout.
+///
+/// This works for files that signal changes with `POLLPRI`, such as `cgroup.events`, `memory.events` and
+/// `mountinfo`.
 pub fn wait_change(fd: BorrowedFd<'_>, deadline: Option<Instant>) -> io::Result<bool> {
     let mut polls = [libc::pollfd {
         fd: fd.as_raw_fd(),

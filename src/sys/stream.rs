@@ -15,9 +15,11 @@ pub fn set_nodelay(listener: &TcpListener) -> io::Result<()> {
     Ok(setsockopt(listener, sockopt::TcpNoDelay, &true)?)
 }
 
-/// Configures connections accepted afterwards for large responses. Packets are marked with DSCP AF11, so that
-/// QoS-aware queues let other traffic go first. The kernel buffers little unsent data, so the program can see
-/// which transfers are still in progress.
+/// Configures `listener` for sending large responses. The settings apply to connections that are accepted
+/// afterwards.
+///
+/// Packets are marked with DSCP AF11, so that QoS-aware queues let other traffic go first. The amount of
+/// unsent data in the kernel is limited, so that the program can see which transfers are still in progress.
 #[cfg(feature = "verwalter")]
 pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
     const AF11: i32 = 0x28;

@@ -57,9 +57,11 @@ pub fn size(fd: BorrowedFd<'_>) -> Option<(u16, u16)> {
     (r == 0 && size.ws_col > 0).then_some((size.ws_col, size.ws_row))
 }
 
-/// Enables packet mode on a pseudo-terminal master so that it reports settings changes (`TIOCPKT`, see
-/// ioctl_tty(2)). Every read then starts with a status byte, which is 0 before data and has `TIOCPKT_IOCTL`
-/// set after a program has changed the settings.
+/// Enables packet mode on a pseudo-terminal master, so that it reports changes to the terminal settings
+/// (`TIOCPKT`, see ioctl_tty(2)).
+///
+/// Every read then starts with a status byte. The byte is 0 if data follows. It has `TIOCPKT_IOCTL` set if a
+/// program has changed the settings.
 pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
     let mut settings = tcgetattr(master)?;
     settings.local_flags.insert(LocalFlags::EXTPROC);
@@ -72,8 +74,9 @@ pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
 /// Bit in the packet mode status byte that signals changed terminal settings.
 pub const TIOCPKT_IOCTL: u8 = 64;
 
-/// Copies the settings of the pseudo-terminal `from` to the real terminal `to` that it stands in for. `to`
-/// keeps its output processing (`OPOST`), because the pseudo-terminal passes output through unchanged.
+/// Copies the terminal settings from the pseudo-terminal `from` to the real terminal `to`, which displays its
+/// output. The output processing flag (`OPOST`) of `to` is kept, because the pseudo-terminal passes output
+/// through unchanged.
 pub fn copy_settings(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
     let output_processing = tcgetattr(to)?.output_flags & OutputFlags::OPOST;
     let mut settings = tcgetattr(from)?;

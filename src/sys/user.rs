@@ -127,8 +127,8 @@ pub fn parse_getsubids(text: &str) -> Vec<SubordinateIdRange> {
 fn parse_subid_range(text: &str) -> Option<SubordinateIdRange> {
     let (start, count) = text.split_once(':')?;
     let (start, count): (u32, u32) = (parse_digits(start)?, parse_digits(count)?);
-    // The kernel reserves ID 2^32-1 for "no ID". Clamp the range, because administrators who delegate all IDs
-    // include that one.
+    // Exclude ID 2^32-1 from the range, because the kernel reserves it for "no ID". Administrators who
+    // delegate all IDs include it in the range.
     let count = count.min(u32::MAX - start);
     (count > 0).then_some(SubordinateIdRange { start, count })
 }

@@ -1,12 +1,12 @@
-//! Limits on what Dockerfiles, `.env` files and Compose files expand to.
-//!
-//! Limiting the size of the input is not enough: 40 lines of `A=$A$A` describe a terabyte.
+//! Limits the size to which variables in Dockerfiles, `.env` files and Compose files can expand.
 
 use std::cell::Cell;
 
-/// Total bytes that one input may expand to. A Compose file with 2,000 services needs about a fifth of it.
+/// Maximum total size to which one input may expand. A Compose file with 2,000 services needs about a fifth
+/// of this limit.
 const MAX_EXPANDED_BYTES: usize = 32 << 20;
-/// Maximum depth of `${A:-${B:-…}}`. The parsers are recursive.
+/// Maximum nesting depth of variable references such as `${A:-${B:-…}}`. The limit is needed because the
+/// parsers are recursive.
 const MAX_NESTING: u32 = 64;
 
 /// Counts the bytes that the expansion of one input has produced.
@@ -30,7 +30,8 @@ impl ExpansionBudget {
     }
 }
 
-/// Returns the depth inside one more `${…}`, or an error if that is too deep.
+/// Returns `depth + 1` for entering a nested `${…}` expression. Fails if that exceeds the maximum nesting
+/// depth.
 pub fn nest(depth: u32) -> Result<u32, String> {
     match depth < MAX_NESTING {
         true => Ok(depth + 1),

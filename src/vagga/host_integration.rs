@@ -5,7 +5,7 @@
 //! | Setting | Passed as | Not passed if |
 //! |---|---|---|
 //! | proxies | lower-case environment variables, see [`proxies`] | `proxy-env-vars: false` |
-//! | trusted CA certificates | a file, and the environment variables that point to it | one of these variables is set otherwise, or the image has added certificates |
+//! | trusted CA certificates | a file, and the environment variables that point to it | one of these variables has another value, or the image has added certificates |
 //! | SSH agent | its socket | `SSH_AUTH_SOCK` is not passed on explicitly (programs could sign as the user) |
 //! | the caller's groups | unchanged, see [`ids`](super::ids) | |
 //! | Git directories outside the project | mounts, see [`repository`](super::repository) | |
@@ -87,14 +87,15 @@ pub fn add_certificates(ops: &mut Vec<MountOp>) {
             optional: true,
         },
     };
-    // Insert next to the symlinks of `/dev`, so that the entries of one directory stay together.
+    // Insert the operation next to those that create the symlinks in `/dev`, so that the operations for one
+    // directory stay together.
     let position = ops.iter().position(|op| matches!(op, MountOp::Symlink { .. }));
     ops.insert(position.unwrap_or(ops.len()), op);
 }
 
-/// Removes vagga's CA bundle variables if one of them is set to another value, or if the image has locally
-/// added certificates. In both cases the user manages certificates. The image must already be the root
-/// directory.
+/// Removes the environment variables that point to the host's CA bundle if the user manages certificates.
+/// That is the case if one of the variables has another value, or if the image has locally added
+/// certificates. Call this after the image has become the process's root directory.
 pub fn yield_to_custom_certificates(variables: &mut OsEnvironment) {
     let is_default = |value: &OsString| value == CA_BUNDLE_PATH;
     let mut set = CERTIFICATE_VARIABLES
@@ -117,8 +118,9 @@ pub fn yield_to_custom_certificates(variables: &mut OsEnvironment) {
     }
 }
 
-/// Returns the operations that mount the SSH agent's socket, if `passed` contains `SSH_AUTH_SOCK` with the
-/// caller's value. The variable is then changed to point to the mounted socket.
+/// Returns the operations that mount the SSH agent's socket into the container, and points `SSH_AUTH_SOCK` in
+/// `passed` to the mounted socket. Does nothing unless that variable has the value `caller`, which comes from
+/// the caller's environment.
 pub fn forward_ssh_agent(passed: &mut OsEnvironment, caller: Option<&OsStr>) -> Vec<MountOp> {
     let socket = passed.get_mut(OsStr::new(SSH_AGENT_VARIABLE));
     let Some(socket) = socket.filter(|socket| Some(socket.as_os_str()) == caller) else {

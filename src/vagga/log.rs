@@ -12,7 +12,7 @@ use crate::sys::tty;
 /// The crate's prefix in log targets. Users may omit it in `RUST_LOG`.
 const CRATE_PREFIX: &str = "orchestration::";
 
-/// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `ZSTD_LEVEL`, `TARGET` or
+/// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `LEVEL`, `TARGET` or
 /// `TARGET=LEVEL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LogFilter {

@@ -75,8 +75,8 @@ impl MaskedDirs {
         }
     }
 
-    /// Returns the mount operations that mask vagga's directories after the host directory `source` has been
-    /// mounted writable at `target`.
+    /// Returns the mount operations that hide vagga's own directories, such as `.vagga`, from a container.
+    /// They apply after the host directory `source` has been mounted writable at `target`.
     ///
     /// If `readable` is set, images, layers and caches are read-only instead of hidden.
     pub fn mount_ops(&self, source: &Path, target: &Path, readable: bool) -> Vec<MountOp> {
@@ -115,7 +115,8 @@ impl MaskedDirs {
         let in_storage_dir = self.storage_dirs.iter().any(|dir| source.starts_with(dir));
         let is_writable = |relative: &Path| {
             let first = relative.components().next().map(Component::as_os_str);
-            // Mounting all of `.vagga` is allowed, because the mask is applied to that mount.
+            // Mounting all of `.vagga` is allowed, because vagga's own entries are then hidden inside that
+            // mount.
             first.is_none_or(|first| {
                 first == VOLUMES_DIR || self.user_entries.iter().any(|entry| entry.name == first)
             })
@@ -163,8 +164,9 @@ fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option
     })
 }
 
-/// Returns the mount operations for a directory that contains only mount points and symlinks for
-/// `user_entries`. The directory is read-only, because files written to it would be lost.
+/// Returns the mount operations for a placeholder that covers one of vagga's own directories. The placeholder
+/// contains only mount points and symlinks for `user_entries`. It is read-only, because files written to it
+/// would be lost.
 fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -> Vec<MountOp> {
     let target = mount_point.to_path_buf();
     if user_entries.is_empty() {

@@ -44,7 +44,8 @@ impl ProgramInvocation {
                 search: args.first().is_some_and(|w| !w.contains('/')),
                 script_index: None,
             },
-            // The image's own command line is resolved earlier, while the run is planned.
+            // For `run: !Image`, the image's command line has already been resolved while the run was
+            // planned.
             RunSpec::Image(_) => ProgramInvocation {
                 argv: Vec::new(),
                 search: false,

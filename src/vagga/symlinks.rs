@@ -116,8 +116,8 @@ fn create_symlinks(
     Ok(())
 }
 
-/// Atomically replaces the symlink `name`. Works relative to the open directory `root`, even if its path has
-/// changed.
+/// Atomically replaces the symlink `name` with a symlink to `binary`. The name is resolved in the open
+/// directory `root`, so this works even if that directory has been moved.
 fn replace_symlink(root: &ConfinedRoot, name: &str, binary: &Path) -> io::Result<()> {
     let temporary = format!(".tmp.{}.{name}", std::process::id());
     match root.unlink(&temporary) {

@@ -54,8 +54,8 @@ impl DaemonErrorSubject {
         }
     }
 
-    /// Returns whether a new version could have caused the error. Only such errors are included in the count
-    /// that the leader receives, so only they can trigger a rollback.
+    /// Returns whether the rollout of a new application version could have caused this kind of error. A node
+    /// counts only such errors in its report to the leader, so only they can trigger a rollback.
     pub fn counts_against_rollout(self) -> bool {
         match self {
             Self::Cantal

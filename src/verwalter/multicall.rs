@@ -9,7 +9,8 @@ use crate::cli::{CliDefinition, CliOption, OptionValueKind};
 
 const NAME: &str = "verwalter";
 
-/// Programs that run as a dedicated subcommand. Each command of `verwalter_ctl` is also a subcommand.
+/// The programs that the `verwalter` executable can run as subcommands. In addition to these, every command
+/// of `verwalter_ctl` is a subcommand.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "plan",
@@ -91,7 +92,8 @@ fn command_index(overview: &CliDefinition<()>, args: &[OsString]) -> Option<usiz
             let is_command = overview.commands.iter().any(|command| word == command.name);
             return is_command.then_some(index);
         }
-        // `-n` takes a value only in subcommands. For the daemon it is --dry-run, and an option may follow.
+        // `-n` takes a value only in subcommands. For the daemon, `-n` means `--dry-run`, so the next
+        // argument is not its value if that argument is another option.
         let has_value = args.get(index + 1).is_some_and(|next| !is_option(next));
         let takes_value =
             |flag: &&CliOption<()>| matches!(flag.value, OptionValueKind::One(_)) && is_flag(flag, word);
@@ -112,8 +114,8 @@ fn run_command(args: &[OsString]) -> i32 {
         return run_ctl();
     }
     if name == "render" && requests_documentation(rest) {
-        // `render` has two forms. Print the help for `render ROLE` here. The renderer then prints the help
-        // for its own form.
+        // `verwalter render` is either the `verwalter_ctl` command `render ROLE` or the renderer
+        // `verwalter_render`. Print the help of the first here. The renderer prints its own help afterwards.
         let ctl = CliDefinition {
             name: NAME,
             manual: CliDefinition::<()>::new("", "").manual,
@@ -128,8 +130,9 @@ fn run_command(args: &[OsString]) -> i32 {
     }
 }
 
-/// Distinguishes `verwalter_ctl render ROLE` from `verwalter_render`, which takes a JSON object and shares no
-/// option with it.
+/// Returns whether the arguments of `verwalter render` are meant for `verwalter_ctl render ROLE`. Otherwise
+/// they are meant for `verwalter_render`, which takes a JSON object. The two programs have no option in
+/// common.
 fn has_role_argument(args: &[OsString]) -> bool {
     let is_for_renderer = |word: &OsString| {
         word.to_string_lossy().trim_start().starts_with('{')

@@ -24,8 +24,9 @@ fn corpus_dir() -> Option<PathBuf> {
     None
 }
 
-/// Copies the configuration's repository to `into` and renames the configuration to `vagga.yaml`, as was done
-/// when `oracle.json` was recorded. Returns the project directory.
+/// Copies the repository that contains a corpus configuration to `into`, and renames the configuration file
+/// to `vagga.yaml`. The expected results in `oracle.json` were recorded with the same layout. Returns the
+/// project directory.
 fn copy_project(corpus: &Path, key: &str, config: &str, into: &Path) -> PathBuf {
     let repository = key.split('/').next().unwrap_or(key);
     copy_tree(&corpus.join("vagga-yaml").join(repository), into);

@@ -29,8 +29,8 @@ for name, view in given["views"].items():
 /// Validates each JSON document against the schema and returns the paths of its errors. Returns `None` if
 /// `jsonschema` is not installed.
 fn validate_with_jsonschema(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
-    // Also try the system Python, because one from a version manager cannot import the distribution's
-    // packages.
+    // Also try the system's Python. A Python from a version manager cannot import packages that the Linux
+    // distribution has installed.
     let has_jsonschema = |python: &&str| {
         let mut import = Command::new(python);
         import.args(["-c", "import jsonschema"]).stderr(Stdio::null());

@@ -38,7 +38,8 @@ pub struct ExtractedNames {
     pub sets: Vec<ExposedNameSet>,
     /// All string literals, each paired with the [`tool`] that contains it.
     pub literals: BTreeSet<(&'static str, String)>,
-    /// The subset of `literals` that look like identifiers. Only these are recorded for a release.
+    /// The string literals that look like identifiers, such as routes and file names, rather than prose. Only
+    /// these literals are recorded in the list of names of a release.
     pub identifiers: BTreeSet<(&'static str, String)>,
 }
 
@@ -134,7 +135,8 @@ impl ExtractedNames {
             self.sets.push(metric_table(text, 2));
         }
         let is_foreign = FOREIGN_INTERFACES.iter().any(|dir| file.starts_with(dir));
-        // A single word is usually a message, except where metrics are defined.
+        // A literal that is a single word is usually part of a message. It only counts as a name in files
+        // that define metrics.
         let defines_metrics =
             file.starts_with("cantal/scan") || file.to_str().unwrap().ends_with("metrics.rs");
         if !is_foreign && is_identifier(text, defines_metrics) {
@@ -165,7 +167,8 @@ fn is_identifier(text: &str, allow_single_word: bool) -> bool {
     is_route || is_name && (has_separator || allow_single_word)
 }
 
-/// Replaces each `{name}` with `{}`, because format arguments change with the names of variables.
+/// Replaces each format placeholder such as `{name}` with `{}`, so that renaming a variable does not change
+/// the recorded string.
 fn without_arguments(text: &str) -> String {
     let parts = text
         .split('{')
@@ -173,7 +176,8 @@ fn without_arguments(text: &str) -> String {
     Vec::from_iter(parts).join("{}")
 }
 
-/// Recognizes the spellings of a flag, `["-f", "--follow"]`, and a route pattern, `["v1", "index", image]`.
+/// Returns the names in a list of string literals, if the list defines a flag or a route. Examples are the
+/// flag spellings `["-f", "--follow"]` and the route pattern `["v1", "index", image]`.
 fn literal_list(label: &str, bracket: char, tokens: &[SourceToken]) -> Option<ExposedNameSet> {
     let literals = tokens.iter().filter_map(|token| match token {
         Literal(text) => Some(text.clone()),
@@ -193,7 +197,8 @@ fn literal_list(label: &str, bracket: char, tokens: &[SourceToken]) -> Option<Ex
     }
 }
 
-/// Reads a table whose first `columns` columns are metric names.
+/// Extracts the metric names from `text`, a table of metric definitions. The names are in the first `columns`
+/// columns.
 fn metric_table(text: &str, columns: usize) -> ExposedNameSet {
     let row = |line: &str| {
         line.split_whitespace()

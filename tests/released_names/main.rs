@@ -26,7 +26,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::{fmt, fs};
 
-/// The `kind` of a line that records a single string literal. The label of such a line is the tool name.
+/// The kind of entry that records a single string literal in a release's list of names. The label of such an
+/// entry is the name of the tool.
 const LITERAL_KIND: &str = "literal";
 
 /// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a trailing
@@ -39,7 +40,7 @@ const PARSED_PHRASES: [(&str, &str); 12] = [
     ("lithos", "Cannot start {}*"),
     // A 0.10 follower recognizes an unreachable node by this text.
     ("verwalter", "does not answer"),
-    // cantal treats any other state of the schedule as a failure.
+    // cantal treats every schedule state that verwalter publishes as a failure, except this one.
     ("shared", "still at work"),
     // The instance states in lithos' metric files.
     ("shared", "not ready"),
@@ -77,14 +78,16 @@ impl ExposedNameSet {
     }
 
     fn covers(&self, released: &ExposedNameSet) -> bool {
-        // A `json!` object may be replaced by a struct.
+        // The names of a released `json!` object may now be provided by a struct instead.
         let has_kind = self.kind == released.kind || (self.kind == "struct" && released.kind == "json");
         has_kind && self.names.is_superset(&released.names)
     }
 
-    /// Returns `true` if each released set of this kind must match a distinct current set. Without this rule,
-    /// a renamed field would go unnoticed whenever another type has the same fields. Repeated `json!` objects
-    /// may be merged.
+    /// Returns `true` if two released name sets of this kind may not both match the same set in the current
+    /// source.
+    ///
+    /// Without this rule, a renamed field would go unnoticed whenever another type has the same fields. The
+    /// rule does not apply to `json!` objects, because repeated objects may be merged into one.
     fn needs_distinct_match(&self) -> bool {
         ["struct", "enum", "config", "flag", "graphql"].contains(&self.kind.as_str())
     }
@@ -101,14 +104,15 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released_names")
 }
 
-/// Returns `true` if `tool` still has a matching string literal. Code may move between a tool and the shared
-/// modules.
+/// Returns `true` if `matches` accepts a string literal in the current source of `tool`. Literals in the
+/// shared modules count too, because code may move between a tool and those modules.
 fn has_literal(tool: &str, matches: impl Fn(&str) -> bool) -> bool {
     let mut literals = CURRENT_NAMES.literals.iter();
     literals.any(|(owner, text)| matches(text) && (*owner == tool || *owner == "shared" || tool == "shared"))
 }
 
-/// Assigns distinct current sets to released sets, by maximum bipartite matching.
+/// Matches each name set of an earlier release to a different name set in the current source, using maximum
+/// bipartite matching.
 struct NameSetMatcher<'a> {
     current: &'a [ExposedNameSet],
     owners: Vec<Option<&'a ExposedNameSet>>,
@@ -129,7 +133,7 @@ impl<'a> NameSetMatcher<'a> {
     }
 }
 
-/// Describes each released set that `current` does not provide.
+/// Returns one message for each name set of an earlier release that has no match among the `current` sets.
 fn missing_sets(released: &[ExposedNameSet], current: &[ExposedNameSet]) -> Vec<String> {
     let mut matching = NameSetMatcher {
         current,

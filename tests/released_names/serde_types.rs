@@ -151,8 +151,8 @@ pub fn derived(tokens: &[SourceToken]) -> Vec<ExposedNameSet> {
     found
 }
 
-/// Extracts the configuration keys from the input of one `keys!` call. These keys are the Rust names,
-/// regardless of serde attributes.
+/// Extracts the configuration keys from the input of one `keys!` macro call. Each key is named after its Rust
+/// field, and serde attributes do not affect it.
 pub fn configuration(tokens: &[SourceToken]) -> Option<ExposedNameSet> {
     let first_word = |item: &[SourceToken]| match SerdeAttributes::parse(item).1 {
         [Word(name), ..] => Some(name.clone()),

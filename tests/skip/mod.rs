@@ -15,7 +15,7 @@ pub fn skip(reason: &str) {
             .append(true)
             .open(path)
             .and_then(|mut file| file.write_all(format!("{test}\t{reason}\n").as_bytes())),
-        // The harness would hide the output of `eprintln!`.
+        // Write to standard error directly, because the test harness would hide the output of `eprintln!`.
         None => writeln!(stderr(), "SKIPPED {test}: {reason}"),
     };
     written.expect("cannot record the skipped test");

@@ -32,8 +32,8 @@ fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
     }
 }
 
-/// Returns the paths, without extension, of the test modules that `file` declares with `#[cfg(test)] mod
-/// name;`.
+/// Finds the test modules that `file` declares with `#[cfg(test)] mod name;`, and returns their paths without
+/// the `.rs` extension.
 fn test_modules(file: &Path) -> Vec<PathBuf> {
     let text = fs::read_to_string(file).unwrap();
     let module_dir = match file.file_stem().unwrap().to_str() {

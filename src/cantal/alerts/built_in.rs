@@ -79,8 +79,8 @@ pub struct AlertInputs<'a> {
 pub struct BuiltInAlertChecks {
     /// The kernel's OOM kill counter at the previous scan.
     oom_kills: Option<u64>,
-    /// True if the clock has been synchronized at some point. A virtual machine that never ran NTP may get
-    /// its time from the hypervisor, so it raises no alert.
+    /// True if the clock has been synchronized at some point. A clock that was never synchronized raises no
+    /// alert, because a virtual machine without NTP may get its time from the hypervisor.
     was_synchronized: bool,
     /// For each unhealthy service, the PID of the supervisor that reported the problem.
     supervisors: BTreeMap<SeriesKey, u32>,
@@ -88,8 +88,8 @@ pub struct BuiltInAlertChecks {
     has_seen_instances: bool,
 }
 
-/// Creates a built-in alert. `delays` holds the minutes for which the condition must be true before the alert
-/// fires, and false before it is resolved.
+/// Creates a built-in alert. `delays` holds two durations in minutes. The first is how long the condition
+/// must be true before the alert fires. The second is how long it must be false before the alert is resolved.
 fn built_in_alert(
     rule: &str,
     key: &[(&str, &str)],
@@ -117,9 +117,10 @@ pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
     built_in_alert(RULES_LOAD_FAILED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
-/// Returns true if a restarted agent can detect `alert` again.
+/// Returns true if a restarted agent can detect the problem behind `alert` again.
 ///
-/// Some checks detect a change from an earlier state. Restoring their alerts would resolve them by mistake.
+/// Some checks compare against an earlier state, which a restart loses. If their alerts were restored, the
+/// restarted agent would find no problem and would wrongly resolve them.
 pub(super) fn is_detectable_after_restart(alert: &MonitoringAlert) -> bool {
     !alert.is_built_in
         || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
@@ -224,8 +225,8 @@ impl BuiltInAlertChecks {
             .iter_mut()
             .for_each(|alert| alert.program_key = Some(alert.key.clone()));
         self.has_seen_instances |= !services.is_empty();
-        // The `instances-missing` alert also names the affected roles, so it suppresses `lithos-down` for the
-        // same incident.
+        // Do not raise `lithos-down` if `instances-missing` already reports the same incident.
+        // `instances-missing` is more useful, because it names the affected roles.
         let is_reported = evaluation
             .triggered
             .iter()
@@ -343,7 +344,8 @@ fn check_instances(service: &str, instances: &[(InstanceStateMetric, u64)]) -> [
 }
 
 fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
-    // Image transfers can take a long time, whereas a failed attempt is retried soon.
+    // A schedule that is still being applied may be waiting for a slow image transfer, so alert late. A
+    // failed attempt is retried soon, so alert early if the failure persists.
     let (severity, delay_minutes) = if state.text == schedule::IN_PROGRESS_TEXT {
         (Warning, 15)
     } else {

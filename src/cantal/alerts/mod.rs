@@ -74,8 +74,8 @@ pub struct MonitoringAlert {
     fire_after_ms: u64,
     #[serde(skip)]
     resolve_after_ms: u64,
-    /// For an alert about an application, the key that a process must report again before the alert can be
-    /// resolved.
+    /// For an alert about an application, the series key that identifies the metric across restarts of that
+    /// application. The alert is resolved only after a process reports this metric again.
     #[serde(skip)]
     program_key: Option<SeriesKey>,
 }
@@ -125,8 +125,8 @@ impl MonitoringAlert {
 #[derive(Debug, Default)]
 struct AlertEvaluation {
     triggered: Vec<MonitoringAlert>,
-    /// The rule and program key of every value that a program reported, whether or not the value triggered an
-    /// alert.
+    /// The rule name and process-independent series key of every value that an application reported, whether
+    /// or not the value triggered an alert.
     reported: BTreeSet<(String, SeriesKey)>,
 }
 

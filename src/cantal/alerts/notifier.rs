@@ -114,7 +114,7 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::monotonic;
 
-    /// Ticks until all commands have exited, and returns the warnings.
+    /// Calls `tick` until all notification commands have exited, and returns the warnings.
     fn run_to_completion(commands: &mut AlertNotifier, now: u64) -> Vec<String> {
         let (deadline, mut warnings) = (monotonic::millis() + 60_000, Vec::new());
         while !commands.running.is_empty() || !commands.queued.is_empty() {

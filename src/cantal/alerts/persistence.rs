@@ -1,5 +1,5 @@
-//! Saves firing alerts as JSON. After a restart, the agent does not notify about them again, but still
-//! reports when they are resolved.
+//! Saves firing alerts as JSON, so that they survive a restart of the agent. The restarted agent does not
+//! repeat their "firing" notifications, but still sends the "resolved" notifications.
 
 use std::collections::BTreeMap;
 

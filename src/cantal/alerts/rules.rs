@@ -15,8 +15,8 @@ use crate::config::suggest::closest;
 const RATE_WINDOW_SCANS: usize = 6;
 /// A series whose latest sample is more than this many scans old is considered gone.
 const MAX_SAMPLE_AGE_SCANS: u64 = 5;
-/// Upper limit on the time for which a value must be healthy before its alert is resolved. Below this limit,
-/// the rule's `after` duration is used.
+/// Upper limit on the time for which a value must be healthy before its alert is resolved. The actual delay
+/// is the rule's `after` duration or this limit, whichever is shorter.
 const MAX_RESOLVE_DELAY_MS: u64 = 300_000;
 
 /// Minimum time for which a series must be missing before an alert fires. The agent needs several scans to
@@ -85,8 +85,8 @@ pub fn format_labels(key: &SeriesKey) -> String {
     names.join(" ")
 }
 
-/// Returns `key` without its `pid` label, which identifies an application metric across restarts. Returns
-/// `None` if no application publishes the series.
+/// Returns `key` without its `pid` label. The result identifies an application metric across restarts of the
+/// application. Returns `None` if the series is not an application metric.
 fn program_key(key: &SeriesKey) -> Option<SeriesKey> {
     let is_published = key.get("pid").is_some() && (key.get("group").or(key.get("state"))).is_some();
     is_published.then(|| SeriesKey::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))

@@ -10,10 +10,11 @@ use crate::cantal::events::MonitoringEvent;
 use crate::cantal::gossip::PeerStatusChange;
 use crate::cantal::history::SeriesKey;
 
-/// Time after an alert starts during which this node may take over its notification.
+/// Time after the start of an unreachable-node alert during which this node sends the notification if it
+/// becomes the cluster's notifier.
 ///
-/// The node that was responsible may have died before sending the notification. It counts as alive for up to
-/// 20 s more, so its successor finds out within this window.
+/// The previous notifier may have died before it sent the notification. A dead node still counts as alive for
+/// up to 20 s, so its successor takes over within this window.
 const NOTIFIER_FAILOVER_WINDOW_MS: u64 = 23_000;
 
 /// Lifetime of an unreachable-node alert that was restored from the previous run. It matches the time for
@@ -89,8 +90,9 @@ impl UnreachableNodeAlerts {
                 };
                 self.alerts.entry(name.clone()).or_insert((alert, false));
             } else if let Some((alert, true)) = self.alerts.remove(name) {
-                // The node that sent the "firing" notification also sends "resolved", because the recovered
-                // node may now be the notifier.
+                // The node that sent the "firing" notification also sends the "resolved" notification. The
+                // current notifier cannot be relied on for this, because that role may have passed to the
+                // recovered node.
                 notifications.push(MonitoringAlert {
                     is_firing: false,
                     text,

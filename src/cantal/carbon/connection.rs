@@ -30,7 +30,8 @@ pub struct CarbonConnection {
     send_buffer: Vec<u8>,
     /// Delay before the next connection attempt.
     backoff_ms: u64,
-    /// The `getent` process, if any, that is resolving the host name again for an open connection.
+    /// The running `getent` process, if any. It resolves the host name again while the connection is open, to
+    /// detect an address change.
     recheck: Option<Child>,
     next_recheck: u64,
 }

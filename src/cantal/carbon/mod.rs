@@ -22,8 +22,8 @@ use super::history::MetricHistory;
 use crate::cluster::ClockReading;
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
-/// Data written within this time before a connection broke may have been lost, so it is sent again. carbon
-/// tolerates duplicate values.
+/// When a connection breaks, the data written during this preceding period may have been lost and is sent
+/// again. carbon tolerates duplicate values.
 const RESEND_WINDOW_MS: u64 = 40_000;
 
 /// Exports metrics to all configured carbon servers.
@@ -40,7 +40,8 @@ struct CarbonDestination {
     file: PathBuf,
     config: CarbonConfig,
     connection: CarbonConnection,
-    /// Index of the last interval that was written, counted from the Unix epoch.
+    /// Index of the last export interval that was written to the connection. Intervals are numbered from the
+    /// Unix epoch.
     last_written: u64,
     /// The monotonic time of each recent write, with the value of `last_written` before that write.
     recent_writes: VecDeque<(u64, u64)>,
@@ -95,7 +96,8 @@ impl CarbonExporter {
         warnings
     }
 
-    /// Creates a destination that starts at the current interval, or resumes where `old` stopped.
+    /// Creates a carbon destination. The export resumes where the previous destination `old` stopped, or
+    /// starts at the current interval if `old` is `None`.
     fn create_destination(
         &mut self,
         file: PathBuf,
@@ -204,8 +206,8 @@ impl CarbonDestination {
         })
     }
 
-    /// Finds the first interval after `last_written` that has samples. Returns its index, its range of scans
-    /// and its Unix time in seconds.
+    /// Finds the first export interval after `last_written` that has samples. Returns the interval's index,
+    /// its range of scans and its Unix time in seconds.
     fn next_interval(
         &self,
         history: &MetricHistory,
@@ -221,7 +223,7 @@ impl CarbonDestination {
             .take(scan_count.saturating_sub(1))
             .take_while(|(_, at)| interval_index(*at) > self.last_written)
             .last()?;
-        // Shorten the interval by 10% to allow for jitter in the scan times.
+        // Look back only 90% of an interval for the baseline scan, to allow for jitter in the scan times.
         let window_start = at.saturating_sub_unsigned(interval - interval / 10);
         let older = || history.times().enumerate().skip(newest + 1);
         let (oldest, before) = older()

@@ -27,8 +27,8 @@ const PROCESS_METRICS: [(&str, &str); 8] = [
     ("write_bytes", "write_bps"),
 ];
 
-/// Labels whose values are appended to the carbon name of a node metric. The CPU number is not among them, so
-/// per-CPU series are summed.
+/// Labels whose values are appended to the carbon name of a node metric. The label with the CPU number is not
+/// in this list, so per-CPU series are summed.
 const NAME_SUFFIX_LABELS: [&str; 10] = [
     "device",
     "interface",

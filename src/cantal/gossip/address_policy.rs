@@ -4,9 +4,12 @@
 //! images. None of this traffic is encrypted, and an outage of a private link must not move it to the
 //! internet.
 //!
-//! With `--network`, only addresses in those subnets are used. Without it, a peer that has responded at a private address is pinned:
-//! its public addresses are no longer probed or accepted. Pins are per peer because a cluster that spans sites uses private addresses
-//! within a site and public addresses between sites. They are keyed by machine id because two sites may use the same private range.
+//! With `--network`, only addresses in the given subnets are used.
+//!
+//! Without `--network`, a peer that has responded at a private address is *pinned*: its public addresses are
+//! no longer probed or accepted. Each peer is pinned separately, because a cluster that spans sites uses
+//! private addresses within a site and public addresses between sites. Pins are keyed by machine ID, because
+//! two sites may use the same private range.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -37,7 +40,8 @@ impl PeerAddressPolicy {
 
     /// Records that `peer` has responded to a ping at `address`.
     pub fn record_response(&mut self, peer: MachineId, address: SocketAddr) {
-        // If the evicted peer still exists, its next response pins it again.
+        // If the set of pinned peers is full, evict one. An evicted peer that still exists is pinned again by
+        // its next response.
         if !is_public(address.ip()) && self.pinned.insert(peer) && self.pinned.len() > MAX_PEERS {
             self.pinned.pop_first();
         }

@@ -25,8 +25,8 @@ impl GossipPacket {
         }
     }
 
-    /// Checks that a decodable packet survives an encode and decode round trip, except for shared peers that
-    /// do not fit. Used for fuzzing.
+    /// Fuzzing check: if `bytes` is a valid packet, verifies that encoding and decoding it again gives the
+    /// same packet. Only the shared peers that do not fit into the encoded packet may be missing.
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn check(bytes: &[u8]) {

@@ -76,8 +76,8 @@ impl GossipProtocol {
         }
     }
 
-    /// Removes a peer that is down and clears its private-address pin, because the peer may rejoin from
-    /// another site.
+    /// Removes a peer that is down. Also allows the peer's public addresses again, because the peer may
+    /// rejoin from another site.
     pub(super) fn remove_peer(&mut self, id: &MachineId, now: ClockReading) {
         self.peers.remove(id, now.monotonic);
         if self.peers.get_mut(id).is_none() {

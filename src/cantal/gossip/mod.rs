@@ -12,8 +12,10 @@
 //! | a tick, once a second | peers last pinged 8 s ago are pinged again; unresponsive peers are pinged every 2 s, with backoff |
 //!
 //! Only confirmed peers receive the peer list, so a spoofed source address cannot be used for traffic
-//! amplification. A peer's timestamps are compared only with that peer's own clock: the age of a relayed
-//! report is its age when the packet was sent.
+//! amplification.
+//!
+//! A peer's timestamps are compared only with that peer's own clock. The age of a relayed report is therefore
+//! its age at the time when the packet was sent.
 
 mod address_policy;
 mod decode;
@@ -106,8 +108,8 @@ pub struct GossipProtocol {
 }
 
 impl GossipProtocol {
-    /// Creates the protocol state with no known peers. `seed` determines which peers are shared in each
-    /// packet.
+    /// Creates the protocol state with no known peers. `seed` initializes the random choice of the peers that
+    /// each outgoing packet describes.
     pub fn new(identity: GossipIdentity, seed: u64, now: ClockReading) -> GossipProtocol {
         GossipProtocol {
             identity,
@@ -263,8 +265,9 @@ impl GossipProtocol {
             self.policy.record_response(packet.sender.id, from);
         }
         let is_confirmed = self.update_sender(from, &packet, now);
-        // Drop any public address that an earlier release saved for a pinned peer, because it would be
-        // retried forever.
+        // Stop pinging any address of the sender that the address policy rejects. An earlier release may have
+        // saved a public address for a peer that is now pinned to private addresses, and that address would
+        // be retried forever.
         for address in &packet.sender.addresses {
             if !self.policy.allows(&packet.sender.id, address) {
                 self.pending_addresses.remove(address);
@@ -337,7 +340,8 @@ impl GossipProtocol {
                         at: now.monotonic,
                         rtt_ms,
                     });
-                    // The peer read its clock at some time between the ping and the pong.
+                    // The peer read its clock at some time between our ping and the arrival of its pong. Use
+                    // the local time in that range that gives the smallest offset.
                     let local_time = peer_time.clamp(now.wall.saturating_sub(rtt_ms), now.wall);
                     peer.clock_offset_ms = i64::try_from(i128::from(peer_time) - i128::from(local_time)).ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
@@ -395,7 +399,8 @@ impl GossipProtocol {
             .primary
             .filter(|address| is_remote_address(address, local_addresses))
         {
-            // Without a primary address, verwalter would reply to whichever address the peer sends from.
+            // Replace a forbidden primary address with an allowed one instead of leaving it unset. Without a
+            // primary address, verwalter would reply to whichever address the peer sends from.
             Some(primary) if !is_allowed(&primary) => addresses.first().copied(),
             primary => primary,
         };
@@ -480,8 +485,8 @@ fn filter_remote_addresses(addresses: &[SocketAddr], local_addresses: &[SocketAd
     usable.copied().collect()
 }
 
-/// Returns true if `address`, as announced for another node, can reach that node and is not one of this
-/// node's addresses.
+/// Returns true if `address`, which was announced for another node, is usable for reaching that node. This
+/// node's own addresses are rejected.
 fn is_remote_address(address: &SocketAddr, local_addresses: &[SocketAddr]) -> bool {
     // Another node's loopback address would reach this node, unless the whole cluster runs on this host.
     let is_local = local_addresses.iter().any(|address| address.ip().is_loopback());

@@ -16,8 +16,8 @@ use crate::cluster::MachineId;
 
 /// Maximum size of a received packet.
 pub const MAX_PACKET_BYTES: usize = 8192;
-/// Size limit up to which shared peers are added to a packet. A packet of this size fits one Ethernet frame
-/// and is not fragmented.
+/// Information about other peers is added to a packet only while the packet stays within this size. A packet
+/// of this size fits into one Ethernet frame and is not fragmented.
 const TARGET_PACKET_BYTES: usize = 1400;
 /// Maximum number of addresses per node.
 pub const MAX_ADDRESSES: usize = 16;
@@ -92,7 +92,8 @@ pub struct RelayedPeerInfo {
     pub host: Option<String>,
     /// The name under which browsers reach the peer.
     pub name: Option<String>,
-    /// The time, by the sender's clock, and contents of the peer's latest status report.
+    /// The peer's latest status report, paired with the time of that report according to the clock of the
+    /// packet's sender.
     pub report: Option<(u64, GossipStatusReport)>,
     /// The time of the sender's latest round-trip measurement to the peer, and the round-trip time in
     /// milliseconds.

@@ -13,24 +13,26 @@ pub const MAX_PEERS: usize = 5000;
 /// Time without a direct packet after which a peer no longer counts as alive and its other addresses are
 /// tried.
 pub const LIVENESS_TIMEOUT_MS: u64 = 20_000;
-/// Time without a direct packet after which a peer that other nodes still reach counts as partitioned from
-/// this node.
+/// A peer counts as partitioned from this node if it has sent no direct packet for this long while other
+/// nodes still reach it.
 const PARTITION_TIMEOUT_MS: u64 = 60_000;
-/// Time without any report after which a peer is no longer shared with other nodes.
+/// A peer is no longer included in packets to other nodes if there has been no report from it for this long.
 const SHARE_EXPIRY_MS: u64 = 3_600_000;
 /// Time without any report after which a peer is removed from the table.
 const PEER_EXPIRY_MS: u64 = 48 * 3_600_000;
-/// Interval between pings to a responsive peer. It leaves a margin below the guaranteed interval of 10 s.
+/// Interval between pings to a responsive peer. Each peer is guaranteed a ping every 10 s, and this shorter
+/// interval leaves a safety margin.
 const PROBE_INTERVAL_MS: u64 = 8_000;
 /// Minimum and maximum interval between pings to an unresponsive peer.
 const UNRESPONSIVE_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 60_000);
-/// Minimum and maximum interval between pings to a peer that has left. A returning peer is rediscovered
-/// within half the time that it was away.
+/// Minimum and maximum interval between pings to a peer that has left the cluster. Within these limits, the
+/// interval is half the time for which the peer has been away.
 const DEPARTED_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 600_000);
-/// While a peer is reached at a public address, one probe in this many tries its private route instead.
+/// While this node reaches a peer at a public address, one in this many pings goes to the peer's private
+/// address instead.
 const PRIVATE_ROUTE_PERIOD: u64 = 8;
-/// A relayed report replaces the stored report only if it is newer by this margin. Otherwise, network latency
-/// would make an old report look newer with each hop.
+/// A status report that another node relays replaces the stored report only if it is newer by this margin.
+/// Otherwise, network latency would make an old report look newer with each hop.
 const RELAYED_REPORT_MARGIN_MS: u64 = 2_000;
 
 /// A ping that this node has sent to a peer.
@@ -88,8 +90,9 @@ pub struct GossipPeer {
     pub roundtrip: Option<RoundTripSample>,
     /// The latest round-trip time that another node measured to the peer.
     pub relayed_roundtrip: Option<RoundTripSample>,
-    /// The smallest offset of the peer's clock that is consistent with its last pong. A positive value means
-    /// that the peer is ahead.
+    /// The offset of the peer's clock from this node's clock. Network latency makes the offset uncertain, so
+    /// this is the smallest offset that is consistent with the peer's last pong. A positive value means that
+    /// the peer is ahead.
     pub clock_offset_ms: Option<i64>,
     /// True if the peer's last packet announced its departure.
     pub has_left: bool,
@@ -154,11 +157,11 @@ impl GossipPeer {
         self.roundtrip.is_some()
     }
 
-    /// Returns the peer's status, or `None` if it has never sent a packet or only this node has briefly lost
-    /// contact.
+    /// Returns the peer's status. Returns `None` if the peer has never sent a packet, or if this node has
+    /// briefly lost contact while other nodes still reach the peer.
     ///
-    /// Packets can be lost, so a peer counts as unreachable only if no other node reports it either. That is
-    /// stronger evidence than an indirect probe.
+    /// Packets can be lost, so a peer counts as unreachable only if no other node has a recent report from it
+    /// either. This is stronger evidence than asking another node to probe the peer.
     fn status(&self, now: u64) -> Option<PeerStatusChange> {
         match self.last_seen {
             None => None,
@@ -189,8 +192,8 @@ impl GossipPeer {
                 (idle_ms / 2).clamp(DEPARTED_PROBE_INTERVAL_MS.0, DEPARTED_PROBE_INTERVAL_MS.1)
             }
             true => PROBE_INTERVAL_MS,
-            // A spoofed source address makes this node ping a third party, so back off faster for peers that
-            // have never responded.
+            // A packet with a spoofed source address makes this node ping a third party. To limit that
+            // traffic, back off faster for peers that have never responded.
             false => (idle_ms / if self.has_responded() { 8 } else { 2 })
                 .clamp(UNRESPONSIVE_PROBE_INTERVAL_MS.0, UNRESPONSIVE_PROBE_INTERVAL_MS.1),
         };

@@ -73,7 +73,9 @@ impl GossipProtocol {
         for id in self.peers.due_for_probe(now.monotonic, MAX_PROBES_PER_TICK) {
             let peer = self.peers.get_mut(&id);
             let to = peer.as_ref().and_then(|peer| {
-                // A node that has just joined has no pins yet, so it tries a public address only if the cluster already uses one.
+                // Try a public address only if the cluster already uses one for this peer, or if `--network`
+                // decides which addresses are allowed. A node that has just joined does not know yet which
+                // peers are reachable privately.
                 let may_try_public = peer.uses_public_address || !self.policy.networks.is_empty();
                 peer.next_address(now.monotonic, |address| {
                     self.policy.allows(&id, address) && (may_try_public || !is_public(address.ip()))

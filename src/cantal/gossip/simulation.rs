@@ -37,7 +37,7 @@ struct SimulatedGossipCluster {
     /// On average, one in this many packets is dropped.
     drop_one_in: u64,
     rng: SeededRng,
-    /// The argument to `address` that gives each node's current address.
+    /// For each node, the index to pass to the `address` function to get the node's current address.
     address_indexes: Vec<usize>,
     /// Pairs of nodes that cannot reach each other.
     broken_links: Vec<(usize, usize)>,

@@ -1,7 +1,7 @@
 //! A FIFO byte queue made of fixed-size blocks.
 //!
-//! Any series can reuse a block that another series has freed. Buffers that grow by reallocation would
-//! fragment the heap and use about 50% more memory.
+//! Because all blocks have the same size, any metric series can reuse a block that another series has freed.
+//! Buffers that grow by reallocation would fragment the heap and use about 50% more memory.
 
 /// Size of a block. Together with the allocator's overhead, a block takes 256 bytes.
 const BLOCK_BYTES: usize = 248;

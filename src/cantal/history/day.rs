@@ -80,8 +80,8 @@ fn round_float_noise(sum: f64) -> f64 {
 /// The 30-second buckets of one series.
 #[derive(Debug)]
 pub(super) struct DownsampledSeries {
-    /// One column (last values) for a counter. Four columns (sums, minimums, maximums, sample counts) for a
-    /// gauge.
+    /// The bucket values, stored as one compressed column per statistic. A counter has one column: the last
+    /// values. A gauge has four: the sums, minimums, maximums and sample counts.
     pub(super) samples: Vec<CompressedSamples>,
     /// Sequence number of the last bucket that has data.
     pub(super) last_bucket: u64,
@@ -89,7 +89,8 @@ pub(super) struct DownsampledSeries {
 }
 
 impl DownsampledSeries {
-    /// Returns the memory usage in bytes, including the entry in the hash map, which may be half empty.
+    /// Returns the memory usage of the series in bytes. This includes the series' entry in the hash map, and
+    /// allows for the map being half empty.
     fn size(&self) -> usize {
         let samples = self.samples.iter();
         let samples_size: usize = samples

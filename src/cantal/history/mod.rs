@@ -112,8 +112,8 @@ pub struct MetricHistory {
     scan_times: VecDeque<i64>,
     /// Number of the current scan, starting at 1.
     scan_number: u64,
-    /// The series table. Each entry holds the number of the scan in which it was allocated, so that reuse can
-    /// be detected.
+    /// All series, addressed by index. Each entry also holds the number of the scan in which it was
+    /// allocated, so that a cached index can detect that the entry was reused for another series.
     series: Vec<(u64, Option<StoredSeries>)>,
     free_indexes: Vec<u32>,
     index_by_key: HashMap<Rc<[u8]>, u32>,
@@ -168,8 +168,8 @@ impl MetricHistory {
             self.scan_times.pop_front();
         }
         self.trim_expired();
-        // Check the series count only every fourth scan, because eviction frees nothing if all series are
-        // active.
+        // Check the number of series only on every fourth scan. If all series are active, eviction frees
+        // nothing and would waste time on every scan.
         if self.memory_bytes() > self.limits.max_bytes
             || (self.scan_number % 4 == 0 && !self.has_spare_capacity())
         {
@@ -196,11 +196,12 @@ impl MetricHistory {
         self.index_by_key.len() <= self.limits.max_series / 8 * 7
     }
 
-    /// Evicts data until the history is within its limits, one class at a time and starting with per-process
-    /// metrics.
+    /// Evicts data until the history is within its limits. The eviction classes are processed in order,
+    /// starting with per-process metrics.
     ///
-    /// Inactive series are removed first, if their last sample lies in the older half of the period since the
-    /// oldest one ended. If memory is still over the limit, the remaining series lose the older half of their
+    /// Within a class, inactive series are removed first. The cutoff is halfway between the oldest last
+    /// sample of any inactive series and the present, and series that ended before the cutoff are removed. If
+    /// memory usage is still over the limit, the remaining series of the class lose the older half of their
     /// samples.
     fn evict(&mut self) {
         for class in [
@@ -284,8 +285,9 @@ impl MetricHistory {
         self.key_buffer = buffer;
     }
 
-    /// Records a value like `record`, but calls `key` only if `slot` does not point to an existing series. A
-    /// slot must always be used with the same key.
+    /// Records a value for the current scan, using `slot` to cache the location of the series. `key` is
+    /// called only if `slot` does not point to an existing series. A slot must always be used with the same
+    /// key.
     pub fn record_cached(
         &mut self,
         slot: &mut CachedSeriesIndex,
@@ -346,7 +348,8 @@ impl MetricHistory {
         matches!(self.series.get(index as usize), Some((current_generation, Some(_))) if *current_generation == generation)
     }
 
-    /// Returns the table index of the series `key`, or `None` if the series limit has been reached.
+    /// Returns the table index of the series `key`, creating the series if necessary. Returns `None` if the
+    /// series is new and the series limit has been reached.
     ///
     /// A new series starts with the given value and shares the allocation of `key` if possible.
     fn find_or_create(
@@ -355,7 +358,8 @@ impl MetricHistory {
         kind: SampleKind,
         bits: u64,
     ) -> Option<u32> {
-        // Series are usually recorded in the same order in every scan.
+        // Series are usually recorded in the same order in every scan, so try the predicted index before
+        // looking up the key.
         let predicted = self.predicted_index;
         self.predicted_index += 1;
         let predicted_series = self

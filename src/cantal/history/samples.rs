@@ -39,7 +39,8 @@ const MAX_GAP_LENGTH: u64 = 56;
 /// Magnitude above which an `f64` cannot resolve thousandths.
 const MAX_SCALABLE_FLOAT: f64 = 9e12;
 
-/// State of the delta codec at one sample: the raw bits, and the integer that the next delta is relative to.
+/// State of the delta encoder or decoder at one sample. It holds the raw bits of the sample, and the integer
+/// that the next delta is relative to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DeltaCodecState {
     bits: u64,

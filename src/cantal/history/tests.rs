@@ -60,7 +60,8 @@ fn keeps_one_hour_and_drops_expired_series() {
         (samples.len(), samples[0], samples[1800]),
         (1801, Some(399_900), Some(219_900))
     );
-    // Two bytes per sample, up to 64 scans not yet trimmed, and some slack.
+    // The limit allows two bytes per sample, the samples of up to 64 expired scans that are not trimmed yet,
+    // and some slack.
     assert!(
         history.memory_bytes() < (1801 + 64) * 2 * 17 / 16 + 1500,
         "{}",
@@ -155,8 +156,8 @@ fn anonymous_rss() -> usize {
     crate::sys::proc::size_field_bytes(&status, "RssAnon").unwrap() as usize
 }
 
-/// Of every 100 series, 60 are counters, 20 integer gauges and 20 float gauges. Half of them change every
-/// second.
+/// The simulated series are 60% counters, 20% integer gauges and 20% float gauges. Half of the series change
+/// every second.
 #[test]
 fn busy_series_use_about_two_bytes_per_sample() {
     let series = std::env::var("SERIES").map_or(300, |text| text.parse().unwrap());

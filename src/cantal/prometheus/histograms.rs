@@ -15,8 +15,9 @@ type HistogramBuckets = (Vec<(f64, u64)>, f64);
 #[derive(Default)]
 pub struct HistogramFamilies(BTreeMap<String, BTreeMap<String, HistogramBuckets>>);
 
-/// Returns `true` if a series with a bucket bound label has a matching sum series and is therefore part of a
-/// histogram. The label alone is not enough, because any application may use it.
+/// Returns `true` if `history` has a sum series that matches the bucket series `key`, which shows that `key`
+/// is part of a histogram. A bucket bound label alone does not show this, because any application may use
+/// that label.
 pub fn has_sum(key: &SeriesKey, history: &MetricHistory) -> bool {
     let pairs = key.pairs().map(|(name, value)| {
         (

@@ -166,9 +166,9 @@ impl ScrapeContext<'_> {
     }
 }
 
-/// Exports the hung task count under node_exporter's name, in addition to the name that the dashboard uses.
-/// The metric is untyped because, as an OpenMetrics counter, its family name would collide with the other
-/// name.
+/// Exports the number of hung tasks as `node_kernel_hung_tasks_total`, the name that node_exporter uses. The
+/// same count is also exported under the name that the Grafana dashboard uses. This metric is untyped,
+/// because as an OpenMetrics counter its family name would collide with that other name.
 pub fn add_hung_tasks(history: &MetricHistory, families: &mut MetricFamilies) {
     let help = "Number of hung tasks that the kernel has detected.";
     let family_index = families.get_or_insert("node_kernel_hung_tasks_total", Untyped, help);

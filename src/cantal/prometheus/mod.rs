@@ -26,8 +26,8 @@ use histograms::HistogramFamilies;
 
 /// Series whose last sample is more than this many scans old are stale and not exported.
 const MAX_SAMPLE_AGE_SCANS: u64 = 5;
-/// Clock ticks per second. Values are divided by this instead of multiplied by 0.01, so that 0.1 prints as
-/// 0.1.
+/// Number of kernel clock ticks per second. Tick counts are divided by this constant instead of multiplied by
+/// 0.01, which keeps values such as 0.1 free of rounding noise.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The type of a metric family, as declared in its `# TYPE` line.
@@ -136,7 +136,9 @@ impl<'a> ExportLabels<'a> {
     }
 }
 
-/// Identity of a metric: (name, group, has a PID), value type, and whether it is part of a histogram.
+/// Identifies a metric during a Prometheus export. The first field holds the metric name, the group, and
+/// whether the series has a PID. The second is the value type. The third is true if the metric is part of a
+/// histogram.
 #[derive(PartialEq, Eq)]
 struct ExportedMetricKey<'a>((&'a str, Option<&'a str>, bool), SampleKind, bool);
 
@@ -173,7 +175,7 @@ fn add_series(
     families: &mut MetricFamilies,
     histograms: &mut HistogramFamilies,
 ) {
-    // There are far fewer metrics than series.
+    // Cache the export settings per metric, because there are far fewer metrics than series.
     let (mut metrics, mut pairs) = (HashMap::with_capacity(1024), Vec::new());
     for view in history
         .series()
@@ -196,8 +198,8 @@ fn add_series(
             metric.starts_with("disk.")
                 && device.is_some_and(|name| is_partition(name) && !is_xen_whole_disk(name, history))
         };
-        // Export only the current `.info` series. Two with different labels, from before and after a change,
-        // would break PromQL joins.
+        // Export an `.info` series only if the latest scan recorded it. After a label change, exporting both
+        // the old and the new series would break PromQL joins.
         let is_outdated_info = || metric.ends_with(".info") && view.last().1 > 0;
         // Interrupts are exported per CPU elsewhere. Per-process kernel metrics are not exported.
         if group.is_none()
@@ -205,8 +207,9 @@ fn add_series(
         {
             continue;
         }
-        // Metric files shared by workers are attributed to one process after another. Exporting the old
-        // series too would count the values twice for a few scans.
+        // Skip a process's series if the latest scan did not record it, unless the process's metrics may be
+        // delayed. Metric files that several workers share are attributed to one process after another, so
+        // exporting the previous process's series would count the values twice for a few scans.
         let may_be_delayed = |pid: &str| {
             context
                 .scanner
@@ -318,7 +321,8 @@ fn map_to_family<'a>(
     }
     let (prefix, rest) = metric.split_once('.')?;
     Some(match (prefix, rest) {
-        // Guest time is also included in user and nice time, as the kernel reports it.
+        // The kernel also includes guest time in its user and nice times, and these values are exported
+        // unchanged.
         ("core", "guest") => (
             "node_cpu_guest_seconds_total".into(),
             Counter,

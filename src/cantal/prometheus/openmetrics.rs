@@ -17,7 +17,7 @@ const NUMBER_PATTERN: &str = r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?
 #[derive(Default)]
 struct MetricFamilyValidator {
     name: String,
-    /// The metadata keywords seen so far: `KEY_TYPE`, `HELP` or `UNIT`.
+    /// The metadata keywords seen so far: `TYPE`, `HELP` or `UNIT`.
     seen_metadata: BTreeSet<String>,
     kind: String,
     /// The samples seen so far, each as its name followed by its labels.

@@ -111,7 +111,7 @@ fn omits_disk_partitions() {
     let series: &[(&[(&str, &str)], MetricValue)] = &[
         (&written("sda"), MetricValue::Counter(5)),
         (&written("sda1"), MetricValue::Counter(5)),
-        // The live value takes precedence over this recorded sample.
+        // The value that is read during the scrape takes precedence over this recorded sample.
         (&[("metric", "load_avg_1min")], MetricValue::Float(0.5)),
     ];
     let expected = "# TYPE node_disk_written_bytes_total counter

@@ -61,7 +61,8 @@ pub struct LatestValue {
     pub since: Option<u64>,
 }
 
-/// The latest value of a state metric, a text in which an application reports its current activity.
+/// The latest value of a state metric. A state metric is a string in which an application reports its current
+/// activity.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct LatestState {
     /// Labels that identify the state metric and its process.
@@ -335,8 +336,8 @@ pub fn latest_value(view: &SeriesView<'_>, times: &[u64]) -> Option<LatestValue>
     })
 }
 
-/// Returns the change over the last `max_samples` intervals. Adding up the individual steps handles counter
-/// resets.
+/// Returns the change of a series over the last `max_samples` scan intervals. The changes between adjacent
+/// samples are added up, so that a counter reset does not distort the result.
 fn difference(view: &SeriesView<'_>, max_samples: usize, times: &[u64]) -> Option<LatestValue> {
     let samples = view.samples(max_samples.saturating_add(1)).into_iter().zip(times);
     let present = samples.filter_map(|(bits, time)| Some((SampleValue::new(view.kind(), bits?), *time)));

@@ -169,7 +169,7 @@ fn handles_oversized_queries_empty_results_and_counter_corrections() {
     );
 }
 
-/// The wall clock jumps one hour forward and then two hours back.
+/// Simulates a wall clock that jumps one hour forward and then two hours back.
 #[test]
 fn wall_clock_jumps_do_not_affect_sample_spacing() {
     const HOUR: i64 = 3_600_000;

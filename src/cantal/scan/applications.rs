@@ -3,10 +3,10 @@
 //! path may each have separate files at `CANTAL_PATH.PID`.
 //!
 //! All of this input is untrusted. Files are resolved inside the root of the process, and a symlink in the
-//! last component is not followed. Only regular files are read. They must belong to the user of the process,
-//! or belong to root and have a single hard link, so that a user cannot link to a file that they may not
-//! read. Reads are size-limited and expose only the fields declared in the `.meta` file. Labels that identify
-//! the process come from the agent, never from the files.
+//! last component is not followed. Only regular files are read. A file must belong to the user of the process
+//! or to root. A file that belongs to root must have a single hard link, so that users cannot link to a file
+//! that they may not read. Reads are size-limited and expose only the fields declared in the `.meta` file.
+//! Labels that identify the process come from the agent, never from the files.
 //!
 //! The agent itself only reads files on local file systems. The helper process accesses all others (see
 //! `opener`).
@@ -42,7 +42,8 @@ const MAX_RETRY_INTERVAL_SCANS: u64 = 5;
 #[derive(Debug)]
 struct MetricPublisher {
     prefix: PathBuf,
-    /// PID in the process's own PID namespace. Files with this suffix belong to this process alone.
+    /// PID of the process in its own PID namespace. Metric files whose name has this PID as a suffix belong
+    /// to this process alone.
     namespace_pid: u32,
     /// Start time of the process, used to detect PID reuse.
     start_time: u64,
@@ -52,9 +53,11 @@ struct MetricPublisher {
     previous_files: Option<ApplicationMetricFiles>,
     /// Whether the process has ever had metric files.
     had_files: bool,
-    /// Whether the files must be opened: they are missing, were replaced, or are shared with another process.
+    /// Whether the metric files must be opened again, because they are missing, were replaced, or are shared
+    /// with another process.
     needs_open: bool,
-    /// Whether the files are on a non-local file system, so that the helper process sends copies of them.
+    /// Whether the metric files are on a non-local file system. The helper process then sends copies of the
+    /// files, and the agent does not read them directly.
     is_remote: bool,
     /// Whether a request to the helper process is outstanding.
     request_pending: bool,
@@ -62,7 +65,7 @@ struct MetricPublisher {
     last_response_scan: u64,
     /// Number of the scan in which the next request to the helper process is due.
     next_request_scan: u64,
-    /// Current number of scans between requests.
+    /// Current number of scans between two requests to the helper process to open the metric files.
     retry_interval: u64,
     /// The most recently logged problem with the metric files.
     last_problem: Option<String>,
@@ -96,7 +99,8 @@ struct MetricFileScanProgress {
 }
 
 impl ApplicationCollector {
-    /// Registers or unregisters a process according to `CANTAL_PATH` and `CANTAL_APPNAME` in its environment.
+    /// Starts or stops collecting the application metrics of a process, depending on `CANTAL_PATH` and
+    /// `CANTAL_APPNAME` in its environment.
     pub fn update_process(
         &mut self,
         proc: &mut ProcReader,
@@ -228,8 +232,8 @@ impl ApplicationCollector {
             .count();
     }
 
-    /// Returns `true` if the process's metrics can miss a scan. Local files are read on every scan, but
-    /// remote files only when their file system responds.
+    /// Returns `true` if the application metrics of process `pid` can be missing from a scan. Local metric
+    /// files are read on every scan, but remote files are read only when their file system responds.
     pub fn may_be_delayed(&self, pid: u32) -> bool {
         self.publishers
             .get(&pid)
@@ -248,8 +252,8 @@ impl ApplicationCollector {
         };
         let problem = match application.read(&mut seen.files, &mut self.buffer, self.scan_number) {
             Ok(None) => {
-                // Record the final values before new files are opened. A server's master process is
-                // attributed the files of one worker after another.
+                // Record the final values of the previous files before new files are opened. This matters for
+                // a server's master process, to which the files of one worker after another are attributed.
                 if let Some(previous) = application.previous_files.take() {
                     previous.record_final_values(&mut self.buffer, history);
                 }
@@ -314,13 +318,14 @@ impl MetricPublisher {
         pass: u64,
     ) -> io::Result<Option<&mut ApplicationMetricFiles>> {
         self.needs_open = true;
-        // A copy is only valid for the scan in which it arrived.
+        // An in-memory copy of remote files is valid only for the scan in which it arrived.
         let is_stale = |files: &ApplicationMetricFiles| files.is_copy && self.last_response_scan != pass;
         let Some(files) = self.files.take().filter(|files| !is_stale(files)) else {
             return Ok(None);
         };
         if seen.contains(&files.identity) {
-            // Keep `needs_open` set, because the process may create its own files later.
+            // These shared files were already read for another process. Keep `needs_open` set, because this
+            // process may create its own files later.
             self.files = Some(files);
             return Ok(None);
         }

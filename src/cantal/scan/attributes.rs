@@ -30,8 +30,8 @@ use crate::sys::proc::{parse_number, ProcFuseMounts};
 const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Number of scans between two reads of the same file.
 const READ_INTERVAL_SCANS: u64 = 8;
-/// A slow device is skipped for one scan per this many milliseconds of read time. With the default scan
-/// interval, the pause is 100 times the read time.
+/// Throttles the polling of slow devices. After a read, the device is skipped for one scan per this many
+/// milliseconds that the read took. With the default scan interval, the pause is 100 times the read time.
 const SLOW_READ_MS_PER_SCAN: u64 = 20;
 /// Maximum number of attribute files to track.
 const MAX_ATTRIBUTES: usize = 5000;
@@ -95,7 +95,8 @@ struct SysfsAttribute {
     value: Option<MetricValue>,
 }
 
-/// The directory of a device, and a batch index if its files need more than one request.
+/// Identifies the attribute files that are read in one request: the directory of the device, and a batch
+/// index for devices whose files need more than one request.
 type SysfsDeviceId = (PathBuf, usize);
 
 /// The attribute files of one device that are read in a single request.
@@ -142,8 +143,8 @@ struct SysfsInventory {
 #[derive(Debug, Default)]
 pub struct SysfsCollector {
     root: PathBuf,
-    /// Whether lxcfs serves the CPU directory. It is skipped then, because reads may hang and `/proc/stat`
-    /// numbers the CPUs differently.
+    /// Whether to skip the CPU directory because lxcfs provides it. Reads from lxcfs may hang, and the lxcfs
+    /// version of `/proc/stat` numbers the CPUs differently.
     skip_cpus: bool,
     inventory: SysfsInventory,
 }
@@ -321,7 +322,8 @@ impl SysfsDevice {
         self.attributes.iter_mut().for_each(|item| item.value = None);
     }
 
-    /// Carries over the schedule and cached values from before the last discovery.
+    /// Copies the polling schedule and the cached values from `old`, the entry for this device before the
+    /// last discovery.
     fn inherit(&mut self, old: SysfsDevice) {
         self.schedule = old.schedule;
         self.sleep_detector = self

@@ -29,11 +29,11 @@ const SLOW_FILES: [&str; 5] = [
     "memory.events",
     "pids.max",
 ];
-/// `memory.stat` is reread early if a cgroup's memory usage has changed by more than one sixteenth plus this
-/// amount.
+/// `memory.stat` is reread ahead of schedule if a cgroup's memory usage has changed by more than a threshold.
+/// The threshold is this amount plus one sixteenth of the usage.
 const MEMORY_CHANGE_THRESHOLD_BYTES: u64 = 4 << 20;
-/// Values from this threshold up mean "no limit". cgroup v1 reports that as a huge number rounded down to
-/// whole pages.
+/// A cgroup limit of at least this value means "no limit". cgroup v1 reports "no limit" as a huge number
+/// rounded down to whole pages.
 const UNLIMITED_THRESHOLD: u64 = 1 << 62;
 
 /// The location of a value within a cgroup file.
@@ -129,8 +129,8 @@ fn sum_over_devices(text: &[u8], name: &[u8]) -> u64 {
 }
 
 /// Derives a cgroup name from the contents of `/proc/PID/cgroup`, by joining the path components with dots
-/// and removing systemd suffixes. Returns `None` for the root cgroup and for login sessions, whose number is
-/// unbounded.
+/// and removing systemd suffixes. Returns `None` for the root cgroup. Also returns `None` for login sessions,
+/// because there is no limit on their number.
 pub fn cgroup_name(text: &[u8]) -> Option<String> {
     name_from_memberships(&parse_memberships(&String::from_utf8_lossy(text)))
 }
@@ -141,7 +141,8 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
         found.map(|m| m.path.as_str())
     };
     let is_named = |m: &CgroupMembership| m.controllers.iter().any(|c| c.starts_with("name="));
-    // Container managers that do not use systemd create cgroups only in the controller hierarchies.
+    // Prefer the named or unified hierarchy, which systemd manages. Fall back to the controller hierarchies,
+    // because container managers that do not use systemd create their cgroups only there.
     let has_unit = all.iter().any(|m| is_named(m) || m.controllers.is_empty());
     let found = path(&is_named)
         .or_else(|| path(&|m| m.controllers.is_empty()))
@@ -239,8 +240,8 @@ impl CgroupCollector {
         }
     }
 
-    /// Notes that the cgroup `name` contains a process. `text` is the process's `/proc/PID/cgroup`, which is
-    /// needed if the cgroup may be new.
+    /// Records that the cgroup `name` contains a process in this scan. `text` is the contents of that
+    /// process's `/proc/PID/cgroup`, which must be given if the cgroup may be new.
     pub fn mark_seen(&mut self, name: &str, text: Option<&[u8]>, scan_number: u64) {
         if let Some(group) = self.cgroups.get_mut(name) {
             group.last_seen_scan = scan_number;
@@ -304,8 +305,8 @@ impl CgroupCollector {
             .retain(|_, group| scan_number - group.last_seen_scan < EXPIRY_SCANS);
         for (index, (name, group)) in self.cgroups.iter_mut().enumerate() {
             let (mut memory, mut cache) = (None, 0);
-            // Read all files when a cgroup becomes empty. Its last process may have been OOM-killed, which
-            // only a slow file reports.
+            // Read all files of a cgroup that has become empty. Its last process may have been OOM-killed,
+            // and that is reported only in a file that is not read on every scan.
             let mut read_all = group.last_seen_scan != scan_number
                 || (scan_number + index as u64) % SLOW_READ_INTERVAL_SCANS == 0;
             for file in &mut group.files {
@@ -372,7 +373,7 @@ mod tests {
         assert_eq!(kernel("kernel_stack 20\nslab_reclaimable 7\nslab 80\n"), Some(80));
     }
 
-    /// See google/cadvisor#3015.
+    /// Regression test for the problem reported in google/cadvisor#3015.
     #[test]
     fn detects_late_controller_and_oom_kill_of_last_process() {
         let top = crate::sys::fs::tests::TestTempDir::new();

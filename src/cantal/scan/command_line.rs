@@ -59,8 +59,8 @@ impl CommandLineRequest {
     }
 }
 
-/// Returns `true` if the environment was overwritten by a process title. It then contains the end of the
-/// title, which may include `=`, followed by padding.
+/// Returns `true` if a process has overwritten its environment with a process title. The environment then
+/// contains the end of the title, which may include `=`, followed by padding.
 fn is_overwritten(environment: &[u8]) -> bool {
     let has_padding = || environment.windows(2).any(|pair| pair == [0, 0]);
     !environment.is_empty() && (!environment.contains(&b'=') || has_padding())

@@ -12,7 +12,8 @@ use super::sockets::{each_line, parse_hex, tcp_state_name};
 use super::system::words;
 use crate::sys::proc::{parse_number, ProcReader};
 
-/// Longer socket lists are serialized as `null`. Their statistics remain correct.
+/// Maximum number of sockets in one list of the response. A longer list is serialized as `null`, but the
+/// statistics of its sockets remain correct.
 const MAX_LISTED_SOCKETS: usize = 1000;
 
 /// One TCP socket from `/proc/net/tcp` or `/proc/net/tcp6`.

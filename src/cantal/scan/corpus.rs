@@ -51,8 +51,8 @@ const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
     ("cpuacct.usage", "value", "cpu.usage"),
 ];
 
-/// Returns the sum and the number of all per-CPU or per-interrupt values of `metric`, as the table of
-/// expected values lists them.
+/// Returns the sum and the count of all per-CPU or per-interrupt values of `metric`. The table of expected
+/// values lists such metrics in this form.
 fn sum(parse: fn(&[u8], &mut super::system::EmitMetric<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {

@@ -32,16 +32,16 @@ const ZERO_COUNTER_GRACE_SCANS: u64 = 30;
 /// Removes spurious decreases and jumps from the kernel's CPU time and network interface counters.
 #[derive(Debug, Default)]
 pub struct CounterCorrector {
-    /// Highest value so far, by mode and CPU (`None` for the total). It includes values that were only read
-    /// for a Prometheus scrape.
+    /// The highest CPU time seen so far, by CPU mode and CPU number (`None` for the total of all CPUs).
+    /// Values that were read only for a Prometheus scrape count too.
     highest: RefCell<BTreeMap<(EstimatedCpuMode, Option<u32>), u64>>,
     totals: BTreeMap<EstimatedCpuMode, CpuTimeTotal>,
     /// Whether the interface that is currently being parsed has temporarily lost its counters.
     interface_is_zeroed: bool,
 }
 
-/// A CPU time summed over all CPUs. The kernel takes the time of an offline CPU from a different counter, so
-/// the raw total can jump by hours.
+/// Tracks one CPU time counter that is summed over all CPUs, and removes jumps from it. When a CPU goes
+/// offline, the kernel takes its time from a different counter, so the raw total can jump by hours.
 #[derive(Debug, Default)]
 struct CpuTimeTotal {
     /// The last raw value, and the time at which it was read in milliseconds.
@@ -49,18 +49,19 @@ struct CpuTimeTotal {
     /// Wrapping offset that cancels all jumps so far.
     offset: u64,
     highest: u64,
-    /// The last plausible increase. It replaces the increase during a jump, because without any idle time the
-    /// node would appear busy.
+    /// The last plausible increase of the counter. When the raw counter jumps, this increase is used instead.
+    /// Using zero would record no idle time and make the node appear busy.
     last_increase: u64,
-    /// Whether the last increase was plausible. If none ever is, the total includes more CPUs than the kernel
-    /// lists.
+    /// Whether the last increase was plausible for the number of CPUs. If no increase is ever plausible, the
+    /// total includes more CPUs than the kernel lists, and the increases are not treated as jumps.
     was_plausible: bool,
 }
 
 impl CpuTimeTotal {
     fn update(&mut self, new: u64, now: u64, cpu_count: u64) -> u64 {
         if let Some((old, then)) = self.last.replace((new, now)) {
-            // Allow twice the number of ticks that have elapsed.
+            // An increase is plausible if, per CPU, it is at most twice the elapsed ticks plus
+            // `MAX_CORRECTION_TICKS`.
             let max_change = (now.saturating_sub(then) / 5 + MAX_CORRECTION_TICKS) * cpu_count;
             let is_plausible = new.saturating_sub(old) <= max_change;
             if old.saturating_sub(new) > MAX_CORRECTION_TICKS || (self.was_plausible && !is_plausible) {

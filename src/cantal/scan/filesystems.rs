@@ -75,8 +75,8 @@ pub struct FilesystemUsage {
     pub files: u64,
     pub files_free: u64,
     pub is_readonly: bool,
-    /// Whether the file system is meant to be writable: it is mounted read-write, or was when it was first
-    /// seen.
+    /// Whether the file system is meant to be writable. This is the case if it is mounted read-write now, or
+    /// if it was mounted read-write when the agent first saw it.
     pub should_be_writable: bool,
 }
 
@@ -84,8 +84,8 @@ pub struct FilesystemUsage {
 #[derive(Debug)]
 pub struct FilesystemCollector {
     own_mountinfo: Option<OpenProcFile>,
-    /// The mount table of PID 1. A service manager may present all file systems as read-only to the agent
-    /// itself.
+    /// The mount table of PID 1. The agent's own mount table is not enough, because a service manager may
+    /// present all file systems to the agent as read-only.
     init_mountinfo: Option<OpenProcFile>,
     mounted: Vec<MeasuredMount>,
     /// Whether each file system was read-only when it was first seen, by device number and mount point.
@@ -115,7 +115,8 @@ impl FilesystemCollector {
 
     /// Records the space and inode usage of each file system.
     pub fn record(&mut self, history: &mut MetricHistory, scan_number: u64, buffer: &mut Vec<u8>) {
-        // Refresh promptly: after an unmount, the mount point reports the usage of the parent file system.
+        // Reread the mount table as soon as it changes. After an unmount, the old mount point would report
+        // the usage of the parent file system.
         let has_changed =
             |list: &OpenProcFile| wait_change(list.as_fd(), Some(Instant::now())).unwrap_or(false);
         if self.own_mountinfo.as_ref().is_some_and(has_changed) || scan_number % MOUNT_REFRESH_SCANS == 1 {
@@ -253,8 +254,8 @@ fn parse_mountinfo(mountinfo: &[u8]) -> impl Iterator<Item = MountinfoLine<'_>> 
 /// mount is listed before its parent.
 struct MountHierarchy<'a> {
     by_id: BTreeMap<&'a [u8], &'a MountinfoLine<'a>>,
-    /// ID of the last mount for each (parent ID, mount point). Mounts on top of `/` are excluded: they hide
-    /// nothing, because path lookup starts beneath them.
+    /// The ID of the last mount for each pair of parent mount ID and mount point. Mounts on top of `/` are
+    /// excluded. They hide nothing, because path lookup starts beneath them.
     child_mounts: BTreeMap<(&'a [u8], &'a [u8]), &'a [u8]>,
 }
 
@@ -294,8 +295,8 @@ impl<'a> MountHierarchy<'a> {
 /// Returns the local file systems in `mountinfo`, each once, at its shortest mount point. `init_mountinfo` is
 /// the mount table of PID 1.
 fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<MeasuredMount> {
-    // One writable mount is enough to fill a disk, even a hidden one. Nix and ostree expose read-only mounts
-    // and write through others.
+    // A file system counts as read-only only if all its mounts are. A single writable mount, even a hidden
+    // one, can fill the disk. Nix and ostree expose read-only mounts and write through other mounts.
     let (mut all_mounts_readonly, mut mount_points) = (BTreeMap::new(), BTreeMap::new());
     for line in parse_mountinfo(init_mountinfo) {
         *all_mounts_readonly.entry(line.device_number).or_insert(true) &= line.is_readonly;
@@ -317,8 +318,8 @@ fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<MeasuredMou
         let has_type = |kinds: &[&str]| kinds.iter().any(|kind| kind.as_bytes() == line.fs_type);
         let has_device = line.device.starts_with(b"/dev/") && !line.fs_type.starts_with(b"fuse");
         let is_root = Some(line.id) == root;
-        // In containers, on routers and in WSL 1, the root has a type that is not measured at other mount
-        // points.
+        // In containers, on routers and in WSL 1, the root file system has a type such as `overlay`. These
+        // types are measured only when they are mounted at `/`.
         let is_local = has_device || (is_root && has_type(&ROOT_ONLY_TYPES)) || has_type(&DEVICELESS_TYPES);
         // Skip systemd credentials, which use one small file system per service.
         let is_credentials =

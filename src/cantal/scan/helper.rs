@@ -33,9 +33,9 @@ const HELPER_SOCKET_FD: i32 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of outstanding requests. This many fit into the socket buffer.
 const MAX_IN_FLIGHT_REQUESTS: usize = 16;
-/// Limits on the number of killed helper processes that are still blocked in a file system or driver,
-/// possibly forever. At the first limit, requests that timed out are no longer retried. At the second, no
-/// requests are sent at all.
+/// Two limits on the number of killed helper processes that are still blocked in a file system or driver,
+/// possibly forever. At the first limit, requests that timed out are no longer retried. At the second limit,
+/// no requests are sent at all.
 const STUCK_HELPER_LIMITS: (usize, usize) = (4, 100);
 /// Initial and maximum backoff, in scans, for a request that timed out. The backoff doubles after each
 /// failure.
@@ -190,8 +190,10 @@ impl ScanHelperClient {
         }
     }
 
-    /// Kills the helper process and requeues its outstanding requests. If the hung request was for metric
-    /// files, all other metric file requests become suspect, and those for the same directory go last.
+    /// Kills the helper process after `hung_request` has timed out, and requeues the outstanding requests.
+    ///
+    /// If `hung_request` was for metric files, all other metric file requests may use the same disk and are
+    /// marked as likely to hang. Requests for the same directory are sent last.
     fn abandon_process(&mut self, hung_request: &ScanHelperRequest) {
         let waiting = self.queue.drain(..).map(|request| (request, false));
         let waiting: Vec<_> = waiting.collect();

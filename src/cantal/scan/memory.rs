@@ -36,7 +36,7 @@ pub fn parse_zfs_arcstats(content: &[u8], emit: &mut EmitMetric<'_>) {
     }
 }
 
-/// Whether `/proc/meminfo` describes the host or a container.
+/// The system that `/proc/meminfo` describes: the host or a container.
 #[derive(Debug)]
 pub enum MeminfoScope {
     Host,

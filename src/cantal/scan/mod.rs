@@ -16,8 +16,9 @@
 //! | `cgroups` | `/sys/fs/cgroup` |
 //! | `applications` | metric files named by `CANTAL_PATH` |
 //!
-//! `sources` reads the files for the first four modules. `counter_correction` prevents counters that the
-//! kernel only estimates from decreasing. `helper` runs reads that may block forever in a separate process.
+//! `sources` reads the files for `system`, `kernel`, `memory` and `raid`. `counter_correction` prevents
+//! counters that the kernel only estimates from decreasing. `helper` runs reads that may block forever in a
+//! separate process.
 //!
 //! Files that are read on every scan stay open. A missing or unreadable file never aborts a scan.
 
@@ -70,11 +71,13 @@ use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcReader};
 
-/// Subtracted from the process limit, to leave file descriptors for everything other than processes.
+/// Amount by which the maximum number of tracked processes is reduced. Each tracked process uses file
+/// descriptors, and this reserve leaves descriptors for everything else.
 const RESERVED_PROCESS_SLOTS: usize = 1000;
 /// Time that a scan waits for the helper process. Later responses are handled by the next scan.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(50);
-/// The first scan waits longer for the helper process, because it has to request everything.
+/// Time that the first scan waits for the helper process. The first scan waits longer than later scans,
+/// because it has to request everything.
 const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects all metrics of this node, and keeps the open files and state needed between scans.
@@ -301,7 +304,8 @@ impl MetricScanner {
         self.processes.tracked.values().map(|tracked| &tracked.process)
     }
 
-    /// Returns the resource usage of processes that exited before the last scan could measure it.
+    /// Returns the CPU usage of the short-lived processes that exited between the last two scans, which no
+    /// scan could measure directly.
     pub fn exited_usage(&self) -> Option<ExitedProcessUsage<'_>> {
         self.processes.exited_usage.usage()
     }
@@ -311,8 +315,8 @@ impl MetricScanner {
         self.processes.tracked.contains_key(&pid)
     }
 
-    /// Returns `true` if the metrics that a process publishes can be missing from a scan although they still
-    /// exist.
+    /// Returns `true` if the application metrics of process `pid` can be missing from a scan although the
+    /// process still publishes them. This happens if its metric files are on a remote file system.
     pub fn may_be_delayed(&self, pid: u32) -> bool {
         self.applications.may_be_delayed(pid)
     }
@@ -371,8 +375,9 @@ impl MetricScanner {
     }
 }
 
-/// Estimates the boot time from the clocks. The estimate is used until `/proc/stat` provides it, because the
-/// lxcfs version of that file may hang and has been truncated on large hosts.
+/// Estimates the boot time from the system clocks. The estimate is used until the boot time has been read
+/// from `/proc/stat`. Under lxcfs, reading that file may hang, and the file has been seen truncated on large
+/// hosts.
 fn estimate_boot_time() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(Duration::from_millis(monotonic::boot_time_millis()))

@@ -65,7 +65,8 @@ fn fixture_hosts_export_expected_metrics() {
     );
 }
 
-/// Each value equals the number of its CPU. Every second one of 512 CPUs is offline, as when SMT is disabled.
+/// Simulates a host with 512 CPUs, of which every second CPU is offline, as when SMT is disabled. The
+/// simulated values of each CPU are derived from its number.
 #[test]
 fn each_of_256_cpus_has_its_own_metrics() {
     let each = |line: &dyn Fn(u32) -> String| (0..256).map(|n| line(2 * n)).collect::<String>();

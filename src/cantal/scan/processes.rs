@@ -6,8 +6,8 @@
 //! main thread was scheduled. If a single-threaded process was not scheduled, nothing has changed except for
 //! memory that the kernel reclaimed. Sleeping processes are therefore read only on every fifth scan.
 //!
-//! Nothing read here needs the memory map lock of a process. See `command_line` for the reads that do, and
-//! `exec` for a second lock.
+//! No file that this module reads needs the memory map lock of a process. The `command_line` module handles
+//! the reads that do. The `exec` module avoids a second lock, which the kernel holds during execve(2).
 
 mod exec;
 mod exited;
@@ -132,7 +132,8 @@ pub struct ProcessCollector {
     /// Number of processes that exceeded `max_processes` in the last scan.
     pub untracked_count: usize,
     pub tracked: BTreeMap<u32, TrackedProcess>,
-    /// States of new processes that are inside execve(2). They are counted but not read.
+    /// The state letters of new processes that are inside execve(2). These processes are counted, but their
+    /// other files are not read.
     states_in_exec: Vec<char>,
     pub exited_usage: ExitedCpuTracker,
     buffer: Vec<u8>,
@@ -184,7 +185,8 @@ impl ProcessCollector {
         let pids = proc.pids()?;
         let units = self.units;
         let buffer = &mut self.buffer;
-        // The limit budgets three descriptors per process. Use a fourth only if there are enough to spare.
+        // The process limit assumes three file descriptors per process. Keep a fourth descriptor open per
+        // process only if there are enough to spare.
         let has_spare_fds = 4 * pids.len() <= 3 * self.max_processes;
         // Check every tracked process, even those missing from `pids`, because listing `/proc` is not atomic.
         let (mut exited, missed) = (BTreeMap::new(), &mut self.exited_usage);
@@ -205,8 +207,9 @@ impl ProcessCollector {
             is_alive
         });
         for &(parent, bytes) in exited.values() {
-            // Credit the nearest surviving ancestor. For example, a job and its shell exit together, and cron
-            // inherits the I/O of both.
+            // The kernel adds the I/O of an exited process to its parent, so charge it to the nearest
+            // surviving ancestor. For example, if a cron job and its shell exit together, cron inherits the
+            // I/O of both.
             let ancestors = std::iter::successors(Some(parent), |pid| Some(exited.get(pid)?.0));
             let parent = ancestors.take(exited.len() + 1).last().unwrap_or(parent);
             let sums = self
@@ -312,7 +315,8 @@ impl ProcessCollector {
         } in self.tracked.values_mut()
         {
             *states.entry(process.state).or_default() += 1;
-            // Provide a fallback until the process has the two samples needed for a rate.
+            // A new process lacks the two samples that a CPU rate needs, so report its average CPU usage
+            // since it started.
             let age = (*passes <= MIN_SCANS_FOR_SERIES).then(|| uptime.saturating_sub(process.start_time));
             let used = (process.user_time + process.system_time) * 1000 / self.units.ticks_per_second.max(1);
             // A process cannot use more CPUs than it has threads.

@@ -16,7 +16,7 @@ const ARRAY_STATES: [(&[u8], &str); 5] = [
 /// Parses `/proc/mdstat`, in which each array looks like this:
 ///
 /// ```text
-/// md6 : active raid1 sdb2[2](F) sdc[1](SAMPLE_SHA256) sda2[0]
+/// md6 : active raid1 sdb2[2](F) sdc[1](S) sda2[0]
 ///       195310144 blocks [2/1] [U_]
 ///       [=>...................]  recovery =  8.5% (16775552/195310144) finish=17.0min speed=259783K/sec
 /// ```
@@ -61,7 +61,8 @@ impl<'a> RaidArray<'a> {
         let mut reported = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
             match disk {
-                // If the array has no disks, the next line is appended to this one.
+                // A word such as `[2/1]` holds the disk counts, which normally appear on the second line. If
+                // the array has no disks, the second line is appended to the first.
                 [b'[', ..] => reported = reported.or(parse_pair(disk, b'[', b']')),
                 _ if disk.ends_with(b"(F)") => array.failed += 1,
                 _ if disk.ends_with(b"(S)") => array.spare += 1,

@@ -1,9 +1,9 @@
 //! Counts TCP connections by state and the bytes queued in sockets, from `/proc/net/tcp`, `udp` and their
 //! IPv6 variants.
 //!
-//! To produce these files, the kernel walks a hash table with hundreds of thousands of buckets, however few
-//! sockets exist. They are therefore read at most every ten seconds, and rarely enough to use no more than
-//! 1/6000 of a CPU.
+//! To produce these files, the kernel walks a hash table with hundreds of thousands of buckets, even if few
+//! sockets exist. The files are therefore read at most every ten seconds, and rarely enough to use no more
+//! than 1/6000 of a CPU.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -19,7 +19,8 @@ use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcReader};
 pub const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Time to wait for the helper process. A later response is used by the next scan.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(300);
-/// The first scan waits longer, because the helper process has to start.
+/// Time that the first scan waits for the helper process. It is longer than for later scans, because the
+/// helper process has to start.
 const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the system-wide `/proc` files, either directly or through a helper process.
@@ -27,7 +28,8 @@ const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ProcFileReader {
     root: PathBuf,
     kernel_files: Vec<(OpenProcFile, &'static ProcFileParser)>,
-    /// Files provided by a FUSE server. A Prometheus scrape also reads them, through a shared reference.
+    /// The `/proc` files that a FUSE server provides. They are in a `RefCell` because a Prometheus scrape
+    /// also reads them, through a shared reference.
     fuse_files: RefCell<FuseProcFiles>,
 }
 
@@ -97,8 +99,8 @@ impl ProcFileReader {
         }
         self.kernel_files.retain(|(file, source)| {
             let text = file.read_all(buffer);
-            // The kernel module may have been reloaded. Drop an unreadable file, so that the next discovery
-            // reopens it.
+            // Drop an unreadable file so that the next discovery reopens it. The kernel module that provides
+            // the file may have been reloaded.
             text.map(|text| visit(source, text)).is_ok() || scan_number % DISCOVERY_INTERVAL_SCANS != 0
         });
         let error = fuse_files.last_error.as_ref().filter(|_| !was_failing)?;
@@ -115,7 +117,7 @@ impl ProcFileReader {
         let mut fuse_files = self.fuse_files.borrow_mut();
         if !fuse_files.request_pending && fuse_files.last_error.is_none() {
             fuse_files.read(&self.root, HELPER_TIMEOUT);
-            // These contents will be stale by the next scan.
+            // The next scan must not record these contents, because they will be stale by then.
             fuse_files.has_new_contents = false;
         }
         fuse_files.for_each_file(&mut visit);
@@ -159,8 +161,8 @@ impl ProcFileReader {
 }
 
 impl FuseProcFiles {
-    /// Sends a request unless one is outstanding. Waits for the response only if the previous request
-    /// succeeded.
+    /// Asks the helper process to read the FUSE files, unless a request is already outstanding. Waits up to
+    /// `wait` for the response, but only if the previous request succeeded.
     fn read(&mut self, root: &Path, wait: Duration) {
         self.helper.reap();
         self.receive(Duration::ZERO);

@@ -173,7 +173,8 @@ fn parse_meminfo(content: &[u8], emit: &mut EmitMetric<'_>) {
         };
         let value = match (words.next(), words.next()) {
             (None, _) => value,
-            // Larger values are negative differences that wrapped around, which lxcfs can report.
+            // Skip values of 2⁵³ kB and more. lxcfs can report such values when a negative difference wraps
+            // around.
             (Some(b"kB"), None) if value < 1 << 53 => value * 1024,
             _ => continue,
         };

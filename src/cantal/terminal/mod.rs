@@ -324,7 +324,8 @@ fn render_table(response: &Json) -> String {
         ));
     }
     for state in json_array(response, "states") {
-        // A `since` of 0 means that no state is set, although the old text may still be present.
+        // A `since` of 0 means that the application has no current state, although the text of its previous
+        // state may still be present.
         let text = state["text"].as_str().filter(|_| state["since"] != 0);
         lines.push(format!(
             "{:>10}  {}",
@@ -379,7 +380,7 @@ fn render_peers(response: &Json) -> String {
             (_, Json::Bool(true)) => "left",
             _ => "unreachable",
         };
-        // Keep the space, because scripts parse the number and its unit as two fields.
+        // Keep the space before `ms`, because scripts parse the number and its unit as two fields.
         let roundtrip = peer["roundtrip"]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));

@@ -77,7 +77,8 @@ pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String
     Ok(text)
 }
 
-/// Returns one row per process, plus one row for exited processes at the position given by their CPU usage.
+/// Returns one table row per process in `busiest`, plus one summary row for the exited processes. The summary
+/// row is sorted among the others by its CPU usage.
 fn process_rows<'a>(busiest: &'a [(f64, &Json)], exited: &Json) -> impl Iterator<Item = [String; 4]> + 'a {
     let row = move |(percent, process): &(f64, &Json)| {
         let line = sanitize_text(

@@ -8,7 +8,7 @@ pub struct BlockScalarHeader {
     pub indent: Option<usize>,
     /// The handling of trailing newlines.
     pub chomp: BlockScalarChomping,
-    /// Whether only whitespace follows the `|` or `>`.
+    /// Whether the header has no indicators or comment, so that only whitespace follows the `|` or `>`.
     pub bare: bool,
 }
 
@@ -99,8 +99,8 @@ pub fn body(
 }
 
 impl BlockScalarBody<'_> {
-    /// Returns whether the leading blank lines contain no spaces, which quire would mistake for the
-    /// indentation.
+    /// Returns whether the blank lines at the start of the block scalar contain no spaces. quire would
+    /// mistake such spaces for the indentation of the content.
     pub fn leading_blank_lines_are_empty(&self) -> bool {
         let mut blank = self
             .lines

@@ -9,7 +9,8 @@ use super::token::{YamlToken, YamlTokenKind};
 use super::{precheck_error, YamlPrecheckError, MAX_DEPTH, MAX_NODES};
 use crate::config::problem::ConfigErrorStage;
 
-/// A token counts as one extra node for every this many bytes of its length.
+/// Long tokens are charged extra against the node limit: one additional node for every this many bytes of the
+/// token.
 const BYTES_PER_NODE: usize = 100;
 
 /// Upper bounds on the size and depth of a YAML document with all aliases expanded.
@@ -30,8 +31,8 @@ enum AnchoredNodeEnd {
     Brackets(usize),
     /// The node ends when the indentation level drops below this value.
     Level(usize),
-    /// The node ends when the indentation level drops below this value, or at a token on this level that is
-    /// not a dash.
+    /// The node is a list whose dashes are not indented further than its key. It ends when the indentation
+    /// level drops below this value, or at a token on this level that is not a dash.
     Dashes(usize),
 }
 
@@ -62,7 +63,8 @@ struct YamlNodeCounter<'a> {
     /// Number of nodes in the copies that quire keeps for anchors.
     copies: usize,
     depth: usize,
-    /// Number of colons that are not the first on their line. Each one nests a mapping without indentation.
+    /// Number of colons that are not the first colon on their line. Each such colon, as in `a: b: c`, nests a
+    /// mapping without adding indentation.
     inline_colons: usize,
     open_anchors: Vec<OpenYamlAnchor<'a>>,
     anchor_costs: BTreeMap<&'a str, AliasExpansionCost>,
@@ -234,7 +236,8 @@ impl<'a> YamlNodeCounter<'a> {
     }
 }
 
-/// Detects a duplicate key that is the last in its mapping and has no value, which quire does not report.
+/// Fails if the last key of a mapping has no value and duplicates an earlier key. quire does not report this
+/// kind of duplicate.
 fn check_last_keys(text: &str, tokens: &[YamlToken]) -> Result<(), YamlPrecheckError> {
     let significant: Vec<&YamlToken> = tokens
         .iter()

@@ -54,8 +54,8 @@ impl YamlPlaceholderTable {
         }
     }
 
-    /// Replaces all placeholders in `ast` with their values. The recursion is bounded by the depth limit of
-    /// the YAML guard.
+    /// Replaces all placeholders in `ast` with their values. The recursion is bounded, because the `guard`
+    /// module limits the nesting depth of a document.
     pub fn restore(&self, ast: &mut Ast) {
         match ast {
             Ast::Map(_, _, entries) => {

@@ -19,8 +19,8 @@ pub fn single(inner: &str) -> String {
     value
 }
 
-/// Decodes a plain scalar. Trailing spaces, which can only occur at the end of a file, are kept because
-/// existing version hashes include them.
+/// Decodes a plain scalar. Trailing spaces can occur only at the end of a file. They are kept, because
+/// removing them would change the version hashes of existing containers.
 pub fn plain(text: &str) -> String {
     if !text.contains('\n') {
         return text.to_string();
@@ -41,7 +41,8 @@ pub fn plain(text: &str) -> String {
 pub fn double(inner: &str) -> Result<String, String> {
     let mut value = String::with_capacity(inner.len());
     let mut chars = inner.chars().peekable();
-    // Length of the prefix that line folding must not trim, because it ends with an escaped character.
+    // Number of leading bytes of `value` that line folding must not trim. This prefix ends with an escaped
+    // character, which may be whitespace.
     let mut keep = 0;
     while let Some(c) = chars.next() {
         match c {

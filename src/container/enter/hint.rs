@@ -14,7 +14,7 @@ pub(super) fn for_error(previous_ops: &[MountOp], op: &MountOp, error: &io::Erro
     if !is_mount_op(op) {
         return None;
     }
-    // A copy error includes the name of the file and therefore has no errno, so match on its kind.
+    // Match on the error kind. An error from copying a snapshot wraps the file name, so it has no errno.
     if matches!(op, MountOp::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
         return Some(
             "the path belongs to a user that is not mapped into this container; check the container's \
@@ -55,8 +55,8 @@ fn missing_mount_point_hint(parent_mount: Option<&Path>) -> String {
     }
 }
 
-/// Returns the most recent mount point that is an ancestor of `target`, or `None` if `target` is in the image
-/// itself.
+/// Returns the mount point that contains `target`, taken from the last such mount in `previous_ops`. Returns
+/// `None` if `target` is in the image itself.
 fn find_parent_mount<'a>(previous_ops: &'a [MountOp], target: &Path) -> Option<&'a Path> {
     let mount_points = previous_ops
         .iter()

@@ -17,8 +17,8 @@ use prepare::SYSFS_FLAGS;
 pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
 pub use snapshot::overlay_in_memory;
 
-/// Temporary mount point of the new root until it becomes `/`. Every host has `/dev`, and nothing below it is
-/// needed once all sources are open.
+/// The directory on which the new root is mounted until it becomes `/`. `/dev` is used because every host has
+/// it, and its contents are not needed once all mount sources are open.
 const STAGING_DIR: &str = "/dev";
 /// Entries of `/proc` through which the host's root user could modify the host, even without capabilities.
 const READ_ONLY_PROC_ENTRIES: [&str; 5] = ["sys", "sysrq-trigger", "irq", "bus", "fs"];
@@ -33,7 +33,8 @@ pub struct MountOpError {
     pub error: io::Error,
     /// A suggestion that helps the user fix the error.
     pub hint: Option<String>,
-    /// True if the base file system failed. Nothing has been mounted yet, so the caller can try another base.
+    /// True if mounting the base file system failed. Nothing has been mounted yet, so the caller can try
+    /// another base.
     pub is_base_failure: bool,
 }
 
@@ -192,8 +193,9 @@ fn open_input(op: &MountOp) -> Result<OpenedSource, PathAndError> {
             let fd = open_source(source)?;
             match mount::detached_private_bind(fd.as_fd(), access_flags(*write)) {
                 Ok(tree) => OpenedSource::DetachedMount(tree),
-                // Before Linux 5.12 the mount cannot be detached. The host's root is still usable, except for
-                // its `/dev`.
+                // Before Linux 5.12, a detached mount cannot be created. If the source is the host's `/`,
+                // fall back to a plain bind mount. Everything except the host's `/dev` is still usable in
+                // that mount.
                 Err(_) if path == Path::new("/") => OpenedSource::Path(fd),
                 Err(e) => return Err((path.clone(), e)),
             }
@@ -216,8 +218,9 @@ fn open_input(op: &MountOp) -> Result<OpenedSource, PathAndError> {
     })
 }
 
-/// Returns whether a recursive bind mount of the host path `path` would include the new root once that is
-/// mounted at `STAGING_DIR`. The mount tree of such a source must be cloned first.
+/// Returns whether the host path `path` contains `STAGING_DIR`, where the new root is mounted temporarily. A
+/// recursive bind mount of such a path would include the new root, so its mount tree must be cloned before
+/// the new root is mounted.
 fn contains_staging_dir(path: &Path) -> bool {
     Path::new(STAGING_DIR).starts_with(path)
 }
@@ -295,8 +298,8 @@ impl RootfsBuilder {
                 let result = match self.mount(op, input) {
                     Err(e) if is_not_found(&e) && !self.strict => match self.create_mount_point(op, input) {
                         Ok(()) => self.mount(op, input),
-                        // The mount point cannot be created on a read-only file system, so report the
-                        // original error.
+                        // The mount point is missing and cannot be created on a read-only file system. Report
+                        // the original "not found" error.
                         Err(other) if is_read_only(&other) => Err(e),
                         Err(other) => Err(other),
                     },
@@ -419,9 +422,9 @@ impl RootfsBuilder {
 
     fn mount_proc(&mut self, target: &Path, guard: bool) -> io::Result<()> {
         match mount::proc(&self.root, target) {
-            // The current procfs has masked paths because this process is itself in a container, and the
-            // kernel refuses a new procfs that would expose them. The outer procfs shows more processes, but
-            // it works.
+            // This process is itself in a container whose procfs has masked paths. The kernel refuses a new
+            // procfs, which would expose those paths. Fall back to the existing procfs, which works but shows
+            // more processes.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) && !self.strict => {
                 log::info!("mounting a new procfs is not permitted; using the host's /proc");
                 let outer = open_host(Path::new("/proc")).map_err(|(_, e)| e)?;
@@ -439,7 +442,7 @@ impl RootfsBuilder {
                 result => result?,
             }
         }
-        // The mask operations that follow are also in `/proc`, so keep the directory open.
+        // The following operations mask paths in `/proc`, so keep the directory open for them.
         self.cached_parent = Some((target.to_path_buf(), proc));
         Ok(())
     }
@@ -500,8 +503,8 @@ impl RootfsBuilder {
         }
     }
 
-    /// Returns the opened parent directory of `path` and the file name within it. The parent must not be a
-    /// symlink in an image.
+    /// Opens the parent directory of `path`, and returns it together with the file name of `path`. The caller
+    /// must ensure that the parent is not a symlink in an image.
     fn open_parent<'a>(&'a mut self, path: &'a Path) -> io::Result<(&'a ConfinedRoot, &'a Path)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::ErrorKind::InvalidInput.into());

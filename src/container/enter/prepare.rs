@@ -48,9 +48,9 @@ pub struct PreparedMountPlan<'a> {
 impl MountPlan {
     /// Opens the sources of all operations on the host as detached mounts.
     ///
-    /// The plan's base must be a bind mount, and the caller passes its source in `base` as a detached mount.
-    /// `base` and its submounts are made `nosuid,nodev`. Overlays, snapshots and bind mounts other than
-    /// `MountOp::Volume` are not supported.
+    /// The plan's base must be a bind mount. The caller passes the source of that bind mount in `base`, as a
+    /// detached mount. `base` and its submounts are made `nosuid,nodev`. Overlays, snapshots and bind mounts
+    /// other than `MountOp::Volume` are not supported.
     ///
     /// Errors are reported as in `MountPlan::enter`. Fails with `ENOSYS` if the kernel lacks the mount system
     /// calls of Linux 5.12.
@@ -135,7 +135,7 @@ fn restrict_base(base: &RootfsBase, tree: BorrowedFd<'_>) -> io::Result<()> {
 
 fn attach_base(tree: OwnedFd) -> Result<ConfinedRoot, PathAndError> {
     mount::attach_to_path(tree.as_fd(), STAGING_DIR).map_err(with_path(STAGING_DIR))?;
-    // After attaching, `tree` refers to the mounted root.
+    // Now that it is attached, the descriptor `tree` refers to the mounted root.
     Ok(ConfinedRoot::from_fd(tree, STAGING_DIR.into()))
 }
 

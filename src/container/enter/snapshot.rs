@@ -16,15 +16,16 @@ use crate::sys::fs::{copy_tree, xattr, FileStatus, TreeCopyOptions};
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRoot;
 
-/// Names of the overlay's upper and work directories in the tmpfs.
+/// Name of the overlay's upper directory in the tmpfs.
 const UPPER_DIR: &str = "upper";
 const WORK_DIR: &str = "work";
-/// Extended attribute that tests whether the tmpfs supports the `user.overlay.*` attributes needed for
-/// whiteouts (Linux 6.6 and later). The overlay hides this attribute.
+/// The extended attribute that is set to test whether a tmpfs supports `user.overlay.*` attributes (Linux 6.6
+/// and later). An overlay needs these attributes for whiteouts, and does not show them to its users.
 const PROBE_XATTR: &str = "user.overlay.vagga";
 
-/// Mounts a snapshot of at most `size` bytes at `target`. The contents come from `target` itself, or from the
-/// same path below `input` if that is a directory.
+/// Mounts a snapshot volume of at most `size` bytes at `target`. If `input` is an opened directory, the
+/// snapshot shows the path `target` below that directory. Otherwise, it shows the current contents of
+/// `target`.
 pub(super) fn mount(
     root: &ConfinedRoot,
     target: &Path,
@@ -40,7 +41,8 @@ pub(super) fn mount(
     let (uid, gid) = (owner.uid.unwrap_or(stat.uid), owner.gid.unwrap_or(stat.gid));
     mount::tmpfs(root, target, Some(size), stat.mode & 0o7777, Some(uid), Some(gid))?;
     let tmpfs_root = root.subroot(target)?;
-    // An explicit owner changes every file, so an overlay would share nothing with the source.
+    // Use an overlay only if no owner is set. Setting the owner changes every file, so an overlay would have
+    // to copy all of them anyway.
     if owner == OwnerOverride::default() && mount_overlay(root, target, &source, &tmpfs_root, &stat).is_ok() {
         return Ok(());
     }
@@ -61,7 +63,8 @@ pub(super) fn mount(
 /// Makes the directory `target` writable by mounting an in-memory overlay on it. The contents of `target` and
 /// the mounts at `submounts` stay visible.
 ///
-/// Fails before Linux 6.6, where this would require a copy.
+/// Fails before Linux 6.6, where a tmpfs cannot be the upper layer of such an overlay. There is no fallback
+/// to copying the directory.
 pub fn overlay_in_memory(root: &ConfinedRoot, target: &Path, submounts: &[&Path]) -> io::Result<()> {
     let mut mounted = Vec::new();
     for path in submounts {

@@ -29,8 +29,8 @@ use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocket
 use super::{HttpLimits, HttpRejection, HttpResponse};
 use crate::sys::calendar::format_http_date;
 
-/// Time for which input from a rejected client is read and discarded, so that the client receives the
-/// response instead of a TCP reset.
+/// Time for which input from a rejected client is still read and discarded. Closing the socket with unread
+/// input would send a TCP reset, and the client could lose the error response.
 const LINGER_TIMEOUT_MS: u64 = 2000;
 /// The write timeout restarts each time a client has read this many bytes.
 const WRITE_PROGRESS_BYTES: u64 = 64 << 10;
@@ -93,8 +93,8 @@ pub struct HttpServerConnection {
     /// True if the application must be notified when the connection closes, because a response is pending or
     /// a WebSocket is open.
     notify_on_close: bool,
-    /// The clock for the `UtcDateTime` header, in seconds since the Unix epoch. The header is omitted if this is
-    /// `None`.
+    /// The clock for the `Date` header, which returns seconds since the Unix epoch. The header is omitted if
+    /// this is `None`.
     wall_clock: Option<fn() -> i64>,
 }
 
@@ -117,7 +117,7 @@ impl HttpServerConnection {
         }
     }
 
-    /// Adds a `UtcDateTime` header to all responses. `wall_clock` returns the seconds since the Unix epoch.
+    /// Adds a `Date` header to all responses. `wall_clock` returns the seconds since the Unix epoch.
     pub fn with_date_header(mut self, wall_clock: fn() -> i64) -> HttpServerConnection {
         self.wall_clock = Some(wall_clock);
         self

@@ -10,7 +10,8 @@ use crate::lithos::instance::{InstanceConfig, InstanceName};
 use crate::lithos::knot::planning::load;
 use crate::lithos::policy;
 
-/// Placeholder for the PID that is part of a command container's name.
+/// The name of a one-off command's container includes a PID. `--explain` starts nothing, so it shows this
+/// value instead.
 const PLACEHOLDER_COMMAND_PID: u32 = 0;
 
 /// Describes the setup of the container `name` (`SANDBOX/PROCESS` or `SANDBOX/PROCESS.NUMBER`), one setting

@@ -21,8 +21,8 @@ pub fn check_required_programs(report: &mut ConfigCheckReport) {
     }
 }
 
-/// Checks the kernel's mount API, the device directory, and that the directories in `master` exist or can be
-/// created.
+/// Checks that the kernel has the required mount API, that the device directory is usable, and that the
+/// directories in `master` exist or can be created.
 pub fn check_host(master: &MasterConfig, report: &mut ConfigCheckReport) {
     if !mount::has_mount_setattr() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

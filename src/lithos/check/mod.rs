@@ -185,7 +185,8 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     }
     let only = parsed.last(LithosCheckFlag::Only);
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
-    // Check the selected sandbox last, because a conflict is reported for the sandbox that comes second.
+    // Check the selected sandbox last. A conflict between two sandboxes is reported for the one that is
+    // checked second.
     files.sort_by_key(|file| only.is_some() && is_selected(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
@@ -246,8 +247,8 @@ fn check_io_limits(name: &str, sandbox: &SandboxConfig, report: &mut ConfigCheck
     }
 }
 
-/// Returns the `--alternate-config` processes files by sandbox name. Each applies to the preceding
-/// `--sandbox` option.
+/// Returns the processes files given with `--alternate-config`, by sandbox name. Each file belongs to the
+/// sandbox that the preceding `--sandbox` option names.
 fn alternate_configs(
     parsed: &ParsedArgs<LithosCheckFlag>,
     report: &mut ConfigCheckReport,
@@ -437,8 +438,8 @@ impl SandboxChecker<'_> {
         &self.containers[&key]
     }
 
-    /// Opens an image. The contents of a signed image are fully verified only the first time, and afterwards
-    /// only its signature is checked.
+    /// Opens an image. The first time that a signed image is opened, its contents are fully verified. Later
+    /// calls check only its signature.
     fn open_image(&mut self, image: &str) -> Result<OpenedImage, String> {
         let verification = if self.images.insert(image.to_string()) {
             ImageVerificationMode::Full

@@ -66,7 +66,7 @@ pub fn check_container(
             .iter()
             .filter_map(|op| check_volume_writable(&view, op, spec)),
     );
-    // A missing directory yields the same problem for every path below it.
+    // A missing directory causes the same problem for every path below it, so report that problem only once.
     problems.dedup();
     problems
 }
@@ -132,7 +132,8 @@ fn inspect_volume_source(
         MountOpSource::Beneath { dir, path } => (dir, path),
         MountOpSource::Host(dir) => match ConfinedRoot::open(dir) {
             Ok(root) => return Ok(MountContents::Directory(root)),
-            // This source is the device directory. The host check already reports if it is missing.
+            // This mount source is the device directory. If it is missing, the host check already reports
+            // that.
             Err(_) => return Ok(MountContents::Unknown),
         },
         _ => return Ok(MountContents::Unknown),
@@ -231,10 +232,10 @@ fn check_executable(
     Err(ContainerSetupProblem::Error(reason))
 }
 
-/// Returns a warning if the container's user cannot write to a writable volume.
+/// Returns a warning if a volume is mounted writable but the container's user cannot write to its directory.
 ///
-/// A non-empty directory may have a subdirectory that belongs to that user. It is therefore reported only if
-/// the user cannot enter it or its owner is unexpected.
+/// A non-empty directory may contain a subdirectory that the user can write to. A non-empty directory
+/// therefore causes a warning only if the user cannot enter it or if it has an unexpected owner.
 fn check_volume_writable(
     view: &SimulatedRootfs<'_>,
     op: &MountOp,

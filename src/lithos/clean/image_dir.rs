@@ -20,18 +20,18 @@ pub struct ImageDirUsage {
     pub used: BTreeSet<PathBuf>,
     /// Errors that make it impossible to determine which images are in use.
     pub errors: Vec<String>,
-    /// Messages about missing processes files or deployment histories, as in a sandbox that has never run
-    /// anything.
+    /// Messages about processes files or deployment histories that are missing. They are missing, for
+    /// example, in a sandbox that has never run anything.
     pub missing: Vec<String>,
-    /// Rotated history files that contain no retained version.
+    /// Rotated deployment history files that contain no version that the retention policy keeps.
     pub unneeded_logs: Vec<PathBuf>,
 }
 
 impl ImageDirUsage {
     /// Returns `true` if the directory may be cleaned, or `false` if `auto-clean` is off.
     ///
-    /// Set `has_explicit_names` if the caller names the images to delete. Such a caller tracks their history
-    /// itself, so missing files are ignored.
+    /// Set `has_explicit_names` if the caller names the images to delete. Such a caller keeps its own record
+    /// of the images in use, so missing processes files and deployment histories do not prevent cleaning.
     ///
     /// Returns the reason as an error if the directory must be skipped.
     pub fn should_clean(&self, has_explicit_names: bool) -> Result<bool, String> {

@@ -194,8 +194,8 @@ fn is_still_unused(
     Ok(current.is_some_and(is_unused) && !protected.protects(&image_dir.dir, image))
 }
 
-/// Deletes an image and its signature. The signature is deleted first, because a later run would not find a
-/// signature without its image.
+/// Deletes an image and its signature file. The signature is deleted first. If the image were deleted first
+/// and the process were then interrupted, no later run would find the leftover signature.
 fn delete(root: &ConfinedRoot, image_dir: &ImageDirUsage, image: &Path) -> io::Result<()> {
     let mut signature = image.as_os_str().to_os_string();
     signature.push(".sig");
@@ -214,7 +214,8 @@ fn delete(root: &ConfinedRoot, image_dir: &ImageDirUsage, image: &Path) -> io::R
         Ok(()) => root.remove_all(PENDING_DELETE_NAME),
         Err(_) => root.remove_all(image),
     };
-    // A concurrent run, such as one started by image distribution, may be deleting the same image.
+    // A concurrent `lithos_clean`, such as one started by image distribution, may be deleting the same image.
+    // The resulting error is ignored if the image is gone.
     match removed {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => image_dir
             .dir
@@ -225,7 +226,8 @@ fn delete(root: &ConfinedRoot, image_dir: &ImageDirUsage, image: &Path) -> io::R
     }
 }
 
-/// Lists or deletes the rotated history files that contain no retained version.
+/// Lists or deletes the rotated deployment history files that contain no version that the retention policy
+/// keeps.
 fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirUsage) -> Result<(), String> {
     if !options.clean_logs || options.action == ImageCleanupAction::ListUsed {
         return Ok(());

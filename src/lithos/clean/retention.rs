@@ -1,7 +1,7 @@
 //! Selects the versions of a deployment history whose images are kept. This module performs no I/O.
 //!
-//! A version qualifies if it is current, is among the newest `min`, or was replaced within the last `days`
-//! days. At most the newest `max` of these are kept.
+//! A version is kept if it is the current version, is among the newest `min` versions, or was replaced within
+//! the last `days` days. No more than the newest `max` versions are kept.
 
 use std::collections::BTreeSet;
 
@@ -31,16 +31,16 @@ pub struct RetainedVersions {
 
 /// Applies `rules` to `history`, starting with the newest version. `now` is in seconds since the Unix epoch.
 ///
-/// If a record that would be kept is corrupt, returns its file's rotation number and its line number as the
-/// error.
+/// Fails if a record that would be kept is corrupt. The error holds the rotation number of the history file
+/// and the line number of the record.
 pub fn select(
     history: &DeploymentHistory,
     rules: &ImageRetentionPolicy,
     now: i64,
 ) -> Result<RetainedVersions, (u32, usize)> {
     let mut retained = RetainedVersions::default();
-    // A version is active until the next version starts. Corrupt records are skipped, so the start of the
-    // next valid record counts.
+    // `end` is the time at which a version was replaced, which is the start time of the next version. Corrupt
+    // records have no start time, so the next valid record is used.
     let mut end = None;
     for (position, record) in (0u32..).zip(history.records.iter().rev()) {
         let since = rules.days.map(|days| now - i64::from(days) * SECONDS_PER_DAY);

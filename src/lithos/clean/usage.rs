@@ -95,8 +95,9 @@ pub fn scan_image_dirs(
     Ok((image_dirs, protected))
 }
 
-/// Finds containers from three sources: running processes, the records of `lithos_tree`, and its last good
-/// configuration, which can differ from the files on disk.
+/// Finds the containers that are running or about to start. The sources are the running processes, the
+/// container records of `lithos_tree`, and the last valid configuration that `lithos_tree` saved. That
+/// configuration can differ from the files on disk.
 fn find_containers(
     runtime: &Path,
     protected: &mut CleanupProtectedPaths,

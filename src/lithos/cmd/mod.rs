@@ -1,7 +1,7 @@
 //! Implements `lithos_cmd`, which runs a one-off command of a sandbox in the foreground.
 //!
-//! It acts as a minimal `lithos_tree` for a single container: it starts `lithos_knot`, forwards signals,
-//! reads the exit status from the start channel, and cleans up afterwards.
+//! It acts as a minimal `lithos_tree` for a single container. It starts `lithos_knot`, forwards signals, and
+//! cleans up afterwards. `lithos_knot` reports the exit status over a socket pair called the start channel.
 
 pub(super) mod flags;
 
@@ -32,8 +32,8 @@ use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, Wa
 const EXIT_FAILURE: i32 = 1;
 /// Maximum time to wait for the cgroup of a finished command to become empty.
 const CGROUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// File descriptor of the start channel in `lithos_knot`. No other descriptors are passed, because
-/// `lithos_knot` opens a command's sockets itself.
+/// The descriptor number under which `lithos_knot` receives the start channel, the socket on which it reports
+/// back. No other descriptors are passed, because `lithos_knot` opens a command's listening sockets itself.
 const START_CHANNEL_FD: i32 = 3;
 
 /// The value of `--image` that selects the image named in the processes file.
@@ -76,7 +76,8 @@ fn listed_command(file: &Path, name: &str) -> Result<InstanceConfig, String> {
     }
 }
 
-/// Returns the image that all entries of the processes file use. Fails unless there is exactly one.
+/// Returns the one image that all entries of the processes file use. Fails if the file has no entries or if
+/// its entries use different images.
 fn current_image(file: &Path) -> Result<String, String> {
     let processes: ProcessesConfig = config::read(file).map_err(|e| e.to_string())?;
     let images: BTreeSet<&str> = processes.values().map(|entry| entry.image.as_str()).collect();
@@ -300,8 +301,8 @@ fn wait_for_exit(channel: &FdPassingSocket, signals: &SignalReceiver) -> io::Res
 
 /// Returns `true` if `signal` should stop the container.
 ///
-/// On a terminal, SIGINT does not. Ctrl-C also reaches the command itself, and an interactive shell, for
-/// example, handles it.
+/// On a terminal, SIGINT does not stop the container. Ctrl-C also reaches the command itself, and a command
+/// such as an interactive shell handles it without exiting.
 fn is_stop_signal(signal: i32) -> bool {
     match signal {
         libc::SIGINT => !crate::sys::tty::is_terminal(io::stdin().as_fd()),

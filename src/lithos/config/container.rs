@@ -15,8 +15,8 @@ use crate::config::{KeyDefault, KeySchema, StructSchema, ValueSchema};
 
 const TEXT: ValueSchema = ValueSchema::Text;
 const ANYTHING: ValueSchema = ValueSchema::Anything;
-/// Schema for a map from a name to one encrypted secret or a list of them. The first one that decrypts is
-/// used.
+/// Schema for a map from a name to an encrypted secret, or to a list of alternatives. From a list, the first
+/// secret that can be decrypted is used.
 const SECRETS: ValueSchema = ValueSchema::Map(MapKeyConstraint::Any, &ValueSchema::ShellOrCommand);
 /// Schema for whole seconds, from one second to one day.
 const WHOLE_SECONDS: ValueSchema = ValueSchema::Integer { min: 1, max: 86_400 };
@@ -175,7 +175,8 @@ keys! {
 }
 
 impl TcpPortConfig {
-    /// Returns the socket settings for a template variable with systemd socket activation.
+    /// Returns the socket settings for a port that is passed to the process as descriptor `fd`. This is used
+    /// for template variables that request systemd socket activation.
     pub fn for_socket_activation(fd: u16) -> TcpPortConfig {
         TcpPortConfig {
             fd,

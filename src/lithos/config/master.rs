@@ -81,8 +81,8 @@ impl MasterConfig {
         self.runtime_dir.join(&self.mount_dir)
     }
 
-    /// Returns the runtime directories in creation order. Each is created if it is missing, but not
-    /// recursively.
+    /// Returns the runtime directories in the order in which they must be created. lithos creates each
+    /// missing directory, but not its parents.
     pub fn directories(&self) -> [PathBuf; 3] {
         [self.runtime_dir.clone(), self.state_dir(), self.mount_dir()]
     }

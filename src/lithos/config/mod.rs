@@ -44,8 +44,8 @@ pub fn read<T: LithosConfigFile>(path: &Path) -> Result<T, ConfigDiagnosticList>
     read_with_fingerprint(path).map(|(file, _)| file)
 }
 
-/// Like [`read`], but also returns a fingerprint of the settings that affect a container, for change
-/// detection.
+/// Reads and validates a configuration file on the host, like [`read`]. Also returns a fingerprint of the
+/// settings that affect a container, for change detection.
 pub fn read_with_fingerprint<T: LithosConfigFile>(path: &Path) -> Result<(T, u64), ConfigDiagnosticList> {
     match read_limited(path) {
         Ok(bytes) => parse_with_fingerprint(&path.display().to_string(), &bytes),
@@ -70,7 +70,8 @@ pub fn parse<T: LithosConfigFile>(name: &str, bytes: &[u8]) -> Result<T, ConfigD
     parse_with_fingerprint(name, bytes).map(|(file, _)| file)
 }
 
-/// Like [`parse`], but also returns the same fingerprint as `read_with_fingerprint`.
+/// Parses a configuration file from `bytes`, like [`parse`]. Also returns a fingerprint of the settings that
+/// affect a container, for change detection.
 pub fn parse_with_fingerprint<T: LithosConfigFile>(
     name: &str,
     bytes: &[u8],
@@ -114,7 +115,7 @@ pub trait LithosConfigFile: DeserializeOwned {
     const KIND: ValueSchema;
     /// Hint appended to the error message if the file does not exist.
     const MISSING_FILE_HINT: &'static str = "";
-    /// Top-level keys that are excluded from the fingerprint because they do not affect how a container is
-    /// set up. They configure `lithos_tree` or other tools, or only grant permissions.
+    /// Top-level keys that are excluded from the file's fingerprint, because they do not affect how a
+    /// container is set up. These keys configure `lithos_tree` or other tools, or only grant permissions.
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[];
 }

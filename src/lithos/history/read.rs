@@ -28,7 +28,7 @@ pub struct DeploymentHistoryRecord {
     pub content: HistoryLineContent,
 }
 
-/// The deployment history of a sandbox, without lines that repeat the previous configuration.
+/// The deployment history of a sandbox. Lines that repeat the previous configuration are omitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeploymentHistory {
     /// The records, oldest first.

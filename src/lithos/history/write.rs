@@ -27,7 +27,7 @@ pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
     let name = file_name(sandbox, 0);
     let mut file = open(&dir, &name)?;
     if file.metadata()?.mode() & OTHER_USERS_MODE_BITS != 0 {
-        // Some file systems do not support permission bits.
+        // Ignore errors, because some file systems do not support permission bits.
         let _ = restrict_permissions(&dir, sandbox);
     }
     if file.metadata()?.len() > MAX_FILE_BYTES {

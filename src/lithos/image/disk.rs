@@ -30,8 +30,8 @@ pub fn file_system_type(file: &File) -> Option<&'static str> {
         .map(|(name, ..)| *name)
 }
 
-/// Mounts `file` as a detached, read-only, `nosuid,nodev` mount. The mount is released when its last
-/// descriptor is closed, or with the namespace that it gets attached to.
+/// Mounts `file` as a detached, read-only, `nosuid,nodev` mount. While the mount is detached, closing its
+/// last descriptor releases it. Once attached, it is released together with its mount namespace.
 ///
 /// An error is a single line that does not include the path.
 pub fn mount(file: &File) -> Result<OwnedFd, String> {

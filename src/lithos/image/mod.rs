@@ -94,8 +94,8 @@ impl OpenedImage {
     }
 }
 
-/// Opens an image whose name has already been validated against the sandbox. As when the image is mounted,
-/// symlinks in its path cannot escape `image-dir`.
+/// Opens an image. The caller must already have validated the image name against the sandbox's rules.
+/// Symlinks in the image's path cannot escape `image-dir`, which is also the case when the image is mounted.
 ///
 /// An error is a single line that names the image.
 pub fn open(
@@ -140,7 +140,8 @@ pub fn read_container(image: &ConfinedRoot, path: &str) -> Result<LithosContaine
     read_container_with_fingerprint(image, path).map(|(container, _)| container)
 }
 
-/// Like [`read_container`], but also returns the file's fingerprint for change detection.
+/// Reads and validates the container file at `path` in `image`. Also returns the file's fingerprint for
+/// change detection.
 pub fn read_container_with_fingerprint(
     image: &ConfinedRoot,
     path: &str,

@@ -10,7 +10,7 @@ use crate::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
 use crate::secrets::{openssh, Ed25519PublicKey};
 use crate::sys::path::ConfinedRoot;
 
-/// The depth to which a signed image is verified.
+/// Selects how thoroughly a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImageVerificationMode {
     /// Verifies the signature, but compares the contents only if their digest is cached. For callers that
@@ -24,7 +24,8 @@ pub enum ImageVerificationMode {
 pub fn read_signature(dir: &ConfinedRoot, name: &str) -> Result<ImageSignature, String> {
     let file = format!("{name}.sig");
     let mut bytes = Vec::new();
-    // A longer file is not a valid signature, whether or not it is truncated here.
+    // Truncating the read is safe, because a file that exceeds the limit is not a valid signature in any
+    // case.
     let read = dir
         .open_read(&file)
         .and_then(|found| found.take(MAX_SIGNATURE_FILE_BYTES).read_to_end(&mut bytes));
@@ -71,8 +72,8 @@ pub const DIGEST_MISMATCH: &str =
     "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
      --numeric-ids --delete)";
 
-/// Returns the signed digest if any of `keys` made `signature`. Unreadable key files matter only if no key
-/// matches.
+/// Returns the signed digest if `signature` is valid for any of the public key files in `keys`. An unreadable
+/// key file is an error only if no other key matches.
 fn signed_by_one_of(keys: &[PathBuf], signature: &ImageSignature) -> Result<String, String> {
     let mut unusable = String::new();
     for path in keys {

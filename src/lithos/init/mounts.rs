@@ -32,7 +32,7 @@ pub const ESSENTIAL_MOUNTS: [KernelMountSpec; 3] = [
     kernel_mount("/dev", "devtmpfs", MountFlags::NOSUID, "mode=0755"),
 ];
 
-/// Additional mounts for a host on which no other program has created them.
+/// Additional mounts for the case that `lithos_tree` is PID 1 of a host, where no other program creates them.
 pub const HOST_MOUNTS: [KernelMountSpec; 4] = [
     kernel_mount(
         "/dev/pts",

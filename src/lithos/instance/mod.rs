@@ -61,8 +61,8 @@ impl InstanceConfig {
         }
     }
 
-    /// Returns the configuration of the command that vagga exported as `name`. It needs no entry in the
-    /// processes file.
+    /// Returns the configuration for running the command that vagga exported into `image` as `name`. Such a
+    /// command needs no entry in the processes file.
     pub fn command(image: &str, name: &str) -> InstanceConfig {
         InstanceConfig {
             instances: 1,

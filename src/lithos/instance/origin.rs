@@ -1,7 +1,7 @@
 //! Records the versions of the configuration files and image that a container was started from.
 //!
-//! Editing the files does not restart the container. The change is only reported. Replacing the image under
-//! the same name restarts it, as does a change to the instance configuration.
+//! Editing a configuration file does not restart the container. The change is only reported. The container is
+//! restarted if its image is replaced under the same name, or if its instance configuration changes.
 
 use serde_derive::{Deserialize, Serialize};
 

@@ -1,8 +1,9 @@
 //! The host side of `lithos_knot`. It loads the configuration, creates the host resources, and clones the
 //! container's init process.
 //!
-//! With a start channel, the init process becomes a child of the caller (`lithos_tree` or `lithos_cmd`) and
-//! this process exits. Otherwise this process waits for the container.
+//! The caller (`lithos_tree` or `lithos_cmd`) may pass a start channel, a socket on which `lithos_knot`
+//! reports back. In that case, the init process becomes a child of the caller and this process exits.
+//! Otherwise, this process waits for the container.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -116,7 +117,8 @@ struct ContainerLauncher {
     sockets: Vec<(OwnedFd, i32)>,
     /// Decrypted secrets to provide as files.
     secrets: Vec<NamedPlaintextSecret>,
-    /// Whether the process inherits the caller's stdout and stderr, respectively.
+    /// Two flags: whether the process inherits the caller's stdout, and whether it inherits the caller's
+    /// stderr.
     inherits_output: [bool; 2],
     /// Receives reopened log files from `lithos_tree`.
     log_receiver: Option<LogFileReceiver>,
@@ -132,8 +134,9 @@ impl ContainerLauncher {
         let master = parsed.last(LithosKnotFlag::Master);
         let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
-            // `lithos_knot` was upgraded, but the running `lithos_tree` is older. Refuse standby mode,
-            // because two containers with the same name must not run.
+            // An older `lithos_tree` requests a standby container, which would wait for its predecessor to
+            // exit. This newer `lithos_knot` does not support standby and must refuse, because two containers
+            // with the same name must not run at once.
             return Err(
                 "the running lithos_tree is older than lithos_knot; reload it with lithos tree --reload"
                     .into(),
@@ -167,8 +170,8 @@ impl ContainerLauncher {
         let mut spec = loaded
             .build_spec(&parsed.positionals, std::env::var("TERM").ok())
             .map_err(log_error)?;
-        // `interactive` applies only to commands. An image must not get the standard streams of
-        // `lithos_tree`.
+        // `interactive` applies only to one-off commands. A daemon's image must not be able to use that
+        // setting to get the standard streams of `lithos_tree`.
         spec.process.interactive &= !loaded.is_supervised_by_tree(channel);
         // Secrets override the container file's environment variables, but not the reserved ones that lithos
         // sets.
@@ -204,8 +207,9 @@ impl ContainerLauncher {
     /// `lithos_tree` passes sockets at their configured descriptor numbers. Missing sockets are opened here,
     /// which is necessary without `lithos_tree` and for `reuse-port` (one socket per process).
     ///
-    /// The image chooses the numbers, and may have changed since `lithos_tree` read it. An inherited
-    /// descriptor is therefore passed on only if it is the expected socket.
+    /// The container file in the image chooses the descriptor numbers, and the image may have changed since
+    /// `lithos_tree` read it. An inherited descriptor is therefore passed on only if it is the expected
+    /// socket.
     fn collect_sockets(
         spec: &ContainerSpec,
         keep_open: &[BorrowedFd<'_>],
@@ -259,8 +263,8 @@ impl ContainerLauncher {
         code
     }
 
-    /// Creates the container. Returns the exit code, and `true` in the host process or `false` in the cloned
-    /// child.
+    /// Creates the container. Returns the exit code and a flag. The flag is `true` in the host process and
+    /// `false` in the cloned child.
     fn start(mut self, channel: Option<FdPassingSocket>) -> (u8, bool) {
         let prepared = self
             .create_host_resources(channel.is_some())
@@ -296,7 +300,8 @@ impl ContainerLauncher {
                 self.into_init_setup(channel, resources).run(root)
             }
             Ok((ForkOutcome::Parent(child), _, write)) => {
-                // The descriptors are closed when this process or the container exits.
+                // Do not close the descriptors of `root` one by one. They are closed when this process or the
+                // container exits.
                 std::mem::forget(root);
                 let code = self.finish_on_host(&child, write, channel.as_ref(), resources.scope.as_ref());
                 if channel.is_some() {
@@ -315,7 +320,7 @@ impl ContainerLauncher {
         &mut self,
         channel: Option<&FdPassingSocket>,
     ) -> Result<PreparedMountPlan<'static>, String> {
-        // The plan must live as long as this process and its clones.
+        // Leak the mount plan, because it must live as long as this process and its clones.
         let plan: &'static MountPlan = Box::leak(Box::new(MountPlan {
             base: self.spec.root.base.clone(),
             ops: std::mem::take(&mut self.spec.root.ops),
@@ -483,10 +488,10 @@ impl ContainerLauncher {
         }
     }
 
-    /// Announces the new container on the start channel.
+    /// Reports the new container and its PID to the caller over the start channel.
     fn announce_start(&self, channel: &FdPassingSocket, pid: i32) {
-        // Send the fingerprints first, because `lithos_tree` includes them in the record that it writes on
-        // `Started`.
+        // Send the fingerprints before the `Started` message. `lithos_tree` writes the container's record
+        // when it receives `Started`, and that record includes the fingerprints.
         let _ = message::send(
             channel,
             &StartChannelMessage::Origin(self.loaded.fingerprints),
@@ -495,8 +500,8 @@ impl ContainerLauncher {
         let _ = message::send(channel, &StartChannelMessage::Started(pid), None);
     }
 
-    /// Completes the setup from the host process and then releases the container's init through
-    /// `release_pipe`. Returns the exit code.
+    /// Completes the container's setup from the host process, and then writes to `release_pipe` so that the
+    /// waiting init process continues. Returns the exit code.
     fn finish_on_host(
         &self,
         child: &ChildProcess,
@@ -525,8 +530,8 @@ impl ContainerLauncher {
                 // Report the error first, because the caller stops waiting for messages once the container
                 // has exited.
                 let code = self.fail(channel, e);
-                // With a start channel, exiting is enough. It closes the pipe on which the container's init
-                // is waiting.
+                // Only a standalone launch has to kill the container's init. With a start channel, this
+                // process exits, which closes the pipe on which init is waiting and makes init exit too.
                 if is_standalone {
                     let _ = child.signal(libc::SIGKILL);
                     let _ = process::wait(Some(child.pid), WaitOptions::default());

@@ -4,8 +4,8 @@
 //! the descriptor number of the `lithos_knot` end. Each packet is one message, encoded as a JSON object with
 //! a single key.
 //!
-//! `lithos_tree` never sends anything. EOF on the channel is a separate event: the peer has exited or does
-//! not support the protocol.
+//! `lithos_tree` never sends anything on the channel. EOF on the channel is not a message. It means that the
+//! peer has exited or does not support the protocol.
 
 use std::os::fd::BorrowedFd;
 use std::{fmt, io};
@@ -23,8 +23,8 @@ pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 /// Environment variable with the descriptor number of the start channel in `lithos_knot`. The service does
 /// not inherit it.
 pub const START_FD: &str = "LITHOS_START_FD";
-/// Environment variable with the complete instance configuration. The command line is world-readable, so it
-/// has only a redacted copy. Older releases pass the complete configuration there.
+/// Environment variable that holds the complete instance configuration. The command line has only a redacted
+/// copy, because all users can read it. Older releases pass the complete configuration on the command line.
 pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
 /// another container to exit.
@@ -60,8 +60,8 @@ pub enum StartChannelMessage {
     Failed(String),
     /// The result of the readiness check: `true` if the service is ready, or `false` if it timed out.
     Ready(bool),
-    /// The main process exited. `lithos_knot` exits next, unless `restarts` is set because of
-    /// `restart-process-only`.
+    /// The main process exited. `lithos_knot` exits next, unless the status has `restarts` set. That flag
+    /// means that `restart-process-only` restarts the process in the same container.
     Exit(ContainerExitStatus),
 }
 
@@ -94,8 +94,9 @@ pub struct ContainerExitStatus {
 }
 
 impl ContainerExitStatus {
-    /// The status of a container whose init process was killed by the OOM killer and so could not report a
-    /// status. The kernel picks init when a tmpfs holds the memory, because those pages belong to no process.
+    /// The status of a container whose init process was killed by the OOM killer and therefore could not
+    /// report a status. The OOM killer picks init when files in a tmpfs use up the memory, because those
+    /// pages belong to no process.
     pub const INIT_OOM_KILLED: ContainerExitStatus = ContainerExitStatus {
         code: None,
         signal: Some(libc::SIGKILL),
@@ -138,8 +139,8 @@ impl ContainerExitStatus {
     }
 }
 
-/// The state of a running container, stored as the last line of its exit record. After an in-place restart,
-/// it follows the previous process's exit status.
+/// The state of a running container, stored as the last line of its exit record file. If the process was
+/// restarted in the same container, this line follows the exit status of the previous process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningContainerState {
     /// Grace period between a stop request and SIGKILL, in milliseconds.

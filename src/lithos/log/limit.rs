@@ -1,9 +1,9 @@
 //! Enforces a default size limit on logs that have no rotation settings. An oversized log is renamed, which
 //! needs no disk space, and its writers get a new file (see `super::reopen`).
 //!
-//! Operators have not opted into this limit, so it is conservative. The first rotated file, which holds
-//! everything that earlier releases stored, is never replaced. Logs that another program rotates are left
-//! alone.
+//! The limit applies without being configured, so it is conservative. The first rotated file contains all
+//! output that was logged under earlier releases, and it is never replaced. Logs that another program rotates
+//! are left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -22,8 +22,8 @@ const FILE_SYSTEM_SHARE_DIVISOR: u64 = 20;
 /// Lower bound of a log's size limit.
 const MIN_LIMIT_BYTES: u64 = 1 << 20;
 const MAX_LIMIT_BYTES: u64 = 1 << 30;
-/// A rotated file newer than this indicates that another program rotates the log. The longest common rotation
-/// period is one month.
+/// If a log has a rotated copy that is younger than this, another program is assumed to rotate the log. The
+/// value exceeds one month, the longest common rotation period.
 const EXTERNAL_ROTATION_MAX_AGE: Duration = Duration::from_secs(40 * 86_400);
 
 /// Tracks the sizes of the logs that are subject to the default size limit.
@@ -38,8 +38,8 @@ pub struct LogSizeLimiter {
 struct LogFileSnapshot {
     inode: u64,
     size: u64,
-    /// The log's size at the last rotation attempt. If the log was not rotated, it must grow by another full
-    /// limit before the next attempt.
+    /// The log's size in bytes at the last rotation attempt. If that attempt did not rotate the log, the next
+    /// one waits until the log has grown by the size limit again.
     tried: u64,
 }
 
@@ -49,7 +49,8 @@ pub struct OversizedLog {
     pub path: PathBuf,
     /// The size limit in bytes.
     limit: u64,
-    /// The log's size in bytes at the previous check, or at this check if it is the first.
+    /// The log's size in bytes at the previous size check. If there was no previous check, this is the
+    /// current size.
     previous_size: u64,
 }
 
@@ -61,7 +62,8 @@ impl LogSizeLimiter {
         self.logs = logs.collect();
     }
 
-    /// Merges the observations of a forked `copy`, whose set of logs may differ.
+    /// Takes over the log sizes recorded by `copy`, a clone of this limiter that checked the logs in a forked
+    /// process. Logs that only `copy` tracks are ignored.
     pub fn merge_from(&mut self, copy: &LogSizeLimiter) {
         for (path, seen) in &mut self.logs {
             *seen = copy.logs.get(path).copied().unwrap_or(*seen);
@@ -126,10 +128,10 @@ pub struct RenamedOversizedLog {
     is_first: bool,
 }
 
-/// Renames `log` to `LOG.first`, or to `LOG.previous` if that file exists. Returns `None` if another program
-/// rotates the log.
+/// Renames `log` to `LOG.first`. If `LOG.first` already exists, renames it to `LOG.previous` instead. Returns
+/// `None` if another program rotates the log.
 ///
-/// An error is a line for the `lithos_tree` log.
+/// On failure, returns a message for the `lithos_tree` log.
 pub fn rotate(log: &OversizedLog) -> Result<Option<RenamedOversizedLog>, String> {
     if is_rotated_externally(&log.path) {
         return Ok(None);
@@ -192,8 +194,8 @@ impl RenamedOversizedLog {
         ))
     }
 
-    /// Truncates the renamed file to the limit and returns the number of bytes dropped. For `LOG.first`, data
-    /// from before the previous check is always kept.
+    /// Truncates the renamed log to the size limit and returns the number of bytes dropped. `LOG.first` is
+    /// never truncated below the size that the log had at the previous size check.
     fn truncate(&self) -> io::Result<u64> {
         let file = OpenOptions::new()
             .write(true)

@@ -38,8 +38,8 @@ struct JsonLifecycleEvent<'a> {
 }
 
 impl OutputLineFormatter {
-    /// Returns the current time for a log line. The JSON format includes fractions of a second, because log
-    /// collectors sort by it.
+    /// Returns the current time, formatted for a log line. In the JSON format it includes fractions of a
+    /// second, because log collectors sort lines by their timestamp.
     pub fn timestamp(&self) -> String {
         match self.format {
             OutputLogFormat::Json => UtcDateTime::now_rfc3339_micros(),

@@ -78,7 +78,7 @@ impl LogFileReceiver {
         self.receiver.as_fd()
     }
 
-    /// Returns the descriptors that must stay open.
+    /// Returns both ends of the receiver's socket pair, which the caller must keep open.
     pub fn fds(&self) -> [BorrowedFd<'_>; 2] {
         [self.receiver.as_fd(), self.sender.as_fd()]
     }
@@ -93,11 +93,12 @@ impl LogFileReceiver {
     }
 }
 
-/// Reopens the logs of the `lithos_knot` process `pid` whose paths no longer refer to the files it has open,
-/// and sends it the new files. Missing files are created.
+/// Replaces the deleted or renamed logs of the `lithos_knot` process `pid`. For each log path that no longer
+/// refers to a file that the process has open, opens the path and sends the new file to the process. Missing
+/// files are created.
 ///
-/// Fails if a log cannot be opened, the process has exited, or pidfd_getfd(2) is denied, as in some outer
-/// sandboxes.
+/// Fails if a log cannot be opened or the process has exited. Also fails if pidfd_getfd(2) is denied, which
+/// can happen when lithos itself runs in a sandbox.
 pub fn reopen_logs(pid: i32, logs: &ContainerLogPaths) -> io::Result<()> {
     let open_files = open_inodes(pid);
     let (mut kinds, mut files) = (Vec::new(), Vec::new());
@@ -171,7 +172,7 @@ mod tests {
         fs::rename(&output, t.0.join("out.1")).unwrap();
         match reopen_logs(pid, &receiver.logs()) {
             Ok(()) => {}
-            // Some outer sandboxes deny access to another process's descriptors.
+            // If the tests run in a sandbox, it may deny access to another process's descriptors.
             Err(e) => return assert_eq!(e.raw_os_error(), Some(libc::EPERM), "{e}"),
         }
         let mut new = receiver.receive();

@@ -70,7 +70,8 @@ impl LogRotationTracker {
         self.rules = rules;
     }
 
-    /// Merges the observations of a forked `copy`, whose set of logs may differ.
+    /// Takes over the log ages and the set of existing logs from `copy`, a clone of this tracker that checked
+    /// the logs in a forked process. The ages of logs that are no longer tracked are dropped.
     pub fn merge_from(&mut self, copy: LogRotationTracker) {
         (self.since, self.existing) = (copy.since, copy.existing);
         self.since.retain(|path, _| self.rules.contains_key(path));
@@ -120,8 +121,8 @@ impl LogRotationTracker {
 /// The path and rule of a log that is due for rotation.
 pub type PendingLogRotation = (PathBuf, LogRotationRule);
 
-/// Rotates the logs in `due` and returns one message per problem. The time taken is proportional to their
-/// size.
+/// Rotates the logs in `due` and returns one message per problem. The run time is proportional to the size of
+/// the logs.
 pub fn rotate_all(due: &[PendingLogRotation]) -> Vec<String> {
     let failure = |(path, rule): &PendingLogRotation| {
         let reason = match rotate_one(path, rule) {

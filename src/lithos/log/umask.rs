@@ -24,7 +24,8 @@ pub fn save_initial(mask: Mode) {
     }
 }
 
-/// Writes the log umask to the runtime directory, for programs that `lithos_tree` does not start.
+/// Writes the umask for log files to the runtime directory. lithos programs that are not started by
+/// `lithos_tree` read it from there.
 pub fn publish(runtime: &Path) -> std::io::Result<()> {
     match from_environment() {
         Some(mask) if read_published(runtime) != Some(mask) => {
@@ -34,8 +35,8 @@ pub fn publish(runtime: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Uses the log umask that `lithos_tree` last published, in a program that it did not start. Keeps the
-/// program's own umask if none was published.
+/// Loads the umask for log files that `lithos_tree` wrote to the runtime directory. This is for programs that
+/// are not started by `lithos_tree`. If no umask was written, the program keeps its own.
 pub fn adopt(runtime: &Path) {
     if let Some(published) = read_published(runtime) {
         std::env::set_var(LOG_UMASK_VAR, octal(published));

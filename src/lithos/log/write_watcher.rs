@@ -31,10 +31,11 @@ impl LogWriteWatcher {
         };
     }
 
-    /// Sets whether the inotify descriptor survives a re-exec, and returns its number.
+    /// Sets whether the inotify descriptor stays open when `lithos_tree` re-executes itself, and returns the
+    /// descriptor's number.
     ///
-    /// Closing the descriptor would delay each reload by about 20 ms, during which the kernel waits for its
-    /// readers.
+    /// Closing an inotify descriptor blocks for about 20 ms while the kernel waits for its readers. That
+    /// would delay every reload.
     pub fn set_inheritable(&self, inheritable: bool) -> Option<i32> {
         set_inheritable(self.watch()?, inheritable)
     }
@@ -85,7 +86,7 @@ impl LogWriteWatcher {
     ///
     /// Returns `false` if a directory cannot be watched. The caller must then use `schedule_check`.
     pub fn arm(&self, directories: &BTreeSet<PathBuf>) -> bool {
-        // A missing directory has no logs to grow, and only a reload creates it.
+        // Ignore a missing directory. It contains no logs that could grow, and only a reload creates it.
         let is_unwatched =
             |dir: &&PathBuf| self.watch.as_ref().is_none_or(|watch| watch.add(dir).is_err()) && dir.exists();
         directories.iter().filter(is_unwatched).count() == 0

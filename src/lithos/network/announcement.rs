@@ -1,14 +1,15 @@
 //! Announces a new container's IP address to its neighbors, and probes for address conflicts.
 //!
-//! The container starts regardless of the result, because the conflicting host may be its predecessor on
-//! another node that is about to exit. The host process waits for the response after it has released the
-//! container.
+//! The container starts even if there is a conflict. The other user of the address may be the container's
+//! previous instance on another node, which is about to exit. The process on the host lets the container
+//! continue first, and only then waits for a response to the probe.
 //!
-//! The MAC address is the same for the same bridge and IP address, so neighbor caches stay valid. Switches do
-//! need updating when a container moves between nodes. They learn the new port from the announcement frame.
+//! A container's MAC address depends only on its bridge and IP address, so neighbor caches stay valid. When a
+//! container moves between nodes, however, switches must learn its new port. They learn it from the
+//! announcement frame.
 //!
-//! The local bridge forgets a predecessor when its veth pair is removed. A surge instance has its own IP
-//! address.
+//! A previous instance on the same node causes no conflict, because the bridge forgets that instance when its
+//! veth pair is removed. An extra (surge) instance in a rolling update has its own IP address.
 
 use std::io;
 use std::net::IpAddr;
@@ -77,10 +78,11 @@ impl PendingIpAnnouncement {
     }
 }
 
-/// Returns the source MAC address for conflict probes.
+/// Derives the source MAC address for address conflict probes from the container's MAC address.
 ///
-/// It must differ from the container's. An identically configured container on another node has the same MAC
-/// address, so switches would not deliver its response here.
+/// The two addresses must differ. An identically configured container on another node has the same MAC
+/// address as this container. If the probe used that address, switches would not deliver the other
+/// container's response to this node.
 fn probe_source_mac([_, b, c, d, e, f]: MacAddress) -> MacAddress {
     [0x06, b, c, d, e, f]
 }

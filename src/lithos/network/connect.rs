@@ -16,14 +16,15 @@ use crate::sys::process::NamespaceFlags;
 const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
 /// The MAC address of the host end of every veth pair.
 ///
-/// A bridge without its own MAC address uses the lowest address among its ports. With distinct addresses,
-/// starting or stopping a container could change it, and the other containers would lose their gateway until
-/// they resolve it again.
+/// A bridge without its own MAC address uses the lowest address among its ports. If each port had a different
+/// address, starting or stopping a container could change the bridge's address. The other containers would
+/// then lose their gateway until they resolve its address again.
 const HOST_END_MAC: MacAddress = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
 
 impl BridgeAttachment {
-    /// Attaches the network namespace `netns` to the bridge, first deleting any interface that has the host
-    /// end's name. Returns the announcement to send once the container resumes.
+    /// Attaches the network namespace `netns` to the bridge with a veth pair. An existing host interface with
+    /// the same name is deleted first. Returns the IP address announcement, which the caller sends once the
+    /// container resumes.
     ///
     /// The veth pair is created in the container's namespace. If setup fails or the container dies, the pair
     /// disappears with that namespace and leaves nothing on the host. Errors describe the failed operation.

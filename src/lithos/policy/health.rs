@@ -57,7 +57,8 @@ fn containing_volume<'a>(
     ancestors.max_by_key(|(point, _)| point.components().count())
 }
 
-/// Reports a readiness or liveness file that any user on the host can create.
+/// Returns a violation if any user on the host can create the file that a readiness or liveness check looks
+/// for.
 pub fn check_world_writable_health_file(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -89,8 +90,9 @@ pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -
 
 /// Returns a warning if the TCP readiness check always passes or may block a rolling update.
 ///
-/// This is not an error, because earlier releases accept such configurations and a program can share its port
-/// with `SO_REUSEPORT` (see socket(7)).
+/// The check always passes if lithos itself listens on the port. It may block an update if the old and the
+/// new instance need the same port. Neither is an error, because earlier releases accept such configurations
+/// and a program can share its port with `SO_REUSEPORT` (see socket(7)).
 pub fn readiness_warning(
     sandbox: &SandboxConfig,
     entry: &ProcessEntry,
@@ -145,8 +147,8 @@ fn lithos_owned_port_violation(key: &str, port: &str) -> PolicyViolation {
     PolicyViolation::new(key, text)
 }
 
-/// Rejects a liveness check on a port from `tcp-ports`. That socket stays open without the process, so a
-/// successful connection proves nothing.
+/// Rejects a liveness check on a port from `tcp-ports`. lithos keeps that port open even if the process is
+/// not running, so a successful connection proves nothing.
 pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<PolicyViolation> {
     let port = effective
         .health_port

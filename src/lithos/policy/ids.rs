@@ -146,8 +146,8 @@ fn overlaps(a_start: u32, b_start: u32, a: &IdMappingConfig, b: &IdMappingConfig
 
 /// Checks that `id` is mapped and allowed by the sandbox.
 ///
-/// If the container file defines the map, all host ranges of the map must be in `allowed`. Otherwise `id`
-/// itself must be in `allowed`.
+/// If `map` comes from the container file (`is_container_map`), all of its host ID ranges must be in
+/// `allowed`. Otherwise only `id` must be in `allowed`.
 fn check_id(
     key: &str,
     rule: &str,

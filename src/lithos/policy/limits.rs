@@ -62,8 +62,8 @@ pub fn effective_limits(
 /// Reports every limit that exceeds the sandbox maximum, so that no limit is lowered silently.
 pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
     let memory = (container.memory_limit < NO_MEMORY_LIMIT).then_some(container.memory_limit);
-    // Earlier releases could not distinguish an explicit 1024 from the default, so that value is always
-    // accepted.
+    // Always accept a `fileno-limit` of 1024, because earlier releases could not distinguish that value from
+    // the default.
     let fileno = container
         .fileno_limit
         .filter(|number| *number != DEFAULT_SOFT_FILENO_LIMIT);

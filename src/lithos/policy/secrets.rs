@@ -48,8 +48,8 @@ fn check_name(name: &str) -> Option<PolicyViolation> {
 
 /// Rejects volumes that overlap `SECRETS_DIR`.
 ///
-/// A volume on a parent directory would hide the image's mount point for secrets. A volume below
-/// `SECRETS_DIR` would have no mount point.
+/// A volume on a parent directory of `SECRETS_DIR` would hide the directory in the image on which the secrets
+/// are mounted. A volume below `SECRETS_DIR` would have no directory to be mounted on.
 fn check_volume_conflicts(container: &LithosContainerConfig) -> Vec<PolicyViolation> {
     if container.secret_files.is_empty() {
         return Vec::new();

@@ -108,9 +108,9 @@ const MAX_ACL_WRITERS: u32 = 1000;
 /// Any user on the host can reach the directory. Unless the container file sets a mode, write access is
 /// therefore limited to the container's processes.
 ///
-/// A container that runs as root can start processes as other users, which need write access for
-/// compatibility with earlier releases. All users in the UID map get write access. If the map is empty or too
-/// large, the directory is world-writable.
+/// A container that runs as root can start processes as other users. Earlier releases let those users write
+/// to the directory, so every user in the UID map gets write access. If the map is empty or too large, the
+/// directory is world-writable instead.
 pub fn state_dir_permissions(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,

@@ -23,7 +23,7 @@ struct SupervisorJson {
     /// The names of configured instances that are not running. Omitted if the configuration cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<Vec<String>>,
-    /// A map from each missing instance that is blocked to the container that must exit first.
+    /// Maps each instance that cannot start yet to the container that must exit before it can start.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     waits: BTreeMap<String, String>,
     /// A map from each instance in a crash loop to the cause of its crashes.
@@ -40,7 +40,7 @@ struct ContainerJson {
     /// The restart count, summed over all instances of the same processes file entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     restarts: Option<u64>,
-    /// The configuration drift: `none`, `outdated`, `unwanted` or `edited`.
+    /// How the container differs from the current configuration: `none`, `outdated`, `unwanted` or `edited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     drift: Option<&'static str>,
     /// The configuration files that were edited after the container started.
@@ -149,7 +149,8 @@ mod tests {
             text.contains("{\"name\":\"shop/web.2\",\"pid\":40,\"ok\":false,\"processes\":[]}"),
             "{text}"
         );
-        // Restart counts and drift follow the keys that come from `/proc`.
+        // In each container's JSON object, `restarts` and `drift` come after the keys that are read from
+        // `/proc`.
         let sample = SupervisorStatus::sample();
         let text = render(&[(&trees[0], &sample)], 0);
         let php = "\"drift\":\"edited\",\"edited\":[\"container file\",\"sandbox file\"]}";

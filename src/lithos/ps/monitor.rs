@@ -59,8 +59,8 @@ fn cpu_ticks_by_process(snapshot: &ProcessTableSnapshot) -> CpuTicksByProcess {
     knots.flat_map(container_ticks).collect()
 }
 
-/// Renders the table. CPU usage is in percent of one core since the `previous` sample, which was taken
-/// `interval` clock ticks ago.
+/// Renders the `--monitor` table. The CPU column shows the usage since the `previous` sample, in percent of
+/// one core. `interval` is the age of that sample in clock ticks.
 fn render_table(
     previous: &CpuTicksByProcess,
     interval: u64,

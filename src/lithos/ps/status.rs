@@ -1,5 +1,6 @@
-//! Collects supervisor status that the process list lacks: restart counts from the metrics of `lithos_tree`,
-//! and configuration drift from its container records and configuration files.
+//! Collects the status information that `/proc` does not provide. Restart counts come from the metrics of
+//! `lithos_tree`. Configuration drift is found by comparing its container records with the configuration
+//! files.
 //!
 //! Only supervisors run by root or the current user are inspected, because any user can name a program
 //! `lithos_tree`. Unreadable data is omitted.
@@ -61,7 +62,8 @@ impl SupervisorStatus {
         let (mut verdicts, rest) = preview.map(|p| (p.actions, (p.edited, p.blocked_by))).unzip();
         let (edited, waits) = rest.unwrap_or_default();
         for knot in &tree.knots {
-            // The container started during the scan, or is still being set up and has no record yet.
+            // A reload would seem to start this container although it is running. Either it started during
+            // the scan, or it is still being set up and has no record yet.
             let verdict = verdicts.as_mut().and_then(|all| all.get_mut(&knot.full_name()));
             if let Some(verdict) = verdict.filter(|verdict| **verdict == ReloadAction::Start) {
                 *verdict = ReloadAction::Keep;

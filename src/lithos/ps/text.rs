@@ -35,7 +35,8 @@ impl TextColorizer {
         self.colorize(34, text)
     }
 
-    /// Formats the totals of `heads` as `[PROCESSES/THREADS] MEMORY`.
+    /// Sums the resource usage of the process subtrees in `heads` and formats it as `[PROCESSES/THREADS]
+    /// MEMORY`.
     fn format_totals<'a>(self, heads: impl Iterator<Item = &'a ProcessSubtreeUsage>) -> String {
         let (mut processes, mut threads, mut bytes) = (0, 0, 0);
         for head in heads {
@@ -86,7 +87,8 @@ pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], now: u64, color
     text
 }
 
-/// Writes a tree branch symbol before each item. `show` writes the item's own line and its children.
+/// Writes `items` as the branches of a text tree. For each item, writes the branch symbol and then calls
+/// `show`, which writes the item's line and its children.
 fn write_branches<'a>(
     text: &mut String,
     indent: &str,

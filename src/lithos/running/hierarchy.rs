@@ -65,8 +65,9 @@ impl RunningContainer {
 
 /// Returns all supervisors with their containers, sorted by PID.
 ///
-/// A container whose parent is not a running supervisor is assigned to the supervisor with the same master
-/// file, or else to a placeholder with PID 0. Containers of `lithos_cmd` are omitted.
+/// If a container's parent process is not a running supervisor, the container is listed under the supervisor
+/// that uses the same master file. If there is none, it is listed under a placeholder with PID 0. Containers
+/// of `lithos_cmd` are omitted.
 pub fn group_by_supervisor(snapshot: &ProcessTableSnapshot) -> Vec<RunningSupervisor> {
     let all = &snapshot.processes;
     let mut trees: Vec<RunningSupervisor> = all

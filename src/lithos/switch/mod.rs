@@ -87,8 +87,9 @@ fn run(parsed: &ParsedArgs<SwitchOption>) -> Result<i32, String> {
         print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));
     }
     let verbose = parsed.has(SwitchOption::Verbose);
-    // Timestamps have millisecond resolution. A reload that starts in the same millisecond as the replacement
-    // may have read the old file, so wait before signalling.
+    // Wait 2 ms before requesting the reload, so that the reload gets a later timestamp than the file
+    // replacement. Timestamps have millisecond resolution, and a reload with the same timestamp may have read
+    // the old file.
     let replaced = monotonic::millis();
     let before = report::read(&master.runtime_dir);
     thread::sleep(Duration::from_millis(2));
@@ -105,7 +106,7 @@ fn run(parsed: &ParsedArgs<SwitchOption>) -> Result<i32, String> {
     })
 }
 
-/// Warns about entries that were not restarted although their container files were edited in place. The
+/// Warns about services whose container file was edited in place but which the switch did not restart. The
 /// operator may have expected the switch to apply those edits.
 ///
 /// This check is best effort and prints nothing if the state cannot be read.

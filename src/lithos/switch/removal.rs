@@ -1,8 +1,8 @@
 //! Handles a switch to an empty processes file after the sandbox file has been removed.
 //!
-//! If one commit removes an application's role and sandbox, the sandbox is gone before verwalter runs the
-//! role's last `lithos_switch`. That switch must still make `lithos_tree` reload, because the reload stops
-//! the containers.
+//! One commit can remove both an application's verwalter role and its sandbox. The sandbox file is then
+//! already gone when verwalter runs `lithos_switch` for that role a last time. This switch must still make
+//! `lithos_tree` reload, because the reload stops the containers.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ pub fn is_requested(name: &str, master: &MasterConfig, master_path: &Path, conte
         && config::parse::<ProcessesConfig>(name, content).is_ok_and(|processes| processes.is_empty())
 }
 
-/// Deletes the processes file of the removed sandbox and returns its path. Otherwise the old containers would start again as soon
-/// as a sandbox of the same name is added.
+/// Deletes the processes file of the removed sandbox `name` and returns the file's path. If the file
+/// remained, the old containers would start again as soon as a sandbox of the same name is added.
 pub fn clear_processes(name: &str, master: &MasterConfig, master_path: &Path) -> Result<PathBuf, String> {
     print_stderr(&format!(
         "lithos_switch: warning: sandbox {name} does not exist; stopping its remaining containers\n"
@@ -32,7 +32,7 @@ pub fn clear_processes(name: &str, master: &MasterConfig, master_path: &Path) ->
     let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
     let dir = master.sandboxes_dir(master_path);
     let others = sandboxes::list(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-    // A renamed sandbox can keep its file through `config-file`.
+    // The file may still be in use: a renamed sandbox can refer to its old processes file with `config-file`.
     let is_in_use = others.iter().any(|other| {
         config::read::<SandboxConfig>(&other.path)
             .is_ok_and(|sandbox| sandbox.processes_file(&other.name, master, master_path) == target)

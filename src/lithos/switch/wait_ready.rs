@@ -155,8 +155,8 @@ impl SwitchWaiter {
         )
     }
 
-    /// Returns whether the supervisor's active configuration is still this processes file, which a later
-    /// switch may have replaced.
+    /// Returns whether the supervisor's active configuration still matches the processes file that this
+    /// switch installed. A later switch may have replaced that file.
     fn is_active(&self, active_config: &BTreeMap<String, DesiredProcessEntry>) -> bool {
         let instances = active_config.values().flat_map(|entry| &entry.instances);
         let sandbox_instances = instances.filter(|instance| self.is_in_sandbox(&instance.name));
@@ -212,8 +212,8 @@ impl SwitchWaiter {
         }
     }
 
-    /// Returns the names of the instances that have completed a run. A worker with short runs may never be
-    /// observed running.
+    /// Returns the names of the instances that have finished their work and exited normally at least once. A
+    /// batch worker with short runs may never be seen running.
     fn completed_workers(&self) -> BTreeSet<String> {
         let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
         let completed = |(description, value): (String, MetricValue)| {

@@ -24,7 +24,7 @@ pub fn reload(parsed: &ParsedArgs<TreeOption>) -> Result<(), String> {
     let runtime_dir = &loaded.master.runtime_dir;
     let tree = running_tree(runtime_dir)?;
     let (requested_at, previous) = (monotonic::millis(), report::read(runtime_dir));
-    // The report of this reload must have a later timestamp than the request.
+    // Wait before signalling, so that the reload report gets a later timestamp than this request.
     std::thread::sleep(Duration::from_millis(2));
     pidfd::send_signal(tree.as_fd(), libc::SIGQUIT)
         .map_err(|e| format!("cannot signal {TREE_PROCESS_NAME}: {e}"))?;

@@ -44,8 +44,9 @@ const MASTER_METRICS: [MetricAccessor<SupervisorCounters>; 5] = [
     counter("turns", |f| f.turns, |f, v| f.turns = v),
 ];
 
-/// Additional metrics of the `containers` group: the number of stray containers, and `standbys`, which is
-/// always 0 and exists only for compatibility with existing readers.
+/// Two additional metrics of the `containers` group. `unknown` is the number of `lithos_knot` processes that
+/// this supervisor does not manage. `standbys` is always 0 and exists only for compatibility with existing
+/// readers.
 const EXTRA_CONTAINER_METRICS: [MetricAccessor<SupervisorCounters>; 2] =
     [gauge("unknown", |f| f.unknown), gauge("standbys", |_| 0)];
 
@@ -130,8 +131,9 @@ impl SupervisorMetricsPublisher {
 
     /// Writes all metrics. `now` is the current monotonic time in milliseconds.
     ///
-    /// The files are recreated when the set of entries or instances changes. A failure to create them is
-    /// returned only once for each such set, and the message includes the file path.
+    /// The metrics files are recreated when the set of entries or instances changes. If that fails, the error
+    /// is returned once and is not repeated until the set changes again. The error message includes the file
+    /// path.
     pub fn publish<'a>(
         &mut self,
         figures: &SupervisorCounters,

@@ -23,8 +23,8 @@ use crate::lithos::log::rotation::{
 };
 use crate::lithos::log::write_watcher::LogWriteWatcher;
 
-/// The interval between rotation checks. It applies only if some log has a rotation rule, so an idle
-/// supervisor otherwise never wakes up.
+/// The interval between log rotation checks. If no log has a rotation rule, the checks are disabled, so that
+/// an idle supervisor never wakes up.
 const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Schedules rotation and reopening of the container logs and the supervisor's own log.

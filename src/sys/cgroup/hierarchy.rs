@@ -52,7 +52,8 @@ pub fn select(
     if let Some(mount) = mounts.iter().find(|mount| mount.version == CgroupVersion::V2) {
         match CgroupHierarchy::v2(mount, &mut remaining, options, sources) {
             Ok(branch) => hierarchies.push(branch),
-            // The v1 hierarchies are sufficient without v2.
+            // Ignore a failure of the v2 hierarchy if v1 hierarchies were found, because those are
+            // sufficient.
             Err(_) if !hierarchies.is_empty() => {}
             Err(e) => return Err(e),
         }
@@ -160,9 +161,11 @@ impl CgroupHierarchy {
         Ok(branch)
     }
 
-    /// Returns the parent cgroup for the slice on v2. This is the base of an existing slice or `supervisor`
-    /// cgroup that contains the process, else the process's cgroup if no other process is in it, else the
-    /// root.
+    /// Returns the cgroup in which the lithos slice is created on cgroup v2. The first matching rule applies:
+    ///
+    /// 1. If the process is already in the slice or in a `supervisor` cgroup, the cgroup that contains them.
+    /// 2. If the process is alone in its cgroup and PID 1 is not systemd, that cgroup.
+    /// 3. The root cgroup of the host or container.
     fn base_v2(&self, mount: &CgroupMount, sources: &CgroupProcInfo) -> io::Result<PathBuf> {
         let path = layout::cgroup_path_in(&sources.process_cgroups, mount).unwrap_or("/");
         let process_cgroup =
@@ -174,9 +177,10 @@ impl CgroupHierarchy {
         let init_cgroup = layout::relative_to_mount(mount, path).unwrap_or_default();
         let root = layout::without_init_scope(&init_cgroup);
         let members = control::member_pids(self.open_cgroup(&process_cgroup)?.as_fd());
-        // Under systemd, do not use the unit's own cgroup as the base, even if it is delegated. systemd could
-        // not start a new `lithos_tree` in it while containers run below it. Such a `lithos_tree` starts in
-        // the unit's `supervisor` subgroup, which is handled above.
+        // Under systemd, do not create the slice in the cgroup that the process started in, even if the unit
+        // is delegated. systemd could not start a new `lithos_tree` in that cgroup while containers run below
+        // it. To keep the slice inside its unit, `lithos_tree` must start in the unit's `supervisor`
+        // subgroup, which is handled above.
         if members.is_ok_and(|pids| pids == [sources.pid]) && root == init_cgroup {
             return Ok(process_cgroup);
         }
@@ -264,7 +268,8 @@ impl CgroupHierarchy {
         control::member_pids(dir.as_fd())
     }
 
-    /// Creates the slice and, on v2, enables the controllers for the children of the base and the slice.
+    /// Creates the lithos slice. On cgroup v2, also enables the controllers in the `cgroup.subtree_control`
+    /// files of the slice and its parent.
     pub fn prepare(&self) -> io::Result<()> {
         self.create_slice()?;
         match self.version {
@@ -279,10 +284,10 @@ impl CgroupHierarchy {
     /// cgroup).
     pub fn enter(&self) -> io::Result<()> {
         if self.version == CgroupVersion::V2 {
-            // Recreate the `supervisor` cgroup in case a previous `lithos_tree` was killed through
-            // `cgroup.kill`. Otherwise the kernel would kill every process that is spawned from there into
-            // another cgroup (see the `cgroup` field of `process::CgroupOptions`). The removal fails if the cgroup
-            // contains a process.
+            // Recreate the `supervisor` cgroup, because a previous `lithos_tree` may have been killed through
+            // its `cgroup.kill`. The kernel would then kill every process that is spawned from this cgroup
+            // into another one (see the `cgroup` field of `process::ForkOptions`). The removal fails if the
+            // cgroup contains a process.
             let _ = self.mount_root.rmdir(self.slice_path().join(SUPERVISOR_CGROUP));
         }
         self.create_slice()?;

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use super::CgroupVersion;
 use crate::sys::mount::unescape;
 
-/// Name of the leaf cgroup for the processes of `lithos_tree` on v2, where the parent cgroup cannot contain
-/// processes. It is also the value for `DelegateSubgroup=` in the systemd unit.
+/// Name of the child cgroup that holds the `lithos_tree` processes on cgroup v2. They cannot be in the slice
+/// itself, because it enables controllers for its children. The systemd unit uses the same name for
+/// `DelegateSubgroup=`.
 pub const SUPERVISOR_CGROUP: &str = "supervisor";
 
 /// A mounted cgroup hierarchy, as listed in `mountinfo`.
@@ -129,9 +130,11 @@ pub fn relative_to_mount(mount: &CgroupMount, path: &str) -> Option<PathBuf> {
     plain.then(|| rest.to_path_buf())
 }
 
-/// Returns the parent of the slice `name`, given the cgroup `path` of a lithos process. It strips a trailing
-/// slice or `supervisor` component, or both, and returns `None` if `path` ends in neither. A restarted
-/// `lithos_tree` therefore finds the same base and never nests slices.
+/// Returns the cgroup that contains the lithos slice `name`, given the cgroup `path` of a lithos process.
+///
+/// Removes a trailing `NAME`, `supervisor` or `NAME/supervisor` from `path`. Returns `None` if `path` ends in
+/// none of these. A restarted `lithos_tree` thus finds the existing slice and does not create another one
+/// inside it.
 pub fn base<'a>(path: &'a Path, name: &str) -> Option<&'a Path> {
     let (parent, last) = (path.parent(), path.file_name());
     if last.is_some_and(|last| last == name) {
@@ -236,7 +239,8 @@ mod tests {
         assert_eq!(relative_to_mount(&mount, "/docker/123"), None);
     }
 
-    /// `[F33]`: when `lithos_tree` is PID 1, it derives the base from its own cgroup.
+    /// `[F33]`: a `lithos_tree` that is PID 1 may already be inside the slice. It must find the slice's
+    /// parent from its own cgroup path.
     #[test]
     fn base_strips_slice_and_supervisor_components() {
         let base = |path| base(Path::new(path), "lithos.slice").map(|p| p.to_str().unwrap());

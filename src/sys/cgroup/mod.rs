@@ -5,13 +5,13 @@
 //! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
 //! helpers, because a cgroup that enables controllers for its children cannot contain processes.
 //!
-//! On v1 the base is the cgroup of PID 1. On v2 it is the current cgroup if no other process is in it, or the
-//! systemd unit if the process started in that unit's `supervisor` subgroup, or else the root. A restart
-//! finds the same base, whether or not `lithos_tree` is PID 1.
+//! On v1 the base is the cgroup of PID 1. On v2 it is the current cgroup, provided that no other process is
+//! in it. If the process started in the `supervisor` subgroup of a systemd unit, the base is that unit.
+//! Otherwise it is the root cgroup. A restart finds the same base, whether or not `lithos_tree` is PID 1.
 //!
 //! All access goes through file descriptors inside the mounted hierarchies. The only file written outside the
 //! slice is the base's `cgroup.subtree_control`. A limit that cannot be set does not stop the container. It
-//! is reported through `ContainerCgroup::unset` instead.
+//! is reported through `ContainerCgroup::limit_warnings` instead.
 
 mod control;
 mod hierarchy;
@@ -64,7 +64,7 @@ struct CgroupProcInfo {
     mountinfo: Vec<u8>,
     process_cgroups: Vec<CgroupMembership>,
     init_cgroups: Vec<CgroupMembership>,
-    /// The process that `process_cgroups` describes.
+    /// The PID of the process whose cgroups are listed in the `process_cgroups` field.
     pid: i32,
 }
 
@@ -105,10 +105,12 @@ impl CgroupManager {
         &self.missing_controllers
     }
 
-    /// Creates the slice if it is missing and enables controllers for its children. On v2, moves this process
-    /// into the `supervisor` cgroup if the "no internal processes" rule requires it.
+    /// Creates the lithos slice if it is missing and enables controllers for its children. On v2, a cgroup
+    /// that enables controllers cannot contain processes, so this process moves into the `supervisor` cgroup
+    /// if necessary.
     ///
-    /// This is for programs that create scopes without `lithos_tree`, which calls `enter` instead.
+    /// This is for programs other than `lithos_tree` that create container cgroups. `lithos_tree` calls
+    /// `enter` instead.
     ///
     /// Fails with `EACCES` or `EROFS`, or with `EBUSY` if other processes are in a cgroup whose controllers
     /// must be enabled.
@@ -122,7 +124,8 @@ impl CgroupManager {
     }
 
     /// Creates or reuses the cgroup of `container` (`SANDBOX/PROCESS.N`) and applies `limits`. The slice must
-    /// already exist (see `prepare`). Limits that cannot be set are reported through `ContainerCgroup::unset`.
+    /// already exist (see `prepare`). Limits that cannot be set are reported through
+    /// `ContainerCgroup::limit_warnings`.
     pub fn create(&self, container: &str, limits: &CgroupLimits) -> io::Result<ContainerCgroup> {
         let mut scope = ContainerCgroup::create(&self.hierarchies, container)?;
         scope.apply_limits(limits, &self.missing_controllers);
@@ -145,14 +148,16 @@ impl CgroupManager {
         ContainerCgroup::open(&self.hierarchies, container)
     }
 
-    /// Returns the PIDs in the cgroups that `enter` joins. Hierarchies that cannot be read are skipped.
+    /// Returns the PIDs of the processes in the cgroup of `lithos_tree`, across all hierarchies. Hierarchies
+    /// that cannot be read are skipped.
     pub fn supervisor_pids(&self) -> BTreeSet<i32> {
         let members = |branch: &CgroupHierarchy| branch.supervisor_pids().unwrap_or_default();
         self.hierarchies.iter().flat_map(members).collect()
     }
 
-    /// Lists the slice's child cgroups across all hierarchies. Returns the names of the containers that have
-    /// a scope and the names of all other cgroups except `supervisor`. Both lists are sorted.
+    /// Lists the child cgroups of the lithos slice across all hierarchies, as two sorted lists. The first has
+    /// the names of the containers that have a cgroup. The second has the names of all other cgroups, except
+    /// `supervisor`.
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
         for branch in &self.hierarchies {

@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 
 use super::xattr;
 
-/// Name of the extended attribute that stores the ACL. The version and tags below come from
+/// Name of the extended attribute that stores a file's ACL. The attribute's format is defined in
 /// `linux/posix_acl_xattr.h` and `linux/posix_acl.h`.
 const ACL_XATTR_NAME: &str = "system.posix_acl_access";
 const ACL_XATTR_VERSION: u32 = 2;

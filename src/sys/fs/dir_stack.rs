@@ -25,8 +25,8 @@ struct DirStackFrame {
     fd: Option<OwnedFd>,
     /// Device and inode, used to verify that `..` leads back to this directory.
     id: (u64, u64),
-    /// Whether the descriptor must stay open, because this is the root or because the next level's `..` leads
-    /// to a different directory.
+    /// Whether this directory's descriptor must never be closed to save descriptors. This is set for the
+    /// root, and for a directory that cannot be reopened through the `..` of the next directory on the stack.
     pinned: bool,
 }
 

@@ -225,8 +225,8 @@ pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
     let first = file.read(&mut data)?;
     data.truncate(first);
-    // Kernel files return a short read when the next line does not fit. A read that fills at most half the
-    // buffer is therefore taken as the end of the file.
+    // Read on only if the first read filled more than half the buffer. A short read alone does not prove the
+    // end of the file, because kernel files stop early when the next line does not fit.
     if first > BUFFER_BYTES / 2 {
         file.read_to_end(&mut data)?;
     }

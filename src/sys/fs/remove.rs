@@ -192,9 +192,11 @@ fn unlink_files(dir: BorrowedFd<'_>, options: &TreeRemovalOptions) -> io::Result
     Ok(directories)
 }
 
-/// Lists `dir`, and retries with mode 0700 if permission is denied. On FUSE and NFS the server checks
-/// permissions, possibly only at this point, and ignores the privileges of root in a user namespace. This
-/// matters because overlayfs leaves behind a directory that no user can read.
+/// Lists `dir`. If permission is denied, changes the directory's mode to 0700 and retries.
+///
+/// The retry is needed on FUSE and NFS. Their servers ignore the privileges of root in a user namespace, and
+/// may check permissions only when the directory is listed. The case occurs because overlayfs leaves behind a
+/// directory that no user can read.
 fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<at::TypedDirEntry>> {
     let dot = OsStr::new(".");
     match at::list(dir) {

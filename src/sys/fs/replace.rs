@@ -14,7 +14,8 @@ use nix::fcntl::OFlag;
 use crate::sys::at;
 use crate::sys::path::ConfinedRoot;
 
-/// Number of temporary names to try before assuming that they are blocked deliberately.
+/// Maximum number of temporary file names to try. If all of them exist, another process is assumed to be
+/// occupying them deliberately.
 const MAX_NAME_ATTEMPTS: u32 = 100;
 
 /// Atomically replaces `path` with a file that contains `bytes` and has exactly the permissions `mode`. An

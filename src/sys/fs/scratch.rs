@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use super::{remove_tree, try_lock_file, FileLock};
 use crate::sys::random;
 
-/// Number of random names to try before assuming that they are blocked deliberately.
+/// Maximum number of random directory names to try. If all of them exist, another process is assumed to be
+/// occupying them deliberately.
 const MAX_NAME_ATTEMPTS: u32 = 100;
 
 /// A temporary directory with mode 0700 that is locked with flock(2) while in use and removed on drop. Its
@@ -34,7 +35,8 @@ impl LockedTempDir {
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => continue,
                 result => result?,
             }
-            // Another process may remove the directory as stale until it is locked.
+            // Until the new directory is locked, another process may consider it stale and remove it. In that
+            // case, retry with another name.
             if let Some(lock) = try_lock_dir(&path)? {
                 return Ok(LockedTempDir { path, _lock: lock });
             }

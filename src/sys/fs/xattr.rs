@@ -75,9 +75,10 @@ pub fn set(fd: BorrowedFd<'_>, name: &OsStr, value: &[u8]) -> io::Result<()> {
     .map(drop)
 }
 
-/// Converts `n`, the return value of an `f*xattr` call, to a result. Those calls fail with `EBADF` on an
-/// `O_PATH` descriptor, so `by_path` is then tried with `/proc/self/fd/N`. That path refers to the open file
-/// itself, even if it is a symlink.
+/// Converts `n`, the return value of an `f*xattr` call on `fd`, to a result.
+///
+/// Those calls fail with `EBADF` on an `O_PATH` descriptor. In that case, this function retries by calling
+/// `by_path` with `/proc/self/fd/N`. That path refers to the open file itself, even if it is a symlink.
 fn or_retry_by_path(
     n: isize,
     fd: BorrowedFd<'_>,

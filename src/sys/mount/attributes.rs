@@ -16,9 +16,10 @@ use crate::sys::path::ConfinedRoot;
 /// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
 const STATX_MNT_ID: u32 = 0x1000;
 
-/// Adds `flags` to the mount whose root is `fd`, and to all its submounts if `recursive` is true. Existing
-/// flags are kept, including the flags that are locked because the mount comes from outside the user
-/// namespace.
+/// Adds `flags` to the mount whose root is `fd`, and to all its submounts if `recursive` is true.
+///
+/// Existing flags are kept. This includes the flags that the kernel locks on mounts inherited from outside
+/// the user namespace.
 pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::Result<()> {
     match syscalls::mount_setattr(fd, recursive, flags) {
         Err(e) if is_syscall_unavailable(&e) => {}
@@ -36,7 +37,7 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::
 /// Returns whether the kernel has mount_setattr(2) (Linux 5.12), which can restrict a mount tree before it is
 /// attached.
 pub fn has_mount_setattr() -> bool {
-    // With no flags the call changes nothing, so every process may make it.
+    // Probe with an empty set of flags. Such a call changes nothing, so it needs no privileges.
     let probe = ConfinedRoot::open("/")
         .and_then(|root| syscalls::mount_setattr(root.as_fd(), false, MountFlags::empty()));
     !matches!(probe, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))

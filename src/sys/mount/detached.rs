@@ -15,8 +15,8 @@ use crate::sys::namespace::unshare;
 use crate::sys::path::ConfinedRoot;
 use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
 
-/// The mount point that the child process uses. It always exists, because the `mount(2)` fallback needs
-/// `/proc/self/fd` anyway.
+/// The directory on which the helper process of `clone_tree` creates its temporary bind mount. `/proc` is
+/// known to exist, because mounting with `mount(2)` needs `/proc/self/fd` anyway.
 const TEMP_MOUNT_POINT: &str = "/proc";
 
 /// Creates a detached bind mount of the directory `source` without its submounts. Returns `None` if the
@@ -31,9 +31,9 @@ pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Creates a detached, recursive bind mount of `source` with private propagation and `flags` on every mount.
-/// Its contents and restrictions are fixed before [`attach`] is called, which may happen in a less privileged
-/// namespace.
+/// Creates a detached, recursive bind mount of `source`, and sets private propagation and `flags` on every
+/// mount in it. The result is fully configured before [`attach`] is called, so it can be attached in a less
+/// privileged namespace.
 ///
 /// Private propagation is needed because systemd makes the host's mounts shared. Otherwise mounts that a
 /// container creates inside the copy would appear on the host and stay there.
@@ -116,8 +116,8 @@ fn parse_child_response(response: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result
 
 /// Bind-mounts `source` in a new mount namespace and opens the mount. Runs in the child process.
 ///
-/// `source` is passed as the working directory, which moves to the new namespace. Descriptors stay in the old
-/// namespace, so mount(2) would reject them.
+/// The child changes its working directory to `source` first, because the working directory moves to the new
+/// namespace. A descriptor would still refer to the old namespace, so mount(2) would reject it.
 fn bind_in_new_namespace(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     nix::unistd::fchdir(source)?;
     unshare(NamespaceFlags::MOUNT)?;

@@ -9,8 +9,9 @@ use crate::sys::descriptors;
 use crate::sys::namespace::{self, IdMap, IdMapMethod};
 use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
 
-/// Locks all current mounts by entering a nested user and mount namespace with an identity ID mapping. `uid`
-/// and `gid` are the maps of the current namespace, and `method` is how they were written.
+/// Locks all current mounts by entering a nested user and mount namespace in which every ID maps to itself.
+/// `uid` and `gid` are the ID maps of the current user namespace. `method` is the method by which those maps
+/// were written.
 ///
 /// The kernel locks mounts that are inherited from outside a user namespace (mount_namespaces(7)). Root in
 /// the nested namespace keeps all capabilities and can create mounts, but cannot unmount the existing mounts
@@ -47,11 +48,13 @@ pub fn lock(uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
     }
 }
 
-/// Runs `work` as `process::vfork` does, in a child whose mounts are locked as by [`lock`]. The caller keeps
-/// its namespaces, and no helper process is needed. Both processes become non-dumpable, so programs started
-/// later cannot inspect them.
+/// Runs `work` in a child process that cannot unmount the current mounts (see [`lock`]). The child shares
+/// this process's memory, as with `process::vfork`.
 ///
-/// Fails like [`lock`], in which case `work` has not started.
+/// The caller stays in its namespaces, and no helper process is needed. Both processes become non-dumpable,
+/// so programs started later cannot inspect them.
+///
+/// Fails with the same errors as [`lock`]. In that case `work` has not started.
 pub fn vfork_locked<T>(
     uid: &IdMap,
     gid: &IdMap,
@@ -60,8 +63,9 @@ pub fn vfork_locked<T>(
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
-    // Write the maps first, because the `/proc` files of a non-dumpable process belong to the host's root.
-    // The dumpable flag is stored with the address space, which parent and child share.
+    // Write the ID maps before marking this process as non-dumpable. The child shares that flag, because it
+    // shares the address space. The `/proc` files of a non-dumpable process belong to the host's root, so the
+    // maps could not be written afterwards.
     let prepare = |pid| {
         namespace::write_maps(pid, &uid.identity(), &gid.identity(), &IdMapMethod::Direct)?;
         descriptors::set_non_dumpable()
@@ -81,7 +85,7 @@ fn owns_network() -> io::Result<bool> {
     let user_namespace = File::open("/proc/self/ns/user")?.metadata()?;
     match namespace::owner(network.as_fd()) {
         Ok(owner) => Ok(File::from(owner).metadata()?.ino() == user_namespace.ino()),
-        // The owner is outside the current user namespace.
+        // `EPERM` means that the network namespace is owned by a user namespace outside the current one.
         Err(e) if e.raw_os_error() == Some(libc::EPERM) => Ok(false),
         Err(e) => Err(e),
     }

@@ -95,9 +95,9 @@ impl fmt::Display for MountFlags {
 /// Bind-mounts the file or directory `source` onto `path` inside `root`. An `O_PATH` descriptor is
 /// sufficient.
 ///
-/// If `recursive` is true, submounts are included and `flags` applies to all of them. In a user namespace, a
-/// tree that contains mounts inherited from outside can only be bound recursively, and otherwise fails with
-/// `EINVAL`.
+/// If `recursive` is true, submounts are included and `flags` applies to all of them. In a user namespace,
+/// `source` may contain mounts that were inherited from outside. A non-recursive bind of such a tree fails
+/// with `EINVAL`.
 pub fn bind(
     source: BorrowedFd<'_>,
     root: &ConfinedRoot,
@@ -149,8 +149,8 @@ pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRoot, name: &Path) -> io::R
     syscalls::move_mount_at(tree, dir.as_fd(), name.as_os_str())
 }
 
-/// Bind-mounts the device `source` read-only onto the file `target`, like `detached_device`. `target` must be
-/// the entry `name` of `dir`.
+/// Bind-mounts the device `source` read-only onto the file `target`. The device itself stays writable, but
+/// its mode and owner cannot be changed. `target` must be the entry `name` of `dir`.
 pub fn bind_device(
     source: BorrowedFd<'_>,
     dir: &ConfinedRoot,
@@ -252,8 +252,10 @@ pub fn tmpfs(
     filesystem("tmpfs", root, path, flags, OsStr::new(&options))
 }
 
-/// Mounts the procfs of the current PID namespace with `nosuid,nodev,noexec`. In a user namespace, this fails
-/// with `EPERM` unless a procfs without overmounts is already visible.
+/// Mounts the procfs of the current PID namespace with `nosuid,nodev,noexec`.
+///
+/// In a user namespace, the kernel requires that another procfs is already mounted and that no mount hides
+/// any part of it. Otherwise this fails with `EPERM`.
 pub fn proc(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     filesystem("proc", root, path, flags, OsStr::new(""))
@@ -287,8 +289,8 @@ pub fn overlay(
 }
 
 /// Mounts an overlayfs in a user namespace with the `volatile` option (Linux 5.10), so that `fsync` and
-/// unmounting do not flush to disk. This suits an upper directory that only becomes valid when its writer
-/// commits it later.
+/// unmounting do not flush to disk. Use this if the contents of `upper` are not considered valid until the
+/// writer commits them in a later step.
 pub fn overlay_volatile(
     root: &ConfinedRoot,
     path: impl AsRef<Path>,
@@ -367,8 +369,10 @@ fn restrict(root: &ConfinedRoot, path: &Path, recursive: bool, flags: MountFlags
 }
 
 /// Returns whether `error` means that the kernel or an outer container runtime does not support the system
-/// call. Older runtimes return `EPERM` in that case, so `EPERM` also triggers the fallback, whose own error
-/// is then reported.
+/// call.
+///
+/// Older runtimes return `EPERM` for unsupported calls, so `EPERM` counts too. If permission is really
+/// denied, the caller's fallback fails as well and reports its own error.
 fn is_syscall_unavailable(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }

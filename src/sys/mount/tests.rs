@@ -219,8 +219,8 @@ fn pivot_root_removes_old_root() {
         let source = root.open_dir("source").unwrap();
         bind(source.as_fd(), &root, "target", true, MountFlags::empty()).unwrap();
         let new = ConfinedRoot::open(t.0.join("target")).unwrap();
-        // Keep a descriptor for the old root. The test directory is shared with the parent process and could
-        // not be cleaned up from inside the new root.
+        // Keep a descriptor for the old root, so that the test can return to it. The test directory is shared
+        // with the parent process and cannot be cleaned up from inside the new root.
         let outside = nix::fcntl::open("/", OFlag::O_PATH, nix::sys::stat::Mode::empty()).unwrap();
         pivot_root(new.as_fd()).unwrap();
         assert_eq!(fs::read("/f").unwrap(), b"x");

@@ -123,8 +123,9 @@ impl NetlinkSocket {
             tv_usec: 0,
         };
         set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &timeout)?;
-        // Request extended error messages, and error responses that do not echo the request. Failures are
-        // ignored because older kernels work without these options, only with less detailed errors.
+        // Enable detailed error messages from the kernel, and stop it from echoing the request in error
+        // responses. Failures are ignored, because older kernels work without these options and only report
+        // less detail.
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_EXT_ACK, &1i32);
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_CAP_ACK, &1i32);
         Ok(NetlinkSocket { fd, sequence: 0 })
@@ -140,8 +141,9 @@ impl NetlinkSocket {
             .map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))
     }
 
-    /// Sends several messages in one datagram as an nfnetlink transaction. The second-to-last message must
-    /// request an acknowledgement, which the kernel sends once all messages have succeeded.
+    /// Sends several messages in one datagram as an nfnetlink transaction. The last message of `batch` is the
+    /// end marker. The message before it must request an acknowledgement, which the kernel sends once all
+    /// messages have succeeded.
     fn transact(&mut self, operation: &str, batch: Vec<NetlinkMessageBuilder>) -> io::Result<()> {
         let first = self.sequence + 1;
         let mut bytes = Vec::new();
@@ -268,7 +270,7 @@ impl<T> NetlinkDump<T> {
         for m in messages(datagram).filter(|m| m.sequence == self.sequence) {
             self.interrupted |= i32::from(m.flags) & NLM_F_DUMP_INTR != 0;
             match i32::from(m.kind) {
-                // Both message types start with an errno, although `NLMSG_DONE` may omit it.
+                // `NLMSG_DONE` and `NLMSG_ERROR` both start with an errno, although `NLMSG_DONE` may omit it.
                 libc::NLMSG_DONE | libc::NLMSG_ERROR => return parse_ack(&m).map(|()| true),
                 _ => self.items.extend(parse(m.body)),
             }
@@ -286,7 +288,8 @@ impl AsFd for NetlinkSocket {
 /// Wraps a socket that another process opened in its own network namespace.
 impl From<OwnedFd> for NetlinkSocket {
     fn from(fd: OwnedFd) -> NetlinkSocket {
-        // Start above the sequence numbers of any pending responses to the process that opened the socket.
+        // The process that opened the socket may have left unread responses. Start with a higher sequence
+        // number, so that they are not mistaken for responses to our requests.
         let sequence = 1 << 16;
         NetlinkSocket { fd, sequence }
     }

@@ -48,7 +48,7 @@ const NFT_REG_2: u32 = 2;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_L4PROTO: u32 = 16;
-/// Size of a device name in a register.
+/// Size in bytes of a network device name in an nf_tables register.
 const DEVICE_NAME_BYTES: usize = 16;
 
 /// The address family of an nftables table, which selects the packets that the table processes.
@@ -158,8 +158,8 @@ impl NetlinkSocket {
     pub fn replace_table(&mut self, table: &NftablesTable, owned: bool) -> io::Result<()> {
         let family = table.family.number();
         let mut batch = vec![batch_marker(BATCH_BEGIN)];
-        // Create the table before deleting it. Deleting a missing table fails, but creating an existing one
-        // does not.
+        // Replace the table by creating, deleting and creating it again. The first step ensures that there is
+        // a table to delete: deleting a missing table fails, but creating an existing one does not.
         for kind in [NEW_TABLE, DELETE_TABLE, NEW_TABLE] {
             let mut m = nftables_message(
                 kind,

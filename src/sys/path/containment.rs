@@ -1,9 +1,9 @@
 //! Opens user-supplied paths with the host's normal symlink semantics, and rejects paths that resolve outside
 //! the root.
 //!
-//! `ConfinedRoot::open_with` is meant for trees that have their own `/`, such as images. A project directory
-//! needs different rules: an absolute symlink to a file in the same project must work, and `..` in the top
-//! directory must not resolve to that directory itself.
+//! `ConfinedRoot::open_with` treats the root as `/`, which suits images. A project directory needs different
+//! rules. An absolute symlink to a file in the same project must work. `..` in the top directory must lead to
+//! its real parent, and is then rejected.
 
 use std::fs::{self, File};
 use std::io;

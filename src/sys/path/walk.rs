@@ -69,8 +69,9 @@ impl PathResolver {
         self.remaining.extend(parts.into_iter().rev());
     }
 
-    /// Resolves components until only a final name remains that is not a symlink to follow, and returns that
-    /// name. Returns `None` if the path resolves to the directory on top of `stack`.
+    /// Resolves the remaining path components, following symlinks, and returns the final file name. That name
+    /// is an entry of the directory on top of `stack`. Returns `None` if the path resolves to that directory
+    /// itself.
     fn run(&mut self) -> io::Result<Option<OsString>> {
         while let Some(part) = self.remaining.pop() {
             if part == "." || part.is_empty() {
@@ -88,7 +89,7 @@ impl PathResolver {
                 return Ok(Some(part));
             }
             let entry = match at::open(self.stack.current()?, &part, OFlag::O_PATH, 0) {
-                // The caller may be about to create this file.
+                // The last component need not exist, because the caller may be about to create it.
                 Err(e) if last && e.kind() == io::ErrorKind::NotFound => return Ok(Some(part)),
                 entry => entry?,
             };

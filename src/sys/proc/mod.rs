@@ -1,8 +1,9 @@
 //! Reads and parses `/proc` (see proc(5)) for all four tools.
 //!
 //! `ProcReader` opens and reads files through one shared buffer. `OpenProcFile` keeps a descriptor open, so
-//! that re-reading a file costs one system call. `ProcessStat`, `field` and `number` parse the resulting bytes.
-//! Functions such as `start_time` and `socket_fds` query a single process. This module contains no policy.
+//! that re-reading a file costs one system call. `ProcessStat`, `find_field` and `parse_number` parse the
+//! resulting bytes. Functions such as `start_time` and `socket_fds` query a single process. This module
+//! contains no policy.
 
 mod fuse_mounts;
 mod process;
@@ -28,7 +29,8 @@ pub use text::{find_env_var, find_field, parse_number, parse_numbers, size_field
 
 use super::at;
 
-/// Initial read size. This is enough for any single-record file except command lines and environments.
+/// Size of the first read from a `/proc` file. It is enough for files such as `stat` and `status`, which the
+/// kernel returns in one read. Only command lines and environments can need more.
 const INITIAL_READ_BYTES: usize = 8192;
 /// Reading stops once a file has reached this size.
 pub const MAX_FILE_BYTES: usize = 4 << 20;

@@ -53,7 +53,8 @@ impl<'a> ProcessStat<'a> {
         let close = line.iter().rposition(|b| *b == b')')?;
         let pid = parse_number(line.get(..open)?.trim_ascii_end())?;
         let name = line.get(open + 1..close)?;
-        // Indexed by the field numbers in proc_pid_stat(5). Field 3 is the first one after the name.
+        // The array is indexed by the field numbers in proc_pid_stat(5). Field 3 is the first one after the
+        // process name.
         let mut fields = [0u64; 49];
         let rest = line.get(close + 1..)?.trim_ascii();
         let state = *rest.first()?;

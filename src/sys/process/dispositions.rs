@@ -21,8 +21,8 @@ pub fn ignored_signals() -> u64 {
 }
 
 /// Resets every signal to its default action and clears the signal mask, so that the next program starts as
-/// it would from a login shell. The Rust runtime ignores `SIGPIPE`, and the parent process may have ignored
-/// other signals.
+/// it would from a login shell. This is needed because the Rust runtime ignores `SIGPIPE`, and the parent
+/// process may have ignored other signals.
 pub fn reset_signals() -> io::Result<()> {
     // Reset all signals if `/proc` cannot be read.
     let changed = mask_from_proc_status(non_default_signals).unwrap_or(u64::MAX);

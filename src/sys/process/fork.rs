@@ -42,9 +42,9 @@ pub struct ForkOptions<'a> {
     /// milliseconds.
     ///
     /// A cgroup that was ever emptied with `cgroup.kill` must be removed and recreated before it is used
-    /// here. Newer kernels (observed on 6.18 and Debian's 6.1.0-48) compare the kill counts of the caller's
-    /// and the target cgroup to detect forks that race with a kill. If the counts differ, they kill the child
-    /// immediately.
+    /// here. To detect forks that race with a kill, newer kernels (observed on 6.18 and Debian's 6.1.0-48)
+    /// count the kills of each cgroup. If the caller's cgroup and the target cgroup have different counts,
+    /// the kernel kills the child immediately.
     pub cgroup: Option<BorrowedFd<'a>>,
 }
 
@@ -140,9 +140,8 @@ fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     }
     if !CLONE3_UNSUPPORTED.load(Ordering::Relaxed) {
         match clone3(options) {
-            // Docker's seccomp profile returns `ENOSYS` so that callers fall back. A few other sandboxes
-            // return `EPERM`, but the kernel also uses that for real permission errors, so only `ENOSYS`
-            // triggers the fallback.
+            // Fall back to clone(2) only on `ENOSYS`, which Docker's seccomp profile returns for this
+            // purpose. A few other sandboxes return `EPERM`, but that can also be a real permission error.
             Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => {
                 CLONE3_UNSUPPORTED.store(true, Ordering::Relaxed)
             }
@@ -170,7 +169,8 @@ fn fork_with_libc() -> io::Result<ForkOutcome> {
     }
 }
 
-/// Defined here because the `libc` crate declares this flag with a type that is too narrow for its value.
+/// The clone3(2) flag that starts the child in a given cgroup. It is defined here because the `libc` crate
+/// declares it with a type that is too narrow for its value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Creates the child with clone3(2), which requires Linux 5.3.

@@ -175,7 +175,7 @@ pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
 pub fn dup_to(fd: BorrowedFd<'_>, target: i32) -> io::Result<()> {
     let fd = fd.as_raw_fd();
     if fd == target {
-        // `dup2` would not clear the close-on-exec flag in this case.
+        // `dup2` does nothing if both numbers are equal, so clear the close-on-exec flag directly.
         // SAFETY: integer arguments only.
         return check_errno(unsafe { libc::fcntl(fd, libc::F_SETFD, 0) });
     }
@@ -193,8 +193,9 @@ pub fn close_from(first: i32) -> io::Result<()> {
     }
     for fd in open_descriptors().unwrap_or_else(|_| (first..descriptor_limit()).collect()) {
         if fd >= first {
-            // SAFETY: only called before exec, as for `close_range` above. The list includes the already
-            // closed descriptor of `/proc/self/fd`, and the resulting `EBADF` is harmless.
+            // SAFETY: this is only called before exec, so descriptors owned by Rust values are not used
+            // afterwards. The list includes the already closed descriptor of `/proc/self/fd`, and the
+            // resulting `EBADF` is harmless.
             unsafe { libc::close(fd) };
         }
     }
@@ -230,9 +231,9 @@ pub fn set_process_group(pid: i32, pgid: i32) -> io::Result<()> {
 
 /// Sets the supplementary groups, then the GID, then the UID (real, effective and saved).
 ///
-/// If `groups` is `None`, the supplementary groups are unchanged. They are also left unchanged if `groups` is
-/// empty and the user namespace denies `setgroups`, as it does with a single-ID mapping. In that case none of
-/// the groups is mapped in the namespace.
+/// If `groups` is `None`, the supplementary groups are unchanged. A user namespace with a single mapped ID
+/// denies `setgroups`. An empty `groups` is then not an error: the process keeps its supplementary groups,
+/// none of which is mapped in the namespace.
 ///
 /// Fails with `EINVAL` if an ID is not mapped, or with `EPERM`.
 pub fn set_ids(uid: u32, gid: u32, groups: Option<&[u32]>) -> io::Result<()> {

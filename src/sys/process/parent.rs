@@ -12,10 +12,11 @@ use crate::sys::pidfd;
 static PARENT_PID: AtomicI32 = AtomicI32::new(0);
 /// In a child in a new PID namespace, a descriptor that becomes ready when the parent exits. Otherwise -1.
 static PARENT_EXIT_FD: AtomicI32 = AtomicI32::new(-1);
-/// Write end of the liveness pipe, which substitutes for a pidfd of this process. It stays open until the
-/// process exits.
+/// Write end of the liveness pipe, through which children detect the exit of this process if pidfds are
+/// unavailable. It stays open until this process exits.
 static LIVENESS_PIPE_WRITE_FD: AtomicI32 = AtomicI32::new(-1);
-/// Read end of the liveness pipe. Every child receives a duplicate, so all children watch the same pipe.
+/// Read end of the liveness pipe, which reports a hang-up when this process exits. Every child receives a
+/// duplicate of it.
 static LIVENESS_PIPE_READ_FD: AtomicI32 = AtomicI32::new(-1);
 
 /// Initializes the process-wide state of a newly forked child. `parent` is 0 if the parent is in another PID
@@ -27,8 +28,9 @@ pub(super) fn init_child_state(parent: i32, watch: Option<OwnedFd>) {
     super::fork::clear_sigchld_flag();
 }
 
-/// Sets up the parent-tracking state for a child that shares this process's memory, and restores the state
-/// after `run` returns.
+/// Calls `run`, which creates a child that shares this process's memory. During the call, `PARENT_PID` and
+/// `PARENT_EXIT_FD` hold the values that the child needs to detect its parent's death. They are restored
+/// afterwards.
 pub(super) fn with_vfork_child_state<T>(run: impl FnOnce() -> T) -> T {
     let parent = PARENT_PID.swap(std::process::id() as i32, Ordering::Relaxed);
     let watch = PARENT_EXIT_FD.swap(-1, Ordering::Relaxed);
@@ -53,7 +55,8 @@ pub(super) fn open_self_exit_fd(pid: i32) -> io::Result<OwnedFd> {
     end.try_clone_to_owned()
 }
 
-/// Closes the inherited liveness pipe. A child that kept the write end open would hide the parent's exit.
+/// Closes the liveness pipe that a new child has inherited. The pipe signals the parent's exit by a hang-up,
+/// which would never happen while a child holds the write end.
 fn close_liveness_pipe() {
     close_owned(LIVENESS_PIPE_WRITE_FD.swap(-1, Ordering::Relaxed));
     close_owned(LIVENESS_PIPE_READ_FD.swap(-1, Ordering::Relaxed));
@@ -62,7 +65,8 @@ fn close_liveness_pipe() {
 /// Closes a descriptor that was taken out of one of this module's statics. Does nothing for -1.
 fn close_owned(fd: i32) {
     if fd >= 0 {
-        // SAFETY: the static owned the descriptor, and the caller has just taken it out.
+        // SAFETY: a static of this module owned the descriptor, and the caller has just removed it from that
+        // static.
         drop(unsafe { OwnedFd::from_raw_fd(fd) });
     }
 }

@@ -13,7 +13,7 @@ use crate::sys::namespace;
 /// must be 37.
 const REALTIME_SIGNAL_RANGE: (i32, i32) = (34, 64);
 
-/// Parses a signal name or number such as `TERM_VARIABLE`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
+/// Parses a signal name or number such as `TERM`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
 /// `None` if it is invalid.
 pub fn signal_by_name(text: &str) -> Option<i32> {
     if text.bytes().all(|b| b.is_ascii_digit()) {
@@ -145,7 +145,8 @@ fn send(pid: i32, signal: i32) -> io::Result<()> {
 /// with `EPERM`.
 pub fn kill_group(pgid: i32, signal: i32) -> io::Result<()> {
     if pgid <= 1 {
-        // For kill(2), group 0 means the caller's own group and group 1 means all processes.
+        // Reject these IDs, because kill(2) would treat group 0 as the caller's own group and group 1 as all
+        // processes.
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
     }
     send(-pgid, signal)

@@ -140,8 +140,10 @@ fn close_from_keeps_lower_descriptors() {
     assert_eq!(status, ChildWaitStatus::Exited(0));
 }
 
-/// Returns the output of a process that calls `set_parent_death_signal` after its parent (a child of the
-/// test) has exited. `prepare` runs in that parent. Returns `None` if the namespaces cannot be created.
+/// Tests `set_parent_death_signal` in an orphan. A child of the test runs `prepare`, forks and exits. The
+/// orphaned grandchild then calls `set_parent_death_signal`.
+///
+/// Returns the grandchild's output, or `None` if the namespaces `ns` cannot be created.
 fn orphan_output(ns: NamespaceFlags, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
     let (read, write) = pipe().unwrap();
     let status = in_child(NamespaceFlags::empty(), || {

@@ -34,9 +34,11 @@ pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(ChildProcess, Option<T>
     Ok((child, job.result))
 }
 
-/// Like [`vfork`], but creates new namespaces and holds the child until `prepare` has run in the parent, for
-/// example to write the child's ID maps. Parent and child take turns: one is blocked in the kernel while the
-/// other runs.
+/// Runs `work` in a child that shares this process's memory, as [`vfork`] does, and creates new `namespaces`
+/// for it.
+///
+/// The child waits until `prepare` has run in the parent, for example to write the child's ID maps. Parent
+/// and child take turns: one is blocked in the kernel while the other runs.
 ///
 /// If clone(2) or `prepare` fails, `work` is not run and no child is left behind.
 pub fn vfork_into<T>(
@@ -79,8 +81,10 @@ fn with_child_stack(start: impl FnOnce(&VforkStack) -> io::Result<ChildProcess>)
     child
 }
 
-/// Waits until the futex `word` is zero, without touching any state shared with the child. With all signals
-/// blocked, the call sets `errno` only if the word is already zero.
+/// Waits until the futex `word` is zero, without modifying any memory that the running child shares.
+///
+/// That memory includes `errno`. All signals are blocked, so the futex call fails and sets `errno` only if
+/// `word` is already zero.
 fn wait_until_cleared(word: &AtomicU32) {
     while word.load(Ordering::Acquire) != 0 {
         let forever = ptr::null::<libc::timespec>();
@@ -121,7 +125,8 @@ unsafe fn clone<F: FnOnce() -> T, T>(
     let flags = flags | libc::CLONE_VM | libc::CLONE_PIDFD | libc::SIGCHLD;
     let no_tls = ptr::null_mut::<libc::c_void>();
     // SAFETY: the stack is aligned and grows down from its top. The kernel writes the new descriptor to
-    // `pidfd`. The caller guarantees the remaining requirements.
+    // `pidfd`. The caller keeps `stack`, `job` and `cleared` valid, and does not run while the child is
+    // working.
     let pid = unsafe {
         libc::clone(
             child_main::<F, T>,

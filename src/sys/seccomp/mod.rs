@@ -59,8 +59,9 @@ const OWNERSHIP_SYSCALLS: &[i64] = &[
     libc::SYS_setfsgid,
 ];
 
-/// System call number of `ioctl` on 32-bit x86 and ARM. On x86-64 this number is `setsockopt`, whose second
-/// argument never matches `TTY_INJECTION_IOCTLS`.
+/// System call number of `ioctl` on 32-bit x86 and ARM. On x86-64, the same number means `setsockopt`.
+/// Filtering it there is harmless, because the second argument of `setsockopt` never matches
+/// `TTY_INJECTION_IOCTLS`.
 const IOCTL_32: i64 = 54;
 /// System call number of `ioctl` in the x32 ABI, without [`X32_BIT`].
 const IOCTL_X32: i64 = 514;
@@ -130,9 +131,10 @@ fn fake_ownership_filter() -> Vec<libc::sock_filter> {
     denylist_filter(&faked, ForeignArchPolicy::Allow)
 }
 
-/// Returns rules that fake the creation of character and block devices. `mode_arg` is the index of the mode
-/// argument, and the device number is the next argument. Nodes with device number 0 are really created,
-/// because that needs no privileges.
+/// Returns rules that make the `mknod` system call `call` succeed without creating a character or block
+/// device. Nodes with device number 0 are still created, because that needs no privileges.
+///
+/// `mode_arg` is the index of the call's mode argument. The device number is the next argument.
 fn fake_mknod_rules(call: i64, mode_arg: u32) -> [SeccompRule; 2] {
     [libc::S_IFCHR, libc::S_IFBLK].map(|kind| {
         let kind = SyscallArgCondition::equals(mode_arg, kind).masked(libc::S_IFMT);

@@ -11,9 +11,11 @@ const JUMP: u16 = 0x05;
 const JUMP_EQ: u16 = 0x15;
 const JUMP_GT: u16 = 0x25;
 const JUMP_GE: u16 = 0x35;
-/// Maximum number of instructions that a conditional jump can skip, minus one.
+/// Maximum number of instructions that the assembler lets a conditional jump skip. BPF allows 255, but one is
+/// reserved for an additional jump that may be inserted in between.
 const MAX_CONDITIONAL_JUMP: usize = 254;
-/// An already emitted action is reused if it is fewer than this many instructions away.
+/// If the instructions for an action have already been emitted, the assembler jumps to them instead of
+/// emitting them again, provided that they are fewer than this many instructions away.
 const MAX_REUSE_DISTANCE: usize = 120;
 const SECCOMP_RET_ALLOW: u32 = 0x7fff_0000;
 const SECCOMP_RET_ERRNO: u32 = 0x0005_0000;
@@ -89,8 +91,8 @@ pub struct SeccompRule {
     check: SyscallArgCheck,
 }
 
-/// Returns `errno` from a system call if both conditions hold. An errno of 0 makes the call succeed without
-/// being executed.
+/// A check on the arguments of a system call. If both of its conditions hold, the call returns `errno`. An
+/// errno of 0 makes the call succeed without being executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SyscallArgCheck {
     conditions: [SyscallArgCondition; 2],
@@ -207,9 +209,11 @@ struct SyscallAction {
     errno: Option<i32>,
 }
 
-/// Assembles a BPF program from its last instruction to its first. BPF jumps only go forward, so this order
-/// lets a jump reuse an action that was already emitted. Program size matters because the kernel compiles the
-/// filter on every container start.
+/// Assembles a BPF program backwards, from its last instruction to its first.
+///
+/// BPF jumps only go forward. In this order, a jump can target instructions that were already emitted, so
+/// identical actions share their code. Program size matters because the kernel compiles the filter on every
+/// container start.
 #[derive(Default)]
 struct ReverseBpfAssembler {
     reversed: Vec<libc::sock_filter>,
@@ -222,8 +226,8 @@ impl ReverseBpfAssembler {
     /// the index of the entry point, which is the last emitted instruction unless an existing action was
     /// reused.
     ///
-    /// The kernel evaluates every number when it installs a filter, so a linear scan would cost more than the
-    /// rest of the container start.
+    /// When the kernel installs a filter, it runs the filter once for every system call number. With a linear
+    /// search, that would take longer than the rest of the container start.
     fn emit_search(&mut self, segments: &[(u32, SyscallAction)]) -> usize {
         let (low, high) = segments.split_at(segments.len() / 2);
         let Some((middle, action)) = high.first() else {
@@ -257,7 +261,7 @@ impl ReverseBpfAssembler {
     /// and returns the index of that jump.
     fn within_reach(&mut self, index: usize) -> usize {
         match self.distance(index) {
-            // The limit leaves space for one more jump that may be inserted in between.
+            // `MAX_CONDITIONAL_JUMP` leaves space for one more jump that may be inserted before the target.
             ..=MAX_CONDITIONAL_JUMP => index,
             skipped => self.push(op(JUMP, 0, 0, skipped as u32)),
         }
@@ -350,8 +354,9 @@ pub(super) mod tests {
         assert!(merge_into_ranges(&[]).is_empty());
     }
 
-    /// Runs `program` for a native system call with the given low argument halves. Returns the filter's
-    /// result and the number of instructions executed.
+    /// Runs the BPF `program` for the system call `call` of the native architecture. `arguments` holds the
+    /// low 32 bits of the first two arguments. Returns the filter's result and the number of instructions
+    /// executed.
     fn evaluate(program: &[libc::sock_filter], call: u32, arguments: [u32; 2]) -> (u32, usize) {
         run(program, NATIVE_AUDIT_ARCH, call, &arguments)
     }

@@ -58,7 +58,7 @@ fn detect_decoder<R: Read + Send + 'static>(file: R) -> io::Result<DetectedCompr
         [0x42, 0x5a, 0x68, ..] => Box::new(MultiBzDecoder::new(input)),
         [0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00] => Box::new(XzDecoder::new_stream(input, xz()?)),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd(input)?),
-        // A skippable frame, which pzstd(1) writes first (RFC 8878 §3.1.2).
+        // A zstd skippable frame, which pzstd(1) writes at the start of a file (RFC 8878 §3.1.2).
         [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Box::new(zstd(input)?),
         _ => return Ok(DetectedCompressionStream::Plain(input)),
     }))

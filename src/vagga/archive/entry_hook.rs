@@ -8,8 +8,8 @@ use super::ArchiveError;
 
 /// A hook that can redirect or skip each archive entry and observe the contents of files.
 pub trait ArchiveEntryHook {
-    /// Returns the path to write the entry to, or `None` to skip it. `path` is the default, relative to the
-    /// destination.
+    /// Returns the path to write the entry to, or `None` to skip the entry. `path` is where the entry would
+    /// be written without the hook, relative to the destination directory.
     fn target_path(
         &mut self,
         path: PathBuf,

@@ -31,7 +31,7 @@ pub struct TarHeaderSizeGuard<R> {
     pax_records: Vec<u8>,
     /// The size of the next file, if a pax record has set it.
     pax_file_size: Option<u64>,
-    /// Size of the contents that follow the current sparse map.
+    /// Size in bytes of the file data that follows the GNU sparse map that is being read.
     sparse_data_size: u64,
 }
 

@@ -76,6 +76,6 @@ pub struct UnpackSummary {
     /// All paths of a Debian package in archive order, in dpkg's list format: one per line, each starting
     /// with `/`.
     pub package_file_list: String,
-    /// The top-level names that were unpacked, sorted and limited to 64.
+    /// The first path components of the unpacked entries, sorted. At most 64 names are recorded.
     pub top_level_names: Vec<PathBuf>,
 }

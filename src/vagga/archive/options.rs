@@ -10,8 +10,8 @@ pub enum UnpackOwnership {
     Root,
     /// Files keep the UID and GID from the archive.
     Keep,
-    /// Files keep the UID and GID from the archive if those are mapped, and are owned by root otherwise. Used
-    /// in single-ID mode.
+    /// Files keep the UID and GID from the archive if the user namespace maps those IDs. Otherwise they are
+    /// owned by root. Used when the container has only a single mapped ID.
     KeepWherePossible,
 }
 
@@ -26,9 +26,9 @@ pub struct UnpackOptions {
     pub skip: Vec<PathBuf>,
     /// Set if the archive is a Debian package.
     pub package: Option<DebUnpackOptions>,
-    /// Whether the archive is an image layer applied over existing files. A layer can replace directories
-    /// with other file types and vice versa, and sets the mode and owner of existing directories. Its
-    /// whiteouts are not unpacked as files.
+    /// Whether the archive is an OCI image layer that is applied over existing files. A layer can replace a
+    /// directory with another file type and vice versa, and it sets the mode and owner of existing
+    /// directories. Whiteout entries, which mark deleted files, are not unpacked.
     pub is_layer: bool,
     /// Whether to apply the mode, owner, time and attributes of the archive's root entry to the destination
     /// directory.

@@ -14,7 +14,8 @@ use std::sync::mpsc::{channel, sync_channel, Receiver, Sender, SyncSender};
 use std::thread::{Builder, JoinHandle};
 
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Maximum number of queued chunks. Together with the chunks being filled and read, they use 1.5 MiB.
+/// Maximum number of decompressed chunks that wait in the queue. Together with the chunk being filled and the
+/// chunk being read, they use 1.5 MiB.
 const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// A message from the decompression thread: a buffer and its filled length (0 at EOF), or an error.

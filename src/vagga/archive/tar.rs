@@ -206,7 +206,8 @@ fn read_pax_records(entry: &mut Entry<impl Read>) -> io::Result<ExtraPaxRecords>
         let record = record?;
         let (key, value) = (record.key_bytes(), record.value_bytes());
         if let Some(name) = key.strip_prefix(XATTR_RECORD_PREFIX) {
-            // Other extended attributes are specific to the host that created the archive.
+            // Keep only file capabilities and `user.*` attributes. Other extended attributes are specific to
+            // the host that created the archive.
             if name == b"security.capability" || name.starts_with(b"user.") {
                 let name = OsStr::from_bytes(name).to_owned();
                 extra.attributes.push((name, value.to_owned()));

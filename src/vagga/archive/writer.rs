@@ -164,7 +164,7 @@ impl<'a> ArchiveEntryWriter<'a> {
                 .as_ref()
                 .is_some_and(|p| p.path.starts_with(path))
         {
-            // This entry may replace the cached parent directory.
+            // Drop the cached parent directory, because this entry may replace it or one of its ancestors.
             self.cached_parent = None;
         }
         if let Some(Component::Normal(first)) = path.components().next() {
@@ -236,7 +236,8 @@ impl<'a> ArchiveEntryWriter<'a> {
         let parent = OpenParentDir {
             path: PathBuf::new(),
             root: self.dest.try_clone()?,
-            // Force `chown`, because the current owner of the destination is unknown.
+            // Set this flag so that `set_owner` never skips the `chown`. The current owner of the destination
+            // is unknown.
             setgid: true,
         };
         parent.set_owner(self.options.owners, meta.owner, |uid, gid| {
@@ -277,7 +278,8 @@ impl<'a> ArchiveEntryWriter<'a> {
             // An OCI layer overrides the metadata of directories in lower layers.
             FileKind::Dir if layer => return Ok(true),
             FileKind::Dir => true,
-            // Resolve from the destination root, because the symlink may point above its own directory.
+            // Resolve the symlink from the destination root and not from its parent directory, because it may
+            // point above that directory.
             FileKind::Symlink if !layer => self
                 .dest
                 .stat(path)
@@ -512,14 +514,15 @@ fn with_dpkg_new_suffix(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Returns a view of `dir` without its submounts, so that writes cannot reach the project directory or a
-/// cache.
+/// Opens `dir` without the file systems that are mounted below it. Writes through the result therefore cannot
+/// reach the project directory or a cache that is mounted in the container.
 pub(super) fn without_mounts(dir: &ConfinedRoot) -> io::Result<ConfinedRoot> {
     match clone_tree(dir.as_fd()) {
         Ok(Some(fd)) => Ok(ConfinedRoot::from_fd(fd, dir.path().to_owned())),
         // This process lacks permission to mount, so it cannot have mounted anything below `dir`.
         Ok(None) => dir.try_clone(),
-        // Mounts inherited from outside the user namespace are locked and cannot be detached.
+        // Use `dir` as it is. It has submounts that were inherited from outside the user namespace, and the
+        // kernel does not allow leaving those out.
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => dir.try_clone(),
         Err(e) => Err(e),
     }

@@ -19,7 +19,8 @@ use crate::sys::calendar::UtcDateTime;
 const MAX_LINK_TARGET_BYTES: u64 = 4096;
 const S_IFMT: u32 = 0o170000;
 const S_IFLNK: u32 = 0o120000;
-/// The host system code of entries created on Windows. See "version made by" in the zip specification.
+/// The "host system" value of zip entries that were created on Windows. See the "version made by" field in
+/// the zip specification.
 const HOST_SYSTEM_FAT: u8 = 0;
 
 /// Unpacks a zip file through `writer`. The writer's `subdir` option is compared literally with the entry

@@ -55,7 +55,8 @@ pub struct ImageBuilder<'a> {
     pub(super) images: BTreeMap<String, ContainerImage>,
     /// Caches and temporary mounts in the root filesystem, in mount order.
     pub(super) mounted: Vec<BuildTimeMount>,
-    /// The value of `mounted` at the checkpoint that `ImageBuilder::undo` restores.
+    /// The caches and temporary mounts that existed at the last checkpoint. `ImageBuilder::undo` restores
+    /// them.
     pub(super) checkpoint_mounts: Option<Vec<BuildTimeMount>>,
     /// Directories that were created only to serve as mount points.
     pub(super) created_mount_points: Vec<PathBuf>,
@@ -63,9 +64,10 @@ pub struct ImageBuilder<'a> {
     pub(super) initial_environ: BTreeMap<String, String>,
     /// The overlay layers that form the root filesystem, or `None` if it is a plain directory.
     pub(super) stack: Option<BuildLayerStack>,
-    /// The version digest before each step and after the last one. Contains only the digests known so far.
+    /// The state of the container's version hash before each build step and after the last one. Contains only
+    /// the states computed so far.
     pub(super) step_digests: Vec<VersionHasher>,
-    /// Whether the files from which `step_digests` were computed have changed during the build.
+    /// Whether the build's input files have changed since they were hashed into `step_digests`.
     pub(super) input_state: BuildInputState,
     /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
@@ -162,8 +164,8 @@ impl<'a> ImageBuilder<'a> {
     /// Returns the host path of a source file. A local source (`./x`, `/volumes/NAME/x`) is used in place,
     /// and a remote one is downloaded to the cache. The `urls` are tried in order.
     ///
-    /// A forced rebuild downloads files without a checksum again, and falls back to the cached file if that
-    /// fails.
+    /// In a forced rebuild, a remote file that has no checksum is downloaded again even if it is cached. If
+    /// that download fails, the cached file is used.
     pub fn fetch(&mut self, urls: &[String], sha256: Option<&str>) -> Result<PathBuf, VaggaError> {
         let request = fetch::FetchRequest {
             urls,
@@ -289,7 +291,7 @@ impl<'a> ImageBuilder<'a> {
         mounts::detach(&self.root, &std::mem::take(&mut self.mounted))?;
         for dir in std::mem::take(&mut self.created_mount_points).iter().rev() {
             match self.root.rmdir(dir) {
-                // A step may have added files to the directory or removed it.
+                // Ignore a mount point directory that a build step has removed or added files to.
                 Err(e)
                     if e.kind() != io::ErrorKind::NotFound
                         && e.kind() != io::ErrorKind::DirectoryNotEmpty =>

@@ -34,8 +34,8 @@ pub struct GuestCommand {
     pub external_user_id: Option<u32>,
     /// Whether to run in the build's isolated network namespace, which has only a loopback interface.
     pub isolate_network: bool,
-    /// Whether the project directory is unmounted, as it is for Dockerfile commands. No project paths need to
-    /// be masked in that case.
+    /// Whether the command runs without the project directory mounted, as Dockerfile commands do. No project
+    /// files need to be hidden from the command in that case.
     pub without_project: bool,
     /// Whether `fsync` and related calls are turned into no-ops. An interrupted build is discarded anyway, so
     /// package managers need not wait for the disk.

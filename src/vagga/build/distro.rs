@@ -96,8 +96,8 @@ pub trait BaseDistribution {
     }
     /// Finishes the build by removing build dependencies, writing the package list and cleaning up.
     fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError>;
-    /// Records the packages of an `!Install` step that a derived container inherits, without installing
-    /// anything.
+    /// Records the packages of an `!Install` step without installing them. This is for a container that is
+    /// derived from another one and therefore already has the packages.
     fn replay_install(&mut self, _packages: &[String]) {}
     /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
     /// not possible.

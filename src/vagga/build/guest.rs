@@ -33,7 +33,8 @@ use crate::vagga::masking::{self, MaskedDirs};
 use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox;
 
-/// Exit code of init if the command could not be started. The error message is sent through a pipe.
+/// Exit code of the container's init process if the build command could not be started. The error message is
+/// sent through a pipe.
 const EXIT_NOT_STARTED: i32 = 127;
 
 /// Exit codes caused by SIGHUP, SIGINT, SIGQUIT and SIGTERM. When a build is interrupted, the command may
@@ -117,7 +118,8 @@ impl GuestCommandLauncher<'_> {
     fn init(&self, streams: GuestOutputStreams, errors: &OwnedFd) -> String {
         match self.enter_and_start(streams, errors) {
             Ok(command) => {
-                // Close the file descriptors, which give access to the host. Init only waits from here on.
+                // Close the file descriptors, because they give access to the host. From here on, the init
+                // process only waits for the command.
                 let _ = process::close_from(3);
                 let code = wait_for(command);
                 if sandbox::is_interrupted() || INTERRUPT_EXIT_CODES.contains(&code) {
@@ -221,8 +223,8 @@ impl GuestCommandLauncher<'_> {
     }
 }
 
-/// Returns whether there is a controlling terminal, which a shell on the host may read from. This checks
-/// `/dev/tty` because the standard streams may be redirected.
+/// Returns whether this process has a controlling terminal, which a shell on the host may also read from.
+/// Checks `/dev/tty` because the standard streams may be redirected.
 fn has_terminal() -> bool {
     let mut options = File::options();
     let terminal = options

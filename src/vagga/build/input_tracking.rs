@@ -25,8 +25,8 @@ pub(super) enum BuildInputState {
     ChangedBeforeRead,
     /// The steps read the files as they are after the build.
     AsAfterBuild,
-    /// The files that the steps read had this version, which differs from the versions before and after the
-    /// build.
+    /// The input files changed more than once. The variant holds the version of the files that the steps
+    /// read, which differs from the versions before and after the build.
     Intermediate(ContainerVersion),
     /// The files changed while a step was reading them.
     ChangedDuringRead,
@@ -86,15 +86,17 @@ impl BuildInputState {
 }
 
 impl ImageBuilder<'_> {
-    /// Computes the version digest up to step `n` from the current files, and uses it to key the layers from
-    /// that step on. Called before each step, and also after a step that generates its own inputs.
+    /// Recomputes the container's version digest up to step `n` from the current project files, and updates
+    /// the cache key of the step's layer. Later layer keys depend on this digest. Called before each step,
+    /// and also after a step that generates its own inputs.
     pub(super) fn update_step_digest(&mut self, n: usize, step: &Step) {
         let Some(after) = self.version_after(n, step) else {
             return;
         };
         match self.step_digests.get(n + 1) {
             Some(planned) if is_same(planned, &after) => return,
-            // The other container's image is already built, possibly from different files.
+            // This step uses the image of another container. That image is already built, possibly from a
+            // different state of the files.
             Some(_) if step.container().is_some() => self.input_state = BuildInputState::Unknown,
             Some(_) => self.input_state = BuildInputState::ChangedBeforeRead,
             None => {}
@@ -130,8 +132,9 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Extends the version digest by step `n`, using the current files. Returns `None` if the digest cannot
-    /// be computed or the input state is already unreliable.
+    /// Returns the container's version digest after step `n`, computed from the current project files.
+    /// Returns `None` if the digest cannot be computed, or if it is already uncertain which files the build
+    /// has read.
     fn version_after(&self, n: usize, step: &Step) -> Option<VersionHasher> {
         let before = self.step_digests.get(n)?;
         match self.input_state {
@@ -140,7 +143,8 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Returns the input state of the whole build. Call this after the last step.
+    /// Returns which state of the project's input files the whole build has read. Call this after the last
+    /// step.
     pub(super) fn final_input_state(&self, job: &ContainerBuildJob) -> BuildInputState {
         let digest_count = job.config.setup.len() + 1;
         match self.input_state {

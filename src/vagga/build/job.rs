@@ -37,16 +37,16 @@ pub(super) struct ContainerBuildJob<'a> {
     pub dir: &'a Path,
     /// Images of the containers that this container is built from, by container name.
     pub images: BTreeMap<String, ContainerImage>,
-    /// The version digest before each step and after the last one. If the full version is not known yet, only
-    /// the digests of the leading steps are present.
+    /// The intermediate digests of the container's version: one before each step and one after the last step.
+    /// If the full version is not known yet, the list covers only the first steps.
     pub step_digests: Vec<VersionHasher>,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
 }
 
 impl ContainerBuildJob<'_> {
-    /// Runs the build in a child process and returns the state of the inputs that it read. On failure, the
-    /// build directory is left in place for inspection.
+    /// Runs the build in a child process. Returns which state of the project's input files the build read. On
+    /// failure, the build directory is left in place for inspection.
     pub(super) fn run(&self) -> Result<BuildInputState, VaggaError> {
         let (result_reader, result_writer) = process::pipe().map_err(|e| {
             VaggaError::new(format!(

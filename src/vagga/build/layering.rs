@@ -63,8 +63,8 @@ impl ImageBuilder<'_> {
         })
     }
 
-    /// Installs the base system `features` that a step needs. Call this before the step does anything else.
-    /// See the `tools` module.
+    /// Installs the base system `features` (tools and libraries) that a step needs. Call this before the step
+    /// does anything else. See the `tools` module.
     pub(super) fn install_features(&mut self, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
         tools::provide(self, features)
     }
@@ -80,7 +80,8 @@ impl ImageBuilder<'_> {
         tools::provide_announced(self)
     }
 
-    /// Commits the packages installed for a step as a separate layer below the step's own layer.
+    /// Commits the build-time packages that were installed for a step as a separate layer. That layer lies
+    /// below the layer with the step's own changes.
     pub(super) fn commit_tools_layer(
         &mut self,
         key: &LayerKey,

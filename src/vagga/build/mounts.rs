@@ -81,8 +81,9 @@ fn mount_run_dir(root: &ConfinedRoot, mount_point: &str) -> Result<(), VaggaErro
         .with_path("create directory", "/run/shm")
 }
 
-/// Copies the host's CA certificates to the build's `/run`, and returns their path. They never become part of
-/// the image. `/run` is used because steps that lack the commands' `/dev` can read it too.
+/// Copies the host's CA certificates to the build's `/run`, and returns their path. The certificates never
+/// become part of the image. They are not stored under `/dev`, because that is mounted only for commands, and
+/// other steps need to read them too.
 pub(super) fn add_certificates(root: &ConfinedRoot) -> Result<Option<&'static str>, VaggaError> {
     let Some(bundle) = fetch::ca_bundle() else {
         return Ok(None);
@@ -98,8 +99,8 @@ pub(super) fn add_certificates(root: &ConfinedRoot) -> Result<Option<&'static st
 /// Path of the host's CA certificates inside the container.
 const CA_BUNDLE_PATH: &str = "/run/vagga/ca-certificates.crt";
 
-/// Returns replacements for the environment variables that point to the certificates in `/run`, for commands
-/// that run without vagga's `/run`.
+/// Some commands run without vagga's `/run`, which holds the host's CA certificates. Returns the variables in
+/// `environ` that point to those certificates, each changed to a path that such commands can read.
 pub(super) fn certificate_environ_without_run(
     environ: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {

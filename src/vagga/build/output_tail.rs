@@ -10,13 +10,14 @@ const MAX_LINE_BYTES: usize = 2000;
 /// The last lines of output from a build step's commands.
 #[derive(Debug, Default)]
 pub(super) struct StepOutputTail {
-    /// Recent complete lines that have not been shown with a prompt.
+    /// Recent complete lines of output. Lines are removed once they have been displayed as the context of an
+    /// input prompt.
     lines: Vec<String>,
     /// The current line, which has no newline yet.
     partial_line: Vec<u8>,
     /// The time of the most recent output.
     last_output_at: Option<Instant>,
-    /// Whether the current line has already been shown as a prompt.
+    /// Whether the current output line has already been displayed to the user as an input prompt.
     prompt_shown: bool,
 }
 
@@ -49,8 +50,8 @@ impl StepOutputTail {
         }
     }
 
-    /// Returns the time of the last output if that output looks like a prompt that has not been shown yet. A
-    /// prompt is an unterminated line, or a shell trace of `read`.
+    /// Returns the time of the last output if that output looks like an input prompt and has not been
+    /// displayed yet. Output looks like a prompt if it is an unterminated line or a shell trace of `read`.
     pub fn pending_prompt_since(&self) -> Option<Instant> {
         let is_shell_read = || {
             self.lines
@@ -75,7 +76,7 @@ impl StepOutputTail {
     }
 }
 
-/// The trace that `sh -x`, which runs `!Sh` steps, prints after a prompt.
+/// The trace that `sh -x` prints when a script calls `read` to wait for input. `!Sh` steps run with `-x`.
 const SHELL_READ_TRACE: &str = "+ read ";
 
 /// Returns the visible text of `line` without ANSI escape sequences and control characters.

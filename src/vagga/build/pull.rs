@@ -145,7 +145,8 @@ impl ContainerBuildJob<'_> {
         let client =
             fetch::DownloadClient::new(&fetch::ProxyMode::from_setting(project.settings.proxy_env_vars));
         let source = PrebuiltImageFetcher {
-            // If trust depends only on the server's identity, redirects must also use HTTPS.
+            // Without a checksum or signature, only the server's identity protects the archive, so redirects
+            // must also use HTTPS.
             client: if *trust == PrebuiltImageVerification::TrustedSource {
                 client.https_only()
             } else {
@@ -212,8 +213,8 @@ struct PrebuiltImageFetcher<'a> {
 }
 
 impl PrebuiltImageFetcher<'_> {
-    /// Returns the path of the file at `url`. A local file is used in place. A remote file of at most `limit`
-    /// bytes is downloaded to `name` in the build directory.
+    /// Returns a local path for the file at `url`. A local file is used in place. A remote file is downloaded
+    /// to `name` in the build directory, and must not be larger than `limit` bytes.
     fn file(
         &self,
         url: &str,

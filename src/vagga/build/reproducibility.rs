@@ -69,8 +69,9 @@ pub fn clamp(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
     clamp_after(root, epoch, 0)
 }
 
-/// Clamps modification times like `clamp`, but keeps times up to `newest_preserved` (Unix seconds). Files
-/// copied with `preserve-times` are older than the build, so files written by the build are still clamped.
+/// Clamps the modification times in `root` to `epoch`, but leaves times up to `newest_preserved` unchanged
+/// (both in Unix seconds). This keeps the times of files copied with `preserve-times`. Files written by the
+/// build are newer than those, so they are still clamped.
 pub fn clamp_after(root: &ConfinedRoot, epoch: i64, newest_preserved: i64) -> io::Result<()> {
     let limit = FileTimestamp { sec: epoch, nsec: 0 };
     let is_preserved = |time: FileTimestamp| newest_preserved > epoch && time.sec <= newest_preserved;

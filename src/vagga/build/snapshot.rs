@@ -1,9 +1,9 @@
 //! Saves the builder's state after a step together with the step's layer, so that a later build can resume
 //! from there.
 //!
-//! Replaying the steps, as is done for finished base containers, is not sufficient. It would lose state that
-//! matters only until the end of the build, such as build dependencies, and would repeat the deletions of
-//! `!Remove`.
+//! For a finished base container, the state is restored by replaying its steps. That is not sufficient for an
+//! unfinished build. Replaying would lose state that matters only until the end of the build, such as build
+//! dependencies, and would repeat the deletions of `!Remove`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -31,11 +31,12 @@ pub(super) struct BuildStateSnapshot {
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
-    /// Missing in layers written by older vagga versions.
+    /// Paths written by steps that later steps may compile. Snapshots from older vagga versions lack this
+    /// field.
     #[serde(default)]
     sources: BTreeSet<PathBuf>,
     image_environ: BTreeMap<String, String>,
-    /// Missing in layers written by older vagga versions.
+    /// The image's startup configuration. Snapshots from older vagga versions lack this field.
     #[serde(default)]
     startup: ImageStartupConfig,
     #[serde(default)]
@@ -49,7 +50,8 @@ pub(super) struct BuildStateSnapshot {
     used: UsedPackageManagers,
     #[serde(default)]
     tools: BTreeSet<String>,
-    /// Missing in layers written by older vagga versions.
+    /// The base system features that steps need, each either installed (`true`) or deferred (`false`).
+    /// Snapshots from older vagga versions lack this field.
     #[serde(default)]
     features: BTreeMap<BaseSystemFeature, bool>,
 }
@@ -147,8 +149,9 @@ pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Res
     Ok(())
 }
 
-/// Returns whether a mount may be restored from a snapshot. Host mounts are excluded and must be authorized
-/// again, because snapshots are stored in the project, which containers can write to.
+/// Returns whether a mount may be restored from a saved build state. Saved states are stored in the project,
+/// which containers can write to. Mounts of host directories are therefore not restored and must be
+/// authorized again.
 pub(super) fn is_restorable(mounted: &BuildTimeMount) -> bool {
     !matches!(mounted.source, BuildMountSource::Host { .. })
 }

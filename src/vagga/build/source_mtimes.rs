@@ -5,8 +5,8 @@
 //! have old times. Cached outputs would therefore always look up to date, and the image would contain stale
 //! results.
 //!
-//! To prevent this, all sources get the current time while such a command runs. Their original times are
-//! restored afterwards.
+//! To prevent this, all source files get the current time while a command runs with a persistent cache. Their
+//! original times are restored afterwards.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -36,8 +36,8 @@ const PACKAGE_CACHE_NAMES: [&str; 6] = [
     "yarn-cache",
 ];
 
-/// Runs a command of the project. If a build output cache is mounted, source timestamps are refreshed while
-/// the command runs.
+/// Runs a build command that the project specifies. If a cache that may hold build outputs is mounted, source
+/// files get the current modification time while the command runs.
 pub fn run(b: &mut ImageBuilder, command: &GuestCommand) -> Result<(), VaggaError> {
     match b.mounted.iter().any(is_build_output_cache) {
         true => with_fresh_source_mtimes(b, |b| b.run(command)),

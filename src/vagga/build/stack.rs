@@ -2,9 +2,9 @@
 //! steps, and the upper directory receives the changes of the next step. Committed layers must never be
 //! written to.
 //!
-//! Each build has a private draft directory. It contains the mount point `root`, the `stage` directory with
-//! the mounts that survive remounts, and a numbered directory for each upper directory, which later becomes
-//! the layer.
+//! Each build has a private draft directory. It contains the overlay's mount point `root`, and the directory
+//! `stage` with the mounts that survive remounts. It also contains one numbered subdirectory per upper
+//! directory, which later becomes a layer.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -59,14 +59,14 @@ pub(super) struct BuildLayerStack {
     /// Metadata of the upper directory when it was created, or `None` if there is no uncommitted upper
     /// directory.
     upper: Option<FileStatus>,
-    /// Number of completed steps. The lower layers correspond to the key after this many steps.
+    /// Number of completed steps. The lower layers hold the result of these steps.
     pub steps_done: usize,
     /// The time, in Unix seconds, to which file modification times are clamped.
     epoch: i64,
     /// Modification times up to this value, in Unix seconds, are not clamped.
     pub newest_preserved_time: i64,
-    /// Whether layer keys are still reliable. No more layers are committed once the inputs of a step cannot
-    /// be determined.
+    /// Whether new layers may be stored in the layer cache. This becomes `false` once the inputs of a step
+    /// cannot be determined, because the cache keys are then unreliable.
     pub cacheable: bool,
 }
 
@@ -170,16 +170,20 @@ impl BuildLayerStack {
         }
     }
 
-    /// Looks up the cached tools layer for `key`, and returns its saved state and all of its layers. Returns
-    /// `None` if existing layers must be replaced.
+    /// Looks up the cached layer of build-time packages for `key`. Returns the build state saved with that
+    /// layer and the full layer stack up to it. Returns `None` if this build must replace existing layers
+    /// instead of reusing them.
     pub fn find_tools(&self, key: &LayerKey) -> Option<(serde_json::Value, OpenLowerLayers)> {
         let marker = self.store.load(key.as_str()).filter(|_| !self.replace_existing)?;
         let lower_layers = self.open(&marker.stack())?;
         Some((marker.state?, lower_layers))
     }
 
-    /// Drops the topmost of the `tools` layers. Stops at the first layer that changes the file `database` and
-    /// is not in `tools`, or that also contains `persistent_file`. The overlay must be unmounted.
+    /// Removes layers of build-time packages from the stack. `tools` holds the keys of those layers. The
+    /// overlay must be unmounted.
+    ///
+    /// Only layers that change the package database file `database` are examined, from the top down. The
+    /// removal stops at the first such layer that is not in `tools` or that contains `persistent_file`.
     pub fn drop_tool_layers(&mut self, tools: &BTreeSet<String>, database: &str, persistent_file: &str) {
         let mut to_drop = Vec::new();
         for (index, (id, root)) in self.lower_layers.iter().enumerate().rev() {
@@ -362,8 +366,8 @@ impl BuildLayerStack {
                 self.lower_layers
                     .extend(ids.into_iter().next_back().map(|id| (id, root)));
             }
-            // A concurrent build committed this key first. Use its layer, because later builds will find that
-            // one.
+            // A concurrent build committed a layer with the same key first. Use that build's layer, because
+            // later builds will find it in the cache.
             false => self.switch_to_layers(&ids)?,
         }
         Ok(())
@@ -427,8 +431,8 @@ impl BuildLayerStack {
         self.lower_layers.iter().map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns the keys of the completed steps and dropped layers. The image stores them so that cleanup can
-    /// identify the cache entries that it uses.
+    /// Returns the layer cache keys of the completed steps and of the dropped layers. The keys are stored
+    /// with the image, so that cleanup can identify the cache entries that the image uses.
     pub fn used_keys(&self) -> Vec<String> {
         let done = self.chain.steps.iter().take(self.steps_done + 1);
         let done = done.map(|key| key.to_string());
@@ -487,9 +491,9 @@ impl BuildLayerStack {
     }
 }
 
-/// Returns the maximum number of steps that may be restored from the cache. This is normally all steps. If
-/// project files that the version depends on are missing, it is the steps before the first one that could
-/// create them.
+/// Returns the maximum number of steps that may be restored from the cache, which is normally all steps. If
+/// the version depends on project files that are missing, a step may have to create them. The count then ends
+/// before the first step that can write to the project.
 fn steps_to_skip(job: &ContainerBuildJob) -> usize {
     let setup = &job.config.setup;
     match job.step_digests.len() > setup.len() {

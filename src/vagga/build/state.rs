@@ -22,7 +22,8 @@ pub struct SharedBuildState {
     pub remove: BTreeSet<PathBuf>,
     /// Directories to empty at the end of the build (`!EmptyDir`), in addition to `/tmp` and `/var/tmp`.
     pub empty: BTreeSet<PathBuf>,
-    /// Paths written by steps, other than plain copies, that later steps may compile.
+    /// Paths of possible source files that steps have written, for example `!Git` and `!Text`. Later steps
+    /// may compile these files. Plain copies are not listed.
     pub sources: BTreeSet<PathBuf>,
     /// Directories to create at the end of the build (`!EnsureDir`), in addition to the standard ones.
     pub ensure: BTreeSet<PathBuf>,

@@ -1,8 +1,8 @@
 //! Caches language toolchains (interpreter, compiler and headers) in separate layers.
 //!
-//! The distribution packages that a language step needs go into a tools layer below the step's own layer.
-//! They are larger and slower to install than the step's packages, and the layer can be reused when the step
-//! changes.
+//! A language step, such as `!Py3Install`, needs distribution packages. These go into a tools layer below the
+//! step's own layer. They are larger and slower to install than the step's own packages, and the tools layer
+//! can be reused when the step changes.
 //!
 //! The layer's key is derived from the layers below it and from the distribution's state. Build state other
 //! than files is stored as a delta, because other builds that reuse the layer have different settings.
@@ -11,8 +11,9 @@
 //! uninstalling them, but it is not possible if other packages were installed on top.
 //!
 //! Installing a compiler takes longer than installing most language packages, which are prebuilt. A step that
-//! may not need a compiler therefore only announces it. The compiler is then installed when a package must be
-//! built from source, or before the next user-defined program runs, because such programs may rely on it.
+//! may not need a compiler therefore only records the need with `announce`. The compiler is installed later:
+//! when a package must be built from source, or before the next user-defined program runs, because such
+//! programs may rely on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -26,7 +27,8 @@ use super::snapshot;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::layers::LayerKey;
 
-/// The changes that installing a tools layer made to the build state, apart from files.
+/// The changes to the builder's state, other than files, that result from installing a layer of toolchain
+/// packages.
 #[derive(Debug, Serialize, Deserialize)]
 struct ToolsLayerState {
     distribution: SavedDistributionState,
@@ -36,7 +38,8 @@ struct ToolsLayerState {
     remove: BTreeSet<PathBuf>,
 }
 
-/// Ensures that the base system has `features`. Must be called before the step makes any other change.
+/// Installs the missing `features` (tools and libraries) of the base system. Must be called before the
+/// current step makes any other change.
 pub(super) fn provide(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
     let (for_build, for_runtime): (Vec<_>, Vec<_>) =
         features.iter().partition(|feature| feature.is_build_only());
@@ -51,10 +54,11 @@ pub(super) fn provide(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> R
     Ok(())
 }
 
-/// Records features that must be installed before a program can need them.
+/// Records base system `features` (tools and libraries) that the current step may need. They are installed at
+/// the latest before a program that could use them runs.
 ///
-/// If a later step runs programs, the features are installed immediately. They then end up below this step's
-/// layer and remain cached when this step changes.
+/// If a later step runs programs, the features are installed immediately. They then end up below the current
+/// step's layer and remain cached when that step changes.
 pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
@@ -65,8 +69,8 @@ pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseSystemFeature]) -> 
     }
 }
 
-/// Installs the announced features that are still missing. Like [`provide`], it must be called before the
-/// step makes any other change.
+/// Installs the base system features that [`announce`] recorded and that are still missing. Must be called
+/// before the current step makes any other change.
 pub(super) fn provide_announced(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let features = b.state.features.iter();
     let missing: Vec<BaseSystemFeature> = features
@@ -147,7 +151,8 @@ fn find_cached_layer(
     Some((serde_json::from_value(state).ok()?, below))
 }
 
-/// Applies the state of a cached tools layer, as if this build had installed the packages itself.
+/// Applies the build state saved with a cached layer of toolchain packages, as if this build had installed
+/// the packages itself.
 fn restore_layer_state(b: &mut ImageBuilder, provided: ToolsLayerState) -> Result<(), VaggaError> {
     for (name, value) in provided.environ {
         match value {

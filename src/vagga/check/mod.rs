@@ -35,7 +35,7 @@ impl ProjectCheckReport {
         let is_warning = |p: &&ConfigDiagnostic| p.stage == ConfigErrorStage::Consistency { error: false };
         let warnings = problems.list.iter().filter(is_warning).count();
         self.warnings += warnings;
-        // A missing key produces two entries but counts as one error.
+        // A missing key produces two diagnostics. Count them as one error.
         let second_lines = |p: &&ConfigDiagnostic| {
             matches!(&p.stage, ConfigErrorStage::Decode(_))
                 && !p.excerpt

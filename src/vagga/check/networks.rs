@@ -55,8 +55,8 @@ fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a MainCommand) ->
     visited
 }
 
-/// Returns the service group that owns the isolated network in which the group `name` runs, or `None` for the
-/// host's network.
+/// Returns the name of the service group whose isolated network the group `name` runs in. Returns `None` if
+/// the group `name` uses the host's network.
 fn network_owner<'a>(
     config: &'a ProjectConfig,
     name: &'a str,

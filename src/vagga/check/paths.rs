@@ -34,7 +34,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if !path.starts_with(".vagga") && is_outside(&project_root, &path, false) {
-                // The step uses the link itself instead of the file that the user probably means.
+                // The step reads the symlink itself, but the user probably means the file that it points to.
                 add(
                     key_path,
                     FindingSeverity::Suspicious,
@@ -95,7 +95,8 @@ fn is_outside(project_root: &ConfinedRoot, path: &Path, no_follow: bool) -> bool
     path.is_relative() && project_root.open_inside(path).is_err_and(|e| is_escape_error(&e))
 }
 
-/// Returns the volumes of all containers, commands and services, each with the key path of its owner.
+/// Returns the volumes of all containers, commands and services. Each map of volumes comes with the
+/// configuration key path of the item that defines it.
 fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VolumeConfig>)> {
     let containers = config.containers.iter();
     let mut all: Vec<_> = containers

@@ -94,7 +94,8 @@ pub fn project_dirs(storage_dir: &Path) -> Result<Vec<PathBuf>, VaggaError> {
         .collect())
 }
 
-/// Locks all images, builds and volumes of `storage`. The inner error is the path of an item that is in use.
+/// Tries to lock all images, builds and volumes of `storage`. Returns `Ok(Err(path))` if the item at `path`
+/// is in use.
 fn try_lock_all(storage: &ProjectStorage) -> Result<Result<Vec<FileLock>, PathBuf>, VaggaError> {
     let mut locks = Vec::new();
     for candidate in lockable_candidates(storage)? {

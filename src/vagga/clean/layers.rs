@@ -37,8 +37,8 @@ pub fn remove(
     })
 }
 
-/// Removes layers that no build has used for a week, unless they belong to an image that is current or was
-/// used in that week. Called after a build.
+/// Removes the cached layers that no build has used for a week. Keeps the layers of current images and of
+/// images that were used during that week. Called after a build.
 ///
 /// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.

@@ -268,8 +268,8 @@ fn remove_unused(
     let names = images
         .iter()
         .filter_map(|image| Some(image.path.file_name()?.to_string_lossy().into_owned()));
-    // A dry run leaves the images in place, so exclude them explicitly to list the layers that would be
-    // freed. A real run must not exclude them, because images that are in use are kept.
+    // A dry run does not delete the images, so treat them as deleted in order to list the layers that would
+    // be freed. A real run must not do that, because it keeps the images that are in use.
     let excluded_images = match remover.dry_run {
         true => names.collect(),
         false => BTreeSet::new(),

@@ -19,7 +19,8 @@ use crate::vagga::ids::{self, ContainerIdMaps};
 use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
 use crate::vagga::storage::ProjectStorage;
 
-/// Name prefix of directories that are being removed. `--tmp` cleans them up if this process is killed.
+/// Name prefix of directories that are being removed. If this process is killed during a removal, `vagga
+/// _clean --tmp` deletes them later.
 const PENDING_REMOVAL_PREFIX: &str = ".tmp.clean.";
 
 /// Exit code of the child process when it lacks permission to remove a file.
@@ -171,8 +172,9 @@ fn unlink(path: &Path) -> io::Result<()> {
 
 /// Calls `remove` while holding `locks`, whose files may be inside the removed trees, and returns the locks.
 ///
-/// Network file systems keep an open, deleted file in its directory under another name until it is closed. If
-/// the removal fails, this function therefore releases the locks, retries and returns `None`.
+/// On a network file system, a deleted file that is still open stays in its directory under another name, so
+/// the directory cannot be removed. If `remove` fails, this function therefore releases the locks, calls
+/// `remove` again and returns `None`.
 pub fn remove_while_locked<T>(
     locks: T,
     remove: impl Fn() -> Result<(), VaggaError>,
@@ -210,7 +212,8 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
             drop((go_read, report_write));
             supervise_removal(&maps, &child, File::from(go), File::from(report))
         }
-        // Without user namespaces, this user cannot have built files owned by subordinate IDs.
+        // A user namespace cannot be created, so remove the files directly. Without user namespaces, this
+        // user cannot have built files owned by subordinate IDs.
         Err(e) => remove_directly(paths).map_err(|remove_error| {
             let failure = removal_failure(remove_error.to_string());
             match hint_for(ContainerSetupStage::Clone, &e) {

@@ -33,7 +33,8 @@ pub struct RemovalCandidate {
     pub path: PathBuf,
     /// Lock files that no process may hold during the removal. They are removed too, if they exist.
     pub locks: Vec<PathBuf>,
-    /// True for an image or a transient copy, which running commands also lock.
+    /// True if running commands lock this directory while they use it. That is the case for images and their
+    /// temporary writable copies.
     pub has_usage_lock: bool,
 }
 
@@ -88,8 +89,8 @@ pub fn temporary(entries: &[StorageDirEntry]) -> Vec<RemovalCandidate> {
         .collect()
 }
 
-/// Returns a candidate that is protected by the adjacent `NAME.lock`. A `.old` directory is also protected by
-/// the lock of the build that replaces it.
+/// Returns a removal candidate for `entry` that is protected by the lock file `NAME.lock` next to it. A
+/// `.old` directory is also protected by the lock of the build that replaces it.
 fn with_lock_files(entry: &StorageDirEntry, name: &str) -> RemovalCandidate {
     let mut locks = vec![entry.path.with_file_name(format!("{name}.lock"))];
     if let Some(building) = name.strip_suffix(".old") {
@@ -164,8 +165,8 @@ pub fn idle(
         .collect()
 }
 
-/// Selects the transient copies (`NAME.HASH.PID`) whose process has exited. Keeps entries whose name has no
-/// PID.
+/// Selects the temporary writable image copies (`NAME.HASH.PID`) whose process has exited. Entries without a
+/// PID in their name are not selected.
 pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) -> Vec<RemovalCandidate> {
     entries
         .iter()
@@ -177,8 +178,8 @@ pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) 
         .collect()
 }
 
-/// Selects the volumes for which `keep` returns false, and the leftovers of their interrupted
-/// initializations.
+/// Selects the volumes for which `keep` returns false. Also selects the files left by interrupted
+/// initializations of those volumes.
 pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<RemovalCandidate> {
     entries
         .iter()

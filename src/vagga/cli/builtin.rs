@@ -42,8 +42,8 @@ pub struct BuiltinCommand {
     pub ignores_arguments: bool,
     /// Whether shell completion offers the command as soon as `_` is typed. Otherwise, a letter must follow.
     pub is_common: bool,
-    /// Whether a project command with the same name takes precedence. Such a command may predate the
-    /// built-in.
+    /// Whether a project command with the same name takes precedence over this built-in command. The project
+    /// may have defined its command before vagga added the built-in one.
     pub is_overridable: bool,
 }
 

@@ -163,8 +163,8 @@ pub fn checked_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
     Ok(project)
 }
 
-/// Returns the project for `_clean --everything`. A project whose configuration file is missing is preferred
-/// over an enclosing project.
+/// Returns the project that `_clean --everything` cleans. If the nearest project has images but its
+/// configuration file was deleted, returns that project and not an enclosing one.
 pub fn project_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let Some(project) = load_orphaned_project(&current_dir()?, &env_var)? else {
         return checked_project(globals);

@@ -78,8 +78,8 @@ pub fn page() -> String {
     text + ".fi\n"
 }
 
-/// Returns the rows of the reference documentation for the space-separated built-in commands in `names`. The
-/// special name `before` selects the global options.
+/// Returns Markdown table rows for the command-line reference. The rows describe built-in commands and their
+/// options. `names` is a space-separated list of commands, or `before` for the global options.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference(names: &str) -> String {
     use super::builtin::BuiltinCommand;

@@ -105,8 +105,8 @@ fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
     }
 }
 
-/// Returns the structure or tagged type to document below a key of this kind, unless that type has its own
-/// section.
+/// Returns the structure or tagged type that the man page describes below a configuration key of type `kind`.
+/// Returns `None` if there is no such type or if it has its own section.
 fn nested_kind(kind: &'static ValueSchema) -> Option<&'static ValueSchema> {
     let with_own_section = [&Step::KIND, &VolumeConfig::KIND, &MainCommand::KIND];
     let same = |a: &ValueSchema, b: &ValueSchema| match (a, b) {
@@ -135,8 +135,8 @@ fn same_structure(a: &StructSchema, b: &ValueSchema) -> bool {
     matches!(b, ValueSchema::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
 }
 
-/// Returns the text that follows a key's type: its default or ", required". Returns an empty string if the
-/// default is the usual one for the type.
+/// Returns the text that the man page prints after a key's type: the default value or ", required". Returns
+/// an empty string if the default is the usual one for the type.
 fn default_suffix(key: &KeySchema) -> String {
     match (&key.default, reference::describe_default(key)) {
         (KeyDefault::Required, _) => ", required".into(),

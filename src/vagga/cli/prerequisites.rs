@@ -93,8 +93,8 @@ impl PrerequisiteExpander<'_> {
         Ok(())
     }
 
-    /// Adds the init command of `volume`. Aliases are not accepted, because only a command with exactly this
-    /// name may mount the uninitialized volume.
+    /// Adds the command that initializes `volume`. The command must be given by its name and not by an alias,
+    /// because only a command with exactly that name may mount the uninitialized volume.
     fn add_init(&mut self, name: &str, volume: &str, depth: usize) -> Result<(), VaggaError> {
         let problem = match self.config.commands.get(name) {
             Some(MainCommand::Command(_)) => return self.add(name, depth),

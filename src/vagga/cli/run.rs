@@ -165,8 +165,8 @@ impl CommandSequence<'_> {
         }
     }
 
-    /// Returns true if `task` was added to initialize volumes that another process has initialized in the
-    /// meantime.
+    /// Returns true if `task` is no longer needed. That is the case if it was added to initialize volumes,
+    /// and another process has initialized them in the meantime.
     fn is_obsolete_init(&self, task: &CommandTask) -> Result<bool, VaggaError> {
         if self.requested_names.contains(&task.name) {
             return Ok(false);
@@ -226,7 +226,8 @@ fn ensure_containers(
     build::ensure_for_commands(project, storage, containers, mode)
 }
 
-/// Rejects `-e NAME=VALUE`, which is a common mistake for `-E`, with exit code 126.
+/// Fails with exit code 126 if an `-e` option has the form `NAME=VALUE`. Users often write `-e` when they
+/// mean `-E`.
 fn check_use_env(globals: &VaggaGlobalOptions) -> Result<(), VaggaError> {
     match globals.use_env.iter().find(|name| name.contains('=')) {
         None => Ok(()),

@@ -32,13 +32,13 @@ keys! {
     }
 }
 
-/// The keys of `CommonCommandOptions`, split into the keys that every command accepts and `options`, which
-/// services do not accept.
+/// The keys of `CommonCommandOptions` in two groups. Every command accepts the first group. The second group
+/// is the `options` key, which services do not accept.
 const COMMON_KEYS: (&[KeySchema], &[KeySchema]) = split(CommonCommandOptions::KEYS, "options");
 /// The keys of `CommandInfo`, split into general process keys and service-only keys.
 const PROCESS_KEYS: (&[KeySchema], &[KeySchema]) = split(CommandInfo::KEYS, "after");
-/// The service-only keys, split into the keys that every service accepts and `network`, which a
-/// `!BridgeCommand` does not accept.
+/// The service-only keys in two groups. Every service accepts the first group. The second group is the
+/// `network` key, which a `!BridgeCommand` does not accept.
 const SERVICE_KEYS: (&[KeySchema], &[KeySchema]) = split(PROCESS_KEYS.1, "network");
 
 const COMMAND: ValueSchema = ValueSchema::Structure(&StructSchema {

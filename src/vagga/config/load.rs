@@ -119,8 +119,8 @@ pub struct LoadedConfig {
     pub origins: DefinitionOrigins,
     /// Files that failed to load.
     pub invalid_files: Vec<InvalidConfigFile>,
-    /// Mixin references that were rejected without reading the mixin. Each entry has the path of the
-    /// referring file.
+    /// Errors for `mixins` entries that were rejected before the mixin was read. Each error has the path of
+    /// the file that contains the entry.
     pub rejected_mixins: Vec<InvalidConfigFile>,
 }
 
@@ -158,8 +158,8 @@ pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedConfig {
 
 /// Reads the configuration file at `path`.
 ///
-/// Mixins must stay inside the project. The main and local files may be symlinks to any location, because
-/// their paths do not come from the project's contents.
+/// Mixins must stay inside the project. The main and local configuration files may be symlinks to any
+/// location, because their names are fixed and are not taken from a project file.
 pub fn read_document(files: &ProjectConfigFiles, path: &Path) -> YamlDocument {
     let is_top_level = files
         .main

@@ -32,7 +32,8 @@ pub fn find_orphaned_project(cwd: &Path) -> Option<PathBuf> {
 pub struct ProjectConfigFiles {
     /// The project directory.
     pub root: PathBuf,
-    /// The main configuration file. If `None`, there is at least one local file.
+    /// The main configuration file. It is `None` only if the project has at least one local configuration
+    /// file instead.
     pub main: Option<PathBuf>,
     /// Existing local configuration files, highest precedence first.
     pub local: Vec<PathBuf>,
@@ -41,8 +42,8 @@ pub struct ProjectConfigFiles {
     pub boundary_dir: PathBuf,
 }
 
-/// Logs a warning for each of `names` that exists in `dir` with the ignored extension `.yml`, even if the
-/// `.yaml` file exists too.
+/// Logs a warning for each of `names` that exists in `dir` with the extension `.yml`, because vagga reads
+/// only `.yaml` files. The warning is logged even if the `.yaml` file exists too.
 pub fn warn_about_yml_files(dir: &Path, names: &[&str]) {
     for name in names {
         let path = dir.join(name).with_extension("yml");
@@ -69,8 +70,8 @@ pub fn find(cwd: &Path) -> Result<ProjectConfigFiles, VaggaError> {
         let main = MAIN_FILES.iter().find_map(existing);
         let local: Vec<PathBuf> = LOCAL_FILES.iter().filter_map(existing).collect();
         if main.is_some() || !local.is_empty() {
-            // Each name costs a system call on every start, so check only the local files that users put next
-            // to `vagga.yaml`.
+            // Checking a file name costs a system call on every start of vagga. Check only the local
+            // configuration files that are next to `vagga.yaml`.
             warn_about_yml_files(dir, LOCAL_FILES.get(1..).unwrap_or_default());
             return Ok(ProjectConfigFiles {
                 root: dir.to_path_buf(),

@@ -28,8 +28,8 @@ const STEP_INPUT_FILES: [&str; 11] = [
     "file",
 ];
 
-/// Returns file contents in the three formats that build steps parse. Each contains `marker`, so that
-/// changing the marker changes the container's version.
+/// Returns sample file contents in each of the three formats that build steps parse. Each sample contains
+/// `marker`, so that changing the marker changes the container's version.
 fn contents(marker: &str) -> [String; 3] {
     [
         format!(r#"{{"dependencies": {{"a": "{marker}"}}, "require": {{"a": "{marker}"}}}}"#),
@@ -111,7 +111,8 @@ fn sample_steps() -> Vec<(String, String)> {
         });
         let before = all.len();
         all.extend(valid.map(|step| (name.clone(), step)));
-        // A string key may hold a container name, in which case no path is valid.
+        // A key of type string may expect a container name, in which case no path is a valid sample. Require
+        // a sample only for keys that are declared as paths.
         let sampled = all.len() > before || !is_path;
         assert!(sampled, "no path is good for {name}: {step}");
     }
@@ -127,8 +128,8 @@ fn versions(dir: &Path, count: usize) -> Vec<Option<String>> {
     (0..count).map(|n| version_of(n).ok().map(|v| v.hex())).collect()
 }
 
-/// Creates symlinks from the project to `target` and returns the step keys whose container version depends on
-/// the files there.
+/// Creates symlinks from the project to the directory `target`. Returns the build step keys that read files
+/// through those symlinks, which is detected by a change of the container's version.
 fn keys_that_read(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeSet<String> {
     let data = dir.join(target);
     fs::create_dir_all(&data).unwrap();

@@ -57,10 +57,9 @@ impl ConfigKeyPath {
     }
 }
 
-/// Rejects builds from undefined containers, dependency cycles and inconsistent service groups. Logs all
-/// other findings as warnings.
-///
-/// Errors have exit code 126.
+/// Validates the references in `config`. Fails with exit code 126 if a build step refers to an undefined
+/// container, if there is a dependency cycle, or if a service group is inconsistent. Logs all other problems
+/// as warnings.
 pub fn check(config: &ProjectConfig) -> Result<(), VaggaError> {
     for finding in findings(config) {
         match finding.severity {

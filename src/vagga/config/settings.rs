@@ -132,10 +132,12 @@ impl Default for VaggaSettings {
     }
 }
 
-/// The settings keys, split into keys allowed in any file and keys that affect the host outside the project.
+/// The settings keys in two groups. The first group is allowed in any settings file. The second group affects
+/// the host outside the project, so a project's settings files cannot set it.
 pub const KEY_GROUPS: (&[KeySchema], &[KeySchema]) = split(VaggaSettings::KEYS, "cache_dir");
 
-// These keys have no defaults, so that a file that omits a key does not override the value from another file.
+// The defaults are removed from these keys. Otherwise a settings file that omits a key would override the
+// value from another file with the default.
 const GENERAL_KEYS: [KeySchema; KEY_GROUPS.0.len()] = without_defaults(KEY_GROUPS.0);
 const HOST_KEYS: [KeySchema; KEY_GROUPS.1.len()] = without_defaults(KEY_GROUPS.1);
 

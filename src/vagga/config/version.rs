@@ -5,7 +5,8 @@ use std::cmp::Ordering;
 /// The version of this program, as `vagga --version` prints it.
 pub const CURRENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Suffixes that mark a pre-release, so that `v1-rc < v1`. Git hashes have the same effect.
+/// Version suffixes that mark a pre-release, so that `v1-rc < v1`. A Git hash as a suffix also marks a
+/// pre-release.
 const PRERELEASE_SUFFIXES: [&str; 7] = ["a", "b", "c", "rc", "pre", "dev", "dirty"];
 
 /// One part of a version string: a run of digits, or an alphanumeric run that starts with a letter.
@@ -46,7 +47,8 @@ fn compare_component(a: VersionComponent<'_>, b: VersionComponent<'_>) -> Orderi
     }
 }
 
-/// Compares a version that continues with `extra` to the same version without it.
+/// Compares two versions that are equal until the shorter one ends. `extra` is the next component of the
+/// longer version. Returns the order of the longer version relative to the shorter one.
 fn compare_to_shorter(extra: VersionComponent<'_>) -> Ordering {
     match extra {
         VersionComponent::Text(text) if PRERELEASE_SUFFIXES.contains(&text) || text.starts_with('g') => {

@@ -137,7 +137,8 @@ fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, form: &str, names: &st
     Ok(())
 }
 
-/// Rejects an option whose long name is empty or whose names are already described.
+/// Fails if the option `id` has an empty long name, or if another option description already uses one of its
+/// names.
 fn check_names(elements: &UsageElements, id: usize) -> Result<(), String> {
     let Some(UsageElement {
         kind: UsageElementKind::Option { short, long, .. },

@@ -27,9 +27,10 @@ pub(super) struct UsageElement {
     pub kind: UsageElementKind,
     /// Whether the element may occur more than once.
     pub repeatable: bool,
-    /// Whether the option has a description line, which includes it in `[options]`.
+    /// Whether the option has a description line in the docopt text. The `[options]` shortcut covers only
+    /// such options.
     pub described: bool,
-    /// Whether vagga added the option.
+    /// Whether this is one of vagga's built-in options and not one from the user's docopt text.
     pub builtin: bool,
 }
 

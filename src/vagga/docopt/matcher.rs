@@ -39,12 +39,12 @@ enum MatchInstruction {
     Positional(usize),
     /// Consumes one occurrence of an option.
     Option(usize),
-    /// Consumes the given options that `[options]` covers.
+    /// Consumes all options on the command line that the `[options]` shortcut covers.
     Options,
-    /// Saves the number of consumed arguments in a slot.
+    /// Saves the number of consumed arguments in the numbered slot, for a later `Progress` instruction.
     Mark(usize),
-    /// Fails if nothing was consumed since the slot's `Mark`. This terminates loops whose body matches empty
-    /// input.
+    /// Fails if no argument was consumed since the `Mark` instruction for the same slot. This terminates
+    /// loops whose body matches empty input.
     Progress(usize),
     End,
 }
@@ -156,7 +156,8 @@ impl UsageProgram {
 
     /// Matches the arguments and returns `(element, word index)` pairs, or `None` if they do not match.
     ///
-    /// A `None` in `words` is the `--` that ended the options. Only a literal `--` in the pattern matches it.
+    /// A `None` in `words` stands for the `--` argument that ended the options. It matches only a literal
+    /// `--` in the usage pattern.
     pub fn run(
         &self,
         elements: &UsageElements,

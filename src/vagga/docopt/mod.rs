@@ -171,7 +171,8 @@ impl DocoptSpec {
     /// Matches the positional words against the usage lines and returns the first match as `(element, word)`
     /// pairs.
     ///
-    /// A `--` is first tried as a word, because the pattern may require it, and is then dropped.
+    /// If the arguments contain `--`, it is first matched as a positional word, because a usage line may
+    /// require it. If that fails, the words are matched without it.
     fn match_usage(&self, name: &str, split: &options::SplitArguments) -> Option<Vec<(usize, String)>> {
         let mut words: Vec<Option<&str>> = vec![Some(name)];
         words.extend(split.words.iter().map(|w| Some(w.as_str())));

@@ -2,8 +2,8 @@
 
 use super::element::{UsageElement, UsageElementKind, UsageElements};
 
-/// Returns `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every element. If two elements have the same name, the
-/// element that has a value wins.
+/// Returns the environment variables `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every option, argument and
+/// literal word of the docopt text. If two of them map to the same `NAME`, the one that has a value wins.
 pub(super) fn variables(elements: &UsageElements, values: &[Vec<String>]) -> Vec<(String, String)> {
     let mut entries: Vec<(String, String, String)> = Vec::new();
     for (element, values) in elements.0.iter().zip(values) {

@@ -72,7 +72,8 @@ pub struct StorageDiskInfo {
     pub inodes: Option<u64>,
     /// Whether the file system is mounted `noexec`.
     pub noexec: bool,
-    /// Errno from mounting an overlay with layers on this file system: 0 on success, `None` if not tested.
+    /// The result of a test mount of an overlay whose layers are on this file system: 0 on success, otherwise
+    /// the errno. `None` if the mount was not attempted.
     pub overlay: Option<i32>,
 }
 

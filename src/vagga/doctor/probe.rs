@@ -132,8 +132,8 @@ fn fork_and_probe(
     }
 }
 
-/// Runs the parent side of the probe: writes the ID maps, signals the child through `go` and reads its
-/// report. If `go` is closed without a write, the child exits.
+/// Runs the parent side of the namespace probe. Writes the child's ID maps, starts the child by writing to
+/// the pipe `go`, and reads the child's report. If `go` is closed without a write, the child exits.
 fn run_parent(
     child: &ChildProcess,
     maps: &ContainerIdMaps,

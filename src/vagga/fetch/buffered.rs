@@ -17,8 +17,8 @@ pub struct BufferedHttpResponse {
     pub body: Vec<u8>,
 }
 
-/// Calls `send` until the response is not a transient error. If the retries run out on an error status,
-/// returns that last response.
+/// Calls `send` to make an HTTP request, retries on transient errors, and reads the response into memory. If
+/// the last attempt still has an error status, returns that response.
 pub fn read(
     url: &str,
     limit: u64,

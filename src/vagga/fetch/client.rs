@@ -20,8 +20,8 @@ use super::route::{HttpAgentPools, ProxyMode};
 use super::urls::{escape, join, split_userinfo};
 use super::{trust_store, DownloadProgressCallback, FetchError};
 
-/// Amount of progress that resets the retry count. A long download may be interrupted any number of times as
-/// long as it keeps advancing.
+/// The retry count of a download is reset after this many more bytes have been received. A long download may
+/// therefore be interrupted any number of times as long as it keeps advancing.
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Maximum number of redirects in one request.
 const MAX_REDIRECTS: u32 = 10;

@@ -1,8 +1,8 @@
 //! Sends plain HTTP requests through a proxy, with the full URL in the request line (absolute form, RFC 9112
 //! §3.2.2).
 //!
-//! ureq supports only `CONNECT_TIMEOUT` tunnels, which proxies often refuse for port 80. This module provides a
-//! connector that connects to the proxy and rewrites each outgoing request line.
+//! ureq supports proxies only through `CONNECT` tunnels, which proxies often refuse for port 80. This module
+//! provides a connector that connects to the proxy and rewrites each outgoing request line.
 
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use ureq::config::Config;

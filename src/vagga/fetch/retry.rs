@@ -26,7 +26,8 @@ pub enum DownloadAttemptError {
     Busy(String, Option<Duration>),
     /// An error that a retry cannot fix.
     Permanent(String),
-    /// A prerequisite request failed, such as fetching a token. The error already names that request.
+    /// Another request that the download depends on has failed, such as the request for a token. The error
+    /// already names that request.
     Prerequisite(FetchError),
 }
 

@@ -118,8 +118,8 @@ fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
 /// process could then no longer fork. The caller follows redirects itself, because each target may need a
 /// different proxy.
 fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
-    // Use the `ring` provider. Newer rustls versions default to one with post-quantum algorithms, which takes
-    // minutes to compile.
+    // Use the `ring` cryptography provider. Newer rustls versions default to a provider with post-quantum
+    // algorithms, which takes minutes to compile.
     #[allow(deprecated)]
     let tls = TlsConfig::builder()
         .root_certs(roots.clone())

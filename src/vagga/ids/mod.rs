@@ -37,8 +37,8 @@ pub const INSTALL_HELPERS_HINT: &str =
     "sudo apt install uidmap (on distributions other than Debian and Ubuntu, install shadow-utils, \
      shadow or shadow-subids)";
 
-/// Hint for root without `CAP_SETFCAP`, which cannot map even its own ID (`user_namespaces(7)`, since Linux
-/// 5.12).
+/// Hint for a root user who lacks `CAP_SETFCAP`. Without that capability, root cannot map even its own ID
+/// (`user_namespaces(7)`, since Linux 5.12).
 pub const MISSING_SETFCAP_HINT: &str =
     "root needs the SETFCAP capability to map itself into a container; grant it (docker: \
      --cap-add=SETFCAP), or run vagga as an ordinary user";
@@ -67,9 +67,10 @@ impl ContainerIdMaps {
     /// Returns the supplementary groups to pass to [`set_ids`](crate::sys::process::set_ids) for `user`, or
     /// `None` to keep the current groups.
     ///
-    /// User 0 is the caller and keeps its host groups unless `requested` lists others, because the host
-    /// groups may grant access to shared directories. They are unmapped in the container, so they can be kept
-    /// or dropped but not assigned. The host's root does not need them.
+    /// User 0 in the container is the user who runs vagga. It keeps its host groups unless `requested` lists
+    /// other groups, because the host groups may grant access to shared directories. Host groups are not
+    /// mapped in the container, so they can be kept or dropped but not assigned. The host's root does not
+    /// need them.
     pub fn supplementary_groups<'a>(&self, user: u32, requested: &'a [u32]) -> Option<&'a [u32]> {
         let keep_host_groups = user == 0 && requested.is_empty() && !self.maps_host_root();
         (!keep_host_groups).then_some(requested)
@@ -128,8 +129,8 @@ pub fn maximal_maps() -> Result<ContainerIdMaps, VaggaError> {
     result
 }
 
-/// Translates the outside IDs of `maps` to the parent of the current user namespace. The result is the same
-/// on the host and inside a capsule.
+/// Returns the UID and GID maps of `maps`, with their outside IDs translated to the parent of the current
+/// user namespace. The result is the same whether vagga runs on the host or inside a capsule container.
 pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (IdMap, IdMap) {
     with_caller(|caller| {
         (
@@ -139,7 +140,8 @@ pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (IdMap, IdMap) {
     })
 }
 
-/// Translates the outside IDs of `map` through `namespace_map`, the map of the namespace that they belong to.
+/// Translates the outside IDs of `map` to the next outer user namespace. `namespace_map` is the ID map of the
+/// namespace that those outside IDs belong to.
 fn translate_outside(map: &IdMap, namespace_map: &IdMap) -> IdMap {
     let mut map = map.split_by(namespace_map);
     for line in &mut map.0 {
@@ -256,9 +258,9 @@ pub fn compute_maximal_maps(
     Ok(maps)
 }
 
-/// Splits directly written maps so that no line spans two lines of the caller's own map, which the kernel
-/// would reject. Maps for `newuidmap` and `newgidmap` are unchanged, because the helpers run in the host's
-/// namespace.
+/// Splits the lines of `maps` so that no line spans two lines of the caller's own ID map, which the kernel
+/// would reject. This applies only to maps that vagga writes itself. Maps for `newuidmap` and `newgidmap` are
+/// unchanged, because those programs run in the host's namespace.
 fn split_for_current_namespace(caller: &CallingUser, maps: ContainerIdMaps) -> ContainerIdMaps {
     match maps.method {
         IdMapMethod::Direct => ContainerIdMaps {
@@ -318,8 +320,8 @@ fn mappable_ids(caller: &CallingUser, warnings: &mut Vec<String>) -> Result<Mapp
     Ok(MappableIds::Ranges { uids, gids, method })
 }
 
-/// Returns all other IDs mapped in the current namespace. This applies to root without subordinate IDs, as in
-/// nested containers and CI jobs.
+/// Returns all IDs that are mapped in the current user namespace, except the caller's own. These IDs are used
+/// when root has no subordinate IDs, as in nested containers and CI jobs.
 fn ids_of_current_namespace(caller: &CallingUser, warnings: &mut Vec<String>) -> MappableIds {
     let uids = ranges::mapped_except(&caller.own_uid_map, caller.uid);
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);

@@ -39,9 +39,9 @@ pub fn vfork_with_locked_mounts<T>(
 /// Locks the existing mounts. The container's first process calls this after setting up the root file system
 /// and before any other program runs.
 ///
-/// If `may_mount` is set, the container's root user can still add mounts, unless it maps to the host's root
-/// or owns a network namespace. In those cases, mounting requires a new user namespace (`unshare --user
-/// --mount`).
+/// If `may_mount` is set, the container's root user can still add mounts. There are two exceptions: a root
+/// user that maps to the host's root, and one that owns a network namespace. In those cases, mounting
+/// requires a new user namespace (`unshare --user --mount`).
 pub fn lock_mounts(maps: &ContainerIdMaps, may_mount: bool) -> io::Result<()> {
     if may_mount && !maps.maps_host_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {

@@ -4,8 +4,9 @@ use std::io;
 
 use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
 
-/// Returns the method for writing maps from inside the outer user namespace. A process there may map all of
-/// that namespace's IDs, so it needs no helpers.
+/// Returns the method with which a process in an outer user namespace writes the ID maps of a nested
+/// namespace. Such a process may map all IDs of its own namespace, so it does not need `newuidmap` or
+/// `newgidmap`.
 pub fn method_inside(method: &IdMapMethod) -> IdMapMethod {
     match method {
         IdMapMethod::SingleId => IdMapMethod::SingleId,

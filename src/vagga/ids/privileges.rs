@@ -17,7 +17,8 @@ use crate::vagga::failure::{exit, VaggaError};
 pub struct CommandCredentials {
     /// User ID that the command sees.
     pub uid: u32,
-    /// Container user ID that `uid` maps to through a nested user namespace (`external-user-id`).
+    /// The value of `external-user-id`. If set, the command runs in a nested user namespace that maps `uid`
+    /// to this user ID of the container.
     pub external: Option<u32>,
     /// Primary group ID.
     pub gid: u32,
@@ -132,9 +133,9 @@ impl CommandCredentials {
         let command_pid = i32::try_from(std::process::id()).map_err(io::Error::other)?;
         let (start_read, start_write) = process::pipe()?;
         let (error_read, error_write) = process::pipe()?;
-        // Become dumpable, because the ID map files of a non-dumpable process belong to the host's root. This
-        // is safe during a readiness check too: the programs that already run are in other user namespaces
-        // and cannot inspect this process.
+        // Make this process dumpable, because the ID map files of a non-dumpable process belong to the host's
+        // root. This is safe even during a readiness check, when other programs already run in the container.
+        // Those programs are in other user namespaces and cannot inspect this process.
         descriptors::set_dumpable()?;
         match process::fork(NamespaceFlags::empty())? {
             ForkOutcome::Child => {

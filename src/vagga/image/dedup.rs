@@ -297,7 +297,8 @@ fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageH
     Ok(linker)
 }
 
-/// Maps the digest of a file's index entry to the images that contain a separate copy of the file.
+/// Maps the digest of a file's index entry to the images that contain the file. Each listed image has its own
+/// copy, which is not yet hard-linked to the others.
 type ImagesByFileDigest = HashMap<[u8; DIGEST_BYTES], Vec<usize>>;
 
 fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {

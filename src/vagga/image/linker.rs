@@ -62,10 +62,11 @@ pub enum HardLinkOutcome {
 pub struct ImageHardLinker {
     /// Number of files replaced with links.
     pub files: u64,
-    /// Total size of the source files, counting each inode once.
+    /// Total size of the files that the new hard links point to, in bytes. Each inode is counted once.
     pub bytes: u64,
     counted: HashSet<(u64, u64)>,
-    /// Whether each inode's content matches its index, by device and inode number.
+    /// Cached verification results, keyed by device and inode number. The value is `true` if the file's
+    /// content matches the image index.
     checked: HashMap<(u64, u64), bool>,
 }
 

@@ -26,8 +26,8 @@ use crate::vagga::storage::{metadata::read_environ, ContainerImage};
 
 /// Size of the name field in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
-/// Name of the opaque whiteout, which hides a whole lower directory, without the leading `.wh.` of all
-/// whiteouts.
+/// Name of the opaque whiteout, which hides a whole directory of the lower layers. The name omits the `.wh.`
+/// prefix that all whiteouts have.
 const OPAQUE_WHITEOUT: &[u8] = b".wh..opq";
 /// Name of the GNU tar entry that holds the long name of the next entry.
 const LONG_NAME_ENTRY: &str = "././@LongLink";
@@ -241,8 +241,9 @@ impl<W: Write> ImageTarWriter<W> {
         }
     }
 
-    /// Returns `true` for a layer file that must be archived as empty. These files are cleared at the end of
-    /// a build, but earlier layers still contain the build host's copies.
+    /// Returns `true` if a layer is being archived and `path` is `resolv.conf` or `hosts`. These files must
+    /// be archived as empty. They are cleared at the end of a build, but earlier layers still contain the
+    /// build host's copies.
     fn is_host_resolver_file(&self, path: &Path) -> bool {
         self.whiteouts && HOST_RESOLVER_FILES.iter().any(|file| path == Path::new(file))
     }

@@ -46,7 +46,8 @@ pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), Vagg
     let manifest_path = with_suffix(&path, ".manifest");
     let on_wait = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
     let lock = lock_waiting(&path, on_wait).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
-    // This guard is dropped before the lock, so it cannot delete the archive of another process.
+    // The cleanup guard is dropped before the lock is released, so it cannot delete the archive of another
+    // process.
     let _cleanup = RemoveFilesOnDrop(vec![
         path.clone(),
         manifest_path.clone(),

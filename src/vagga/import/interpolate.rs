@@ -141,7 +141,8 @@ impl<'a> InterpolationParser<'a> {
                     ('-', false) | ('+', true) => word,
                     ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
                     _ => {
-                        // The operand is unused, so discard the variables recorded while expanding it.
+                        // The operand of this `${…}` expression is not used, so discard the variable names
+                        // that were recorded while expanding it.
                         self.out.used.truncate(used);
                         self.out.unset.truncate(unset);
                         self.out.has_stray_dollar = had_stray_dollar;

@@ -7,7 +7,8 @@ use crate::vagga::import::yaml::{YamlEntry, YamlValue};
 use crate::vagga::import::{dotenv, language, read_project_file, GeneratedVaggaConfig, ImportWarning};
 use crate::vagga::run::planning::environ_file;
 
-/// The `PORT_BASE_AND_STEP` of the first process and the increment for each further process. Foreman uses the same values.
+/// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
+/// Foreman uses the same values.
 const PORT_BASE_AND_STEP: (u32, u32) = (5000, 100);
 /// Pairs of a name and a value, such as environment variables or Procfile processes.
 type NameValuePairs = Vec<(String, String)>;
@@ -99,8 +100,8 @@ pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaCon
     })
 }
 
-/// Returns an `environ-file` entry for `.env` if vagga would parse the file as Foreman does. Otherwise
-/// returns the file's values.
+/// Loads the project's `.env` file. If vagga would parse the file as Foreman does, returns an `environ-file`
+/// entry that refers to it. Otherwise returns the variables that the file defines.
 fn load_dotenv(
     project: &ConfinedRoot,
     notes: &mut Vec<ImportWarning>,

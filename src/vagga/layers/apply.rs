@@ -25,7 +25,8 @@ pub fn copy_method(dir: &ConfinedRoot) -> FileCopyMethod {
     }
 }
 
-/// Applies a layer's `diff` directory to `target`. If the layer is the `lowest`, `target` must be empty.
+/// Applies the changes in a layer's `diff` directory to `target`. Set `lowest` for the bottom layer, in which
+/// case `target` must be empty.
 pub fn apply(
     diff: &ConfinedRoot,
     target: &ConfinedRoot,
@@ -55,8 +56,9 @@ fn is_whiteout(stat: &FileStatus) -> bool {
     stat.kind() == FileKind::CharDevice && stat.rdev == 0
 }
 
-/// Removes the entry at `path` in `target` if the layer replaces it entirely and copying cannot overwrite it.
-/// Directories that are merged stay.
+/// Prepares `target` for copying the layer's entry at `path`. Removes the existing entry if the layer
+/// replaces it entirely and a copy cannot overwrite it. A directory that is merged with the layer's directory
+/// is kept.
 fn remove_replaced_entry(
     diff: &ConfinedRoot,
     target: &ConfinedRoot,

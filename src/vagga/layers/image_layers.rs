@@ -49,8 +49,8 @@ pub fn stack(dir: &Path) -> Option<Vec<LayerId>> {
     read(dir).map(|layers| layers.stack).filter(|all| !all.is_empty())
 }
 
-/// Returns a string that distinguishes builds of the same image version. It is based on the layer list, or on
-/// the build time if there is no list.
+/// Returns a string that distinguishes different builds of the same image version. It is derived from the
+/// image's layer list, or from the build time if the image has no layer list.
 pub fn build_identity(dir: &Path) -> String {
     if let Ok(text) = fs::read_to_string(dir.join(LAYERS_FILE)) {
         return text;

@@ -1,9 +1,9 @@
 //! Computes layer cache keys. A key is a digest of everything that a step's result depends on, including the
 //! preceding steps.
 //!
-//! The version hash covers the configuration and the project's files. A key also covers the inputs that the
-//! version hash omits for compatibility or that differ between hosts: user and group IDs, the architecture,
-//! mirrors, every option of a step, and the specific build of any other container's image.
+//! The version hash covers the configuration and the project's files. It omits some inputs, either for
+//! compatibility or because they differ between hosts. A layer key covers those too: user and group IDs, the
+//! architecture, mirrors, every option of a step, and the specific build of any other container's image.
 
 use std::fmt;
 
@@ -66,8 +66,9 @@ pub struct LayerKeyChain {
 }
 
 impl LayerKeyChain {
-    /// Computes the keys of the container `name`. `boundaries` holds the version digest before the first step
-    /// and after each step. If it covers only the first steps, so does the chain.
+    /// Computes the layer cache keys of the container `name`. `boundaries` holds the version digest before
+    /// the first step and after each step. If `boundaries` covers only the first steps, keys are computed
+    /// only for those steps.
     pub fn new(
         context: LayerKeyContext,
         name: &str,
@@ -88,8 +89,8 @@ impl LayerKeyChain {
         LayerKeyChain { steps, finished }
     }
 
-    /// Appends the key of one more step of `container`, once `after`, the version digest after that step, is
-    /// known.
+    /// Appends the layer key for one more `step` of `container`. `after` is the container's version digest
+    /// after that step.
     pub fn extend(
         &mut self,
         context: LayerKeyContext,
@@ -165,8 +166,8 @@ fn step_key(
     revision: u32,
     after: &VersionHasher,
 ) -> LayerKey {
-    // A configuration parsed from YAML can be serialized as JSON. If a step contains a non-UTF-8 name, only
-    // its options are left out of the key.
+    // A step that was parsed from YAML can be serialized as JSON, unless it contains a non-UTF-8 name. In
+    // that case, the key omits the step's options but still covers the other inputs.
     let options = serde_json::to_vec(step).unwrap_or_default();
     let mut hasher = LayerKeyHasher::default()
         .field(&parent.0)
@@ -203,8 +204,8 @@ fn finished_key(last: &LayerKey, name: &str, container: &ContainerConfig) -> Lay
         .finish()
 }
 
-/// Returns the key of the layer in which a base system, in the state `system`, installs the tools for
-/// `features` on top of `layers`.
+/// Returns the cache key of the layer that holds the toolchain packages for `features`. `layers` are the
+/// layers below it, and `system` is the serialized state of the base system that installs the packages.
 pub fn tools_key(layers: &[super::LayerId], system: &[u8], features: &str) -> LayerKey {
     let hasher = LayerKeyHasher::default().field(KEY_FORMAT_TAG).field("tools");
     let all = layers.iter().fold(hasher, |h, id| {

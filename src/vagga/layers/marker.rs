@@ -22,7 +22,8 @@ pub struct LayerId {
 /// The contents of a layer's `layer.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LayerMarker {
-    /// The layer's own key. A layer whose directory was renamed or copied does not match it and is rejected.
+    /// The layer's cache key. It must equal the name of the layer's directory, so a layer whose directory was
+    /// renamed or copied is rejected.
     pub key: String,
     /// 16 random hex digits that distinguish the results of two runs of the same step.
     #[serde(rename = "made")]

@@ -139,8 +139,9 @@ impl LayerStore {
     /// atomically. Nothing is synced to disk, because a layer truncated by a power failure fails
     /// verification.
     ///
-    /// If a layer with the same key exists, it is kept and its marker is returned. It is replaced if
-    /// `replace` is set or if it fails verification. The layers below the new layer are not verified again.
+    /// If a layer with the same key exists, the existing layer is kept and its marker is returned. The
+    /// existing layer is replaced only if `replace` is set or if it fails verification. The layers below the
+    /// new layer are not verified again.
     pub fn commit(
         &self,
         draft: &LayerStagingDir,

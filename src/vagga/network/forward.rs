@@ -178,8 +178,8 @@ struct RelayedConnection {
     connected: bool,
     to_service: RelayBuffer,
     to_client: RelayBuffer,
-    /// The interests registered with the poller. A socket without any interest is deregistered, or its
-    /// hang-up would be reported forever.
+    /// The events that each of the two sockets is registered for in the poller. A socket that needs no events
+    /// is deregistered, because the poller would otherwise report its hang-up forever.
     registered: [PollInterest; 2],
 }
 
@@ -236,8 +236,8 @@ impl RelayedConnection {
     }
 }
 
-/// The event loop that relays all connections. A listener's token is its index in `ports`. Connections use
-/// the tokens after that.
+/// The event loop that relays connections from published host ports to services. The poller token of a
+/// listener is its index in `ports`. Connections use higher tokens.
 struct PortRelay {
     poller: EpollPoller,
     ports: PublishedPorts,

@@ -60,7 +60,8 @@ pub struct GatewayOptions {
     pub dry_run: bool,
     /// Do not change the host's packet filter rules.
     pub no_iptables: bool,
-    /// Run only the privileged steps on behalf of a user. The format is `PID:DIRECTORY`.
+    /// If set, only the privileged steps are run, on behalf of the user who invoked `sudo`. The format is
+    /// `PID:DIRECTORY`.
     pub host_part: Option<String>,
 }
 

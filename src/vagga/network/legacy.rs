@@ -12,13 +12,13 @@ use std::process::{Command, Stdio};
 
 use crate::sys::netlink::nftables::{NetfilterHook, NftablesRule, NftablesTable, PacketMatch, PacketVerdict};
 
-/// Names of the restore program, in order of preference. The second may use nf_tables and then fails for the
-/// same reason as vagga did.
+/// Names of the program that loads iptables rules, in order of preference. `iptables-restore` comes second
+/// because it may use nf_tables, which the kernel lacks when this fallback is needed.
 const RESTORE_PROGRAMS: [&str; 2] = ["iptables-legacy-restore", "iptables-restore"];
 /// Directories to search for the restore program, because they may be missing from an ordinary user's `PATH`.
 const SBIN_DIRS: [&str; 2] = ["/usr/sbin", "/sbin"];
-/// Environment variable that disables the xtables lock. Only root can open the lock file, and it protects the
-/// host's network namespace, not vagga's.
+/// Environment variable and value that disable the xtables lock. Only root can open the lock file. The lock
+/// is not needed, because it protects the host's network namespace and not vagga's.
 const DISABLE_LOCK_ENV: (&str, &str) = ("XTABLES_LOCKFILE", "/dev/null");
 const HOOKS: [NetfilterHook; 4] = [
     NetfilterHook::Input,
@@ -34,8 +34,8 @@ pub fn install(table: &NftablesTable) -> io::Result<()> {
         .into_iter()
         .filter(|hook| table.chains.iter().any(|c| c.hook == *hook));
     for hook in hooks {
-        // `iptables-restore` cannot test whether a jump exists, so delete it and ignore the error if it is
-        // missing.
+        // `iptables-restore` cannot test whether the rule that jumps to vagga's chain exists. Delete that
+        // rule, and ignore the error if it is missing.
         let _ = restore(&removal_script(&table.name, hook));
     }
     restore(&script(table))
@@ -80,8 +80,9 @@ fn removal_script(name: &str, hook: NetfilterHook) -> String {
     format!("*{kind}\n-D {hook} -j {name}-{short}\n-F {name}-{short}\n-X {name}-{short}\nCOMMIT\n")
 }
 
-/// Returns the iptables table, the built-in chain and the suffix of vagga's chain for `hook`. A chain name
-/// has at most 28 bytes, of which a device name takes up to 15.
+/// Returns three names for `hook`: the iptables table, the built-in chain, and the suffix of vagga's own
+/// chain. The suffix must be short, because a chain name has at most 28 bytes and includes a device name of
+/// up to 15 bytes.
 fn chain_names(hook: NetfilterHook) -> (&'static str, &'static str, &'static str) {
     match hook {
         NetfilterHook::Input => ("filter", "INPUT", "in"),

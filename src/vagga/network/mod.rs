@@ -75,7 +75,7 @@ fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
     }
 }
 
-/// Directory in which bridge commands find the namespace files and the network table.
+/// Directory in which a `!BridgeCommand` finds the namespace files and the list of the network's services.
 pub const BRIDGE_INFO_DIR: &str = "/tmp/vagga";
 /// Directory with the network and UTS namespace files of all services: `bridge`, `net.IP` and `uts.IP`.
 pub const NAMESPACES_DIR: &str = "/tmp/vagga/namespaces";

@@ -13,7 +13,7 @@ pub struct NetworkNamespaces {
     pub net: OwnedFd,
     /// The UTS namespace, which holds the hostname.
     pub uts: Option<OwnedFd>,
-    /// The UID and GID maps of `user`, if containers get nested user namespaces. `None` if containers use
-    /// `user` directly.
+    /// The UID and GID maps of the namespace `user`, if each container gets its own user namespace nested
+    /// inside it. `None` if containers run directly in `user`.
     pub outer_id_maps: Option<(IdMap, IdMap)>,
 }

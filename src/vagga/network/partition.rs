@@ -180,8 +180,8 @@ fn check_listed_exactly_once(
     Ok(())
 }
 
-/// Builds the rule tables: one filters between bridge ports, and the other cuts isolated services off from
-/// the outside.
+/// Builds the two packet filter tables that enforce `partition`. One filters the traffic between bridge
+/// ports. The other blocks the traffic between isolated services and outside networks.
 fn tables(partition: &NetworkPartition, nodes: &[BridgeMember]) -> [NftablesTable; 2] {
     let rule = |matches, verdict| NftablesRule { matches, verdict };
     let mut bridge_rules = Vec::new();

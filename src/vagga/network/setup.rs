@@ -8,8 +8,8 @@
 //! ```
 //!
 //! One helper process per level creates the namespaces, sends their file descriptors to the launcher and
-//! exits. A service's root user has all capabilities over its own network and none over the others. The root
-//! user of a bridge command has them over all networks.
+//! exits. A service's root user has all capabilities in its own network namespace and none in the others. The
+//! root user of a bridge command has all capabilities in every network namespace of the group.
 
 use std::fs;
 use std::io;
@@ -63,15 +63,15 @@ pub struct GroupNetworkNamespaces {
     pub bridge: OwnedFd,
     /// The namespaces of the services, in topology order.
     pub nodes: Vec<ServiceNamespaces>,
-    /// The netlink socket that owns this group's rules in the gateway. The kernel removes the rules when it
-    /// is closed, however vagga exits.
+    /// The netlink socket that owns this group's packet filter rules in the gateway. The kernel removes the
+    /// rules when the socket is closed, even if vagga is killed.
     _rules: Option<OwnedFd>,
 }
 
 impl GroupNetworkNamespaces {
-    /// Creates all namespaces and devices. `maps` holds the ID mappings of the services' containers, in
-    /// topology order. With a gateway, its user namespace is the outer one, and a veth pair connects it to
-    /// the bridge.
+    /// Creates all namespaces and devices of a service group's network. `maps` holds the ID mappings of the
+    /// services' containers, in topology order. If there is a `gateway`, the namespaces are nested in its
+    /// user namespace, and a veth pair connects the gateway to the bridge.
     ///
     /// Failures exit with code 121 and name the operation that the kernel refused.
     pub fn create(
@@ -119,8 +119,8 @@ impl GroupNetworkNamespaces {
         }))
     }
 
-    /// Returns the namespaces in which bridge commands are started. The command itself then enters
-    /// `bridge_user`.
+    /// Returns the namespaces in which a `!BridgeCommand` is started. The user namespace `bridge_user` is not
+    /// among them, because the command enters it later.
     pub fn bridge_namespaces(&self) -> io::Result<NetworkNamespaces> {
         Ok(NetworkNamespaces {
             user: Some(self.outer.try_clone()?),
@@ -248,7 +248,7 @@ fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Resu
 /// ports.
 ///
 /// The rules are removed when the returned socket is closed. On kernels before 5.12 and with ip_tables, they
-/// remain until the next group uses the same uplink.
+/// remain until another service group reuses the same veth pair name and subnet.
 fn connect_gateway(
     bridge: BorrowedFd<'_>,
     topology: &NetworkTopology,
@@ -288,7 +288,8 @@ fn install_socket_owned_rules(table: &NftablesTable) -> io::Result<Option<Netlin
     Ok(Some(filter))
 }
 
-/// Claims the first uplink that no other group uses. Creating the veth pair is what reserves the uplink.
+/// Reserves the first free uplink, which is a numbered veth pair between the gateway and a service group's
+/// bridge. Creating the veth pair reserves its number.
 fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Result<GatewayUplink> {
     for uplink in (0..GatewayUplink::MAX_COUNT).map(GatewayUplink) {
         let (peer, netns) = (&uplink.peer(), Some(bridge));
@@ -381,8 +382,8 @@ fn set_up_bridge(
     bridge.set_up("lo", true)?;
     bridge.add_link(BRIDGE_DEVICE, LinkKind::Bridge)?;
     bridge.add_address(BRIDGE_DEVICE, CidrAddress::v4(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN))?;
-    // With forwarding enabled, services get an immediate "unreachable" error if there is no route to the
-    // outside.
+    // Enable forwarding on the bridge, so that services get an immediate "unreachable" error if there is no
+    // route to the outside.
     bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4Option::Forwarding, true)?;
     bridge.set_up(BRIDGE_DEVICE, true)?;
     if let Some(uplink) = uplink {

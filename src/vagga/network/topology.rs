@@ -19,8 +19,8 @@ pub const SERVICE_DEVICE: &str = "eth0";
 /// Maximum length of a hostname that the kernel accepts.
 const MAX_HOSTNAME_BYTES: usize = 64;
 
-/// The veth pair between the gateway and the bridge of one service group. The number selects one of the 2048
-/// subnets of 172.23.192.0/19.
+/// The veth pair between the gateway and the bridge of one service group. The wrapped number selects one of
+/// the 2048 subnets of 172.23.192.0/19.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayUplink(pub u16);
 
@@ -30,22 +30,22 @@ impl GatewayUplink {
     /// Prefix length of an uplink's subnet.
     pub const PREFIX_LEN: u8 = 30;
 
-    /// Returns the device name of the gateway's end.
+    /// Returns the device name of the veth pair's end in the gateway namespace.
     pub fn device(self) -> String {
         format!("ch{}", self.0)
     }
 
-    /// Returns the device name of the bridge's end.
+    /// Returns the device name of the veth pair's end in the bridge namespace.
     pub fn peer(self) -> String {
         format!("ch{}c", self.0)
     }
 
-    /// Returns the address of the gateway's end.
+    /// Returns the IP address of the veth pair's end in the gateway namespace.
     pub fn gateway_side(self) -> Ipv4Addr {
         self.address(1)
     }
 
-    /// Returns the address of the bridge's end.
+    /// Returns the IP address of the veth pair's end in the bridge namespace.
     pub fn bridge_side(self) -> Ipv4Addr {
         self.address(2)
     }
@@ -107,8 +107,9 @@ impl NetworkTopology {
         Ok(NetworkTopology { nodes })
     }
 
-    /// Returns the name of the bridge's end of the veth pair to the service at `index`. Service names are not
-    /// necessarily valid device names.
+    /// Returns the name of the bridge port for the service at `index`. The port is the bridge's end of the
+    /// service's veth pair. It is named by index, because service names are not necessarily valid device
+    /// names.
     pub fn bridge_port(index: usize) -> String {
         format!("child{index}")
     }

@@ -99,8 +99,8 @@ pub fn find(
     Ok(None)
 }
 
-/// Returns the default registry for image names without a host, if Docker has logged in to it. Docker stores
-/// this registry under a distinctive key that ends in `/v1/`.
+/// Returns the default registry for image names without a host, if the user has logged in to that registry
+/// with Docker. Docker stores its credentials under a distinctive key that ends in `/v1/`.
 pub fn default_registry(auth_files: &[PathBuf]) -> Option<String> {
     let registry_from_key = |key: &String| {
         let host = host_of(key.strip_suffix("/v1/")?);
@@ -154,8 +154,8 @@ fn read(path: &Path) -> Result<Option<RegistryAuthFile>, VaggaError> {
             ))
         }),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        // A single `sudo podman` makes this directory inaccessible to all other users, whether or not they
-        // have a file in it.
+        // Running `sudo podman` once makes Podman's runtime directory inaccessible to all other users. Treat
+        // the file as missing, because the error occurs whether or not this user has a file there.
         Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(PODMAN_RUNTIME_DIR) => Ok(None),
         // `sudo docker login` leaves unreadable files behind. Most images can be pulled without credentials.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
@@ -195,8 +195,8 @@ fn matches_any_host(hosts: &[String], key: &str) -> bool {
     hosts.iter().any(|host| host == host_of(key))
 }
 
-/// Returns the credential helper for the registry and the server name to query, which is the key in the file
-/// or else the host.
+/// Returns the name of the credential helper for the registry of `name`, and the server name to pass to the
+/// helper. The server name is the registry's key in `file`, or else the registry's host.
 fn helper_for<'f>(file: &'f RegistryAuthFile, name: &RegistryImageRef) -> Option<(&'f str, String)> {
     let hosts = name.credential_hosts();
     let mut helpers = file.helpers.iter().flatten();

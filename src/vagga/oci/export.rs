@@ -29,9 +29,9 @@ const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 /// The compression format of exported layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LayerCompression {
-    /// Supported by all tools.
+    /// gzip, which all container tools support.
     Gzip,
-    /// Smaller and faster than gzip. Supported by tools since about 2020.
+    /// Zstandard, which is smaller and faster than gzip. Container tools have supported it since about 2020.
     Zstd,
 }
 

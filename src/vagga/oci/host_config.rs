@@ -65,7 +65,7 @@ impl HostRegistryConfig {
         for file in parts {
             files.extend(drop_in_files(&file.with_extension("conf.d")));
         }
-        // The aliases that Podman recorded after prompting the user.
+        // This file holds the image name aliases that Podman recorded after prompting the user.
         files.extend(in_home(".cache/containers/short-name-aliases.conf"));
         let daemons = [
             Some(DOCKER_DAEMON_CONF.into()),
@@ -96,8 +96,8 @@ impl HostRegistryConfig {
             .extend(texts.flat_map(|text| parse_daemon_mirrors(&text)));
     }
 
-    /// If no search registry is configured, infers one from Docker's login, or else from an alias for an
-    /// official image.
+    /// If no registry is configured for image names without a host, infers one. Uses the default registry
+    /// that the user has logged in to with Docker, or else the host in an alias for an official image.
     fn infer_search_registry(&mut self, auth_files: &[PathBuf]) {
         if self.search.is_empty() {
             let official = || self.aliases.values().find_map(|name| official_image_host(name));
@@ -171,7 +171,8 @@ impl HostRegistryConfig {
         }
         match candidates.is_empty() {
             false => Ok(candidates),
-            // Parsing without a registry produces the error with a hint for the user.
+            // No registry is known for this name. Parse it without one, because that produces an error with a
+            // hint for the user.
             true => RegistryImageRef::parse(text, None).map(|name| vec![name]),
         }
     }
@@ -213,8 +214,9 @@ impl HostRegistryConfig {
     }
 }
 
-/// Returns the image's names under `location`, a `HOST[/PATH]`. Mirrors keep official images in `library/`,
-/// which users omit, so both forms are tried.
+/// Returns the references under which the image `name` may be found at `location`, which has the form
+/// `HOST[/PATH]`. `rest` is the repository path below that location. Mirrors keep official images in
+/// `library/`, which users omit, so a one-component `rest` is tried with and without that prefix.
 fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<RegistryImageRef> {
     let folders = match rest.is_empty() || rest.contains('/') {
         true => &[""][..],

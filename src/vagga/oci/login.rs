@@ -1,5 +1,6 @@
-//! Authenticates to a registry. Its challenge is answered with a token or a password, either with credentials
-//! from the host's files or anonymously (Distribution, "Token Authentication").
+//! Authenticates to an image registry. Responds to the registry's challenge with a token or a password. Uses
+//! the credentials from the host's files, or else requests anonymous access (Distribution, "Token
+//! Authentication").
 
 use std::path::PathBuf;
 

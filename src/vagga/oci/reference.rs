@@ -8,8 +8,8 @@ const DEFAULT_TAG: &str = "latest";
 /// Maximum length of a repository name (OCI distribution specification).
 const MAX_REPOSITORY_LEN: usize = 255;
 
-/// Prefix of the API host of registries such as Docker Hub, whose public name is only a web server. Docker
-/// and Podman hard-code these conventions for their default registry, whereas vagga detects them.
+/// Host name prefix of the API server for registries such as Docker Hub, where the public host name is only a
+/// website. Docker and Podman hard-code this convention for their default registry, whereas vagga detects it.
 const API_HOST_PREFIX: &str = "registry-1.";
 /// Prefix of the host under which `docker login` stores the credentials for a registry such as Docker Hub.
 pub const LOGIN_HOST_PREFIX: &str = "index.";
@@ -101,8 +101,9 @@ impl RegistryImageRef {
         }
     }
 
-    /// Returns the same image on the `registry-1.` API host, for a host that is only a web server. Returns
-    /// `None` if the host cannot have such an API host.
+    /// Returns the reference to the same image on the host `registry-1.HOST`. This is the fallback if `HOST`
+    /// turns out to be a website and not a registry. Returns `None` if the registry's host cannot have such a
+    /// subdomain.
     pub fn on_api_host(&self) -> Option<RegistryImageRef> {
         let is_eligible = !self.registry.contains(':') && !is_loopback(&self.registry);
         let prefix = if self.repository.contains('/') {
@@ -137,8 +138,8 @@ impl std::fmt::Display for RegistryImageRef {
     }
 }
 
-/// Returns `true` if `requested`, as written by a user, refers to the image that an archive stores as
-/// `stored`.
+/// Returns `true` if the image name `requested` refers to the image named `stored`. `requested` is written by
+/// the user, and `stored` comes from an image archive.
 ///
 /// Docker omits the host and `library/` for Docker Hub images, but other tools do not. Users may also write
 /// only the end of the name, or only the tag.

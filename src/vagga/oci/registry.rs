@@ -50,8 +50,8 @@ impl<'a> OciRegistryClient<'a> {
 
     /// Fetches the manifest for `platform` and its configuration, verifying their digests.
     ///
-    /// The error is one line that names the image. It occurs if the image is missing or unavailable for the
-    /// platform, if access is denied, or if a digest is wrong.
+    /// Fails if the image is missing or unavailable for the platform, if access is denied, or if a digest is
+    /// wrong. The error is one line that names the image.
     pub fn resolve(&self, platform: &OciPlatform) -> Result<(OciManifest, OciImageConfig), VaggaError> {
         let digest = self.name.digest.clone();
         let mut bytes = self.manifest(&self.name.reference(), digest.as_ref())?;

@@ -44,8 +44,9 @@ struct ExternalGitDir {
     host: PathBuf,
     /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
-    /// The paths of the Git directory and (in `project`) of the project, relative to their nearest common
-    /// ancestor. Git stores some links between the two as relative paths.
+    /// The path of the Git directory, relative to the nearest common ancestor of that directory and the
+    /// project. The field `project` is relative to the same ancestor. These paths matter because Git stores
+    /// some links between the two directories as relative paths.
     relative_path: PathBuf,
     project: PathBuf,
     /// The subdirectory for this worktree within the Git directory. Empty for a submodule.

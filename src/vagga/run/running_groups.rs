@@ -149,7 +149,9 @@ impl RegisteredGroup {
                 error: Some(error), ..
             })) => Err(VaggaError::new(format!("{name:?}: {error}"))),
             Ok(response) => Ok(response),
-            // A missing socket proves nothing: each user and each container has a separate socket directory.
+            // Check the lock on the group's registry file to see whether the group has exited. A missing
+            // socket does not prove that, because each user and each container has a separate socket
+            // directory.
             Err(_) if self.has_exited() => Ok(None),
             Err(e) => Err(VaggaError::new(format!(
                 "{name:?} is running as process {process}, but cannot be reached: {e}"

@@ -25,7 +25,8 @@ const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub enum ServiceGroupClaim {
     /// The group was already running and has been joined.
     Joined(ServiceStartOutcome),
-    /// The caller may start the group. No other group can start while the caller holds the registry.
+    /// The group is not running, so the caller may start it. The value holds the locked registry, if it is
+    /// available. No other group can start while the caller holds that lock.
     MayStart(Option<(RunningGroupRegistry, ServiceGroupRecord)>),
 }
 
@@ -82,8 +83,8 @@ pub fn group_record(
     Ok(record)
 }
 
-/// Joins the requested group and waits until it is ready if it is already running. Otherwise claims the right
-/// to start it.
+/// If the requested service group is already running, joins it and waits until it is ready. Otherwise claims
+/// the right to start it.
 ///
 /// Fails with exit code 121 if a running group conflicts with it and cannot be reused.
 pub fn join_or_claim(
@@ -157,7 +158,7 @@ fn check_registry(
     });
     let (registry, mut found) = match listed {
         Ok(listed) => listed,
-        // This happens on a read-only file system, for example.
+        // The registry cannot be opened, for example on a read-only file system.
         Err(failure) => {
             match requested.uses_exclusive_resources() {
                 true => log::warn!("{failure}"),

@@ -113,7 +113,8 @@ fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<Chi
             .into_iter()
             .find(|signal| TERMINATION_SIGNALS.contains(signal));
         if signal.is_some() || deadline.is_some_and(|at| at <= Instant::now()) {
-            // The child itself does not exit on SIGTERM. The signal only stays pending for `is_interrupted`.
+            // The child itself does not exit on SIGTERM. The signal stays pending there, so that
+            // `is_interrupted` can detect it.
             let sent_sigterm = interrupted.is_none()
                 && process::kill(child, libc::SIGTERM).is_ok()
                 && process::kill_all_except_init(child, libc::SIGTERM).is_ok();
@@ -131,8 +132,8 @@ fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<Chi
             poll::wait(&[signals.fd()], deadline)?;
             continue;
         };
-        // The signal that terminated the child's programs may have reached this process after the check at
-        // the top of the loop.
+        // Check for signals again. A signal that terminated the child's programs may have reached this
+        // process only after the check at the top of the loop.
         let late = signals.drain()?.into_iter();
         let signal = interrupted.or_else(|| {
             late.into_iter()

@@ -12,7 +12,8 @@ const DEFAULT_EXCLUDES: [&str; 3] = ["**/.git", "**/.hg", "**/.svn"];
 /// The directory that holds the project's images. It is always excluded.
 const VAGGA_DIR: &str = ".vagga";
 
-/// A compiled `.dockerignore` line: whether it excludes, and the pattern that it matches.
+/// A compiled `.dockerignore` line. The boolean is `true` if the line excludes files, and the regular
+/// expression is the line's pattern.
 type DockerignoreRule = (bool, Regex);
 
 /// A `.dockerignore` file. Its patterns are compiled on first use, and only once for all clones.

@@ -82,8 +82,8 @@ impl GlobRules {
                 descend: false,
             },
             Some(GlobRuleMatch::Traverse) => SelectionDecision {
-                // The rules that match its parent directories decide whether a traversed directory is
-                // selected.
+                // This directory is traversed, but no rule selects it directly. The rules that match its
+                // parent directories decide whether it is selected.
                 select: self.0.iter().rev().find_map(|rule| rule.inherited(path))
                     == Some(GlobRuleMatch::Include { directory: true }),
                 descend: is_dir,

@@ -78,8 +78,8 @@ struct SelectionWalker<'a, E> {
     frames: Vec<(usize, vec::IntoIter<(String, bool)>)>,
     /// Path of the current entry, relative to `source`.
     relative: String,
-    /// Path lengths and metadata of the parent directories that have not been visited yet, because nothing in
-    /// them has been selected.
+    /// The parent directories that have been entered but not yet passed to the visitor, because nothing in
+    /// them has been selected so far. Each element holds the length of the directory's path and its metadata.
     pending: Vec<(usize, FileStatus)>,
 }
 
@@ -128,7 +128,8 @@ impl<E: From<SelectionWalkError>> SelectionWalker<'_, E> {
         }
         let name = OsStr::new(name);
         let stat = match self.dirs.current().and_then(|dir| at::stat(dir, name)) {
-            // Editors and compilers remove files at any time.
+            // Skip a file that has disappeared since the directory was listed. Editors and compilers remove
+            // files at any time.
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             stat => stat.map_err(|e| self.fail(e))?,
         };

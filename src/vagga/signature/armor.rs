@@ -67,8 +67,8 @@ pub fn append(mut text: Vec<u8>, signature: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Splits the output of `append` into text and signature. The text consists of fields, so it cannot contain
-/// the signature's `PEM_BEGIN` line.
+/// Splits a Debian `Release` file with an appended signature into text and signature. The text consists of
+/// fields, so it cannot contain the `BEGIN` line that starts the signature.
 pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     for line in message.split_inclusive(|byte| *byte == b'\n') {

@@ -29,9 +29,9 @@ impl<'a> AnonymousVolumeOwner<'a> {
         }
     }
 
-    /// Returns the owner for a service in a group. Each group has separate volumes, so that tests cannot
-    /// reset a development database. The exception is `up-PROFILE`, which `_import` generates for a Compose
-    /// profile and which shares the volumes of `up`.
+    /// Returns the volume owner for `service` in the service group `group`. Each group has separate volumes,
+    /// so that tests cannot reset a development database. The exception is a group named `up-PROFILE`, which
+    /// shares the volumes of `up`. `_import` generates such groups for Compose profiles.
     pub fn service(group: &'a str, service: &'a str) -> AnonymousVolumeOwner<'a> {
         AnonymousVolumeOwner {
             command: if group.starts_with("up-") { "up" } else { group },

@@ -1,15 +1,17 @@
 //! Named cache directories that programs in containers can write to: `!CacheDir` and `!CacheDirs`.
 //!
-//! Projects can share a `cache-dir`, and containers can write to some of its directories (see `is_believed`).
-//! This module ensures that symlinks created there cannot redirect vagga to other paths.
+//! Projects can share a `cache-dir`, and containers can write to some of its directories (see
+//! `masking::is_trusted_cache`). This module ensures that symlinks created there cannot redirect vagga to
+//! other paths.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use super::{check_real_dir, fail, ProjectStorage, VaggaError};
 
-/// The directories of the cache that vagga writes to by path, and the number of levels below each that must be free of
-/// symbolic links. Deeper levels hold checkouts and unpacked archives, where links are legitimate.
+/// The cache directories into which vagga downloads files. Each comes with the number of levels below it that
+/// must be free of symbolic links, because vagga writes to them by path. Deeper levels hold checkouts and
+/// unpacked archives, where links are legitimate.
 const DOWNLOAD_DIRS: [(&str, u32); 5] = [
     ("debian", 2),
     ("downloads", 1),

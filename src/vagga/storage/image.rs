@@ -25,8 +25,8 @@ impl ContainerImage {
         self.dir.join("root")
     }
 
-    /// Returns the latest modification time allowed in an archive of the image: `epoch`, or a later time
-    /// copied by `preserve-times`.
+    /// Returns the latest modification time allowed in an archive of the image, in Unix seconds. This is
+    /// `epoch`, unless the image has files with later times that were copied with `preserve-times`.
     pub fn max_mtime(&self, epoch: i64) -> i64 {
         epoch.max(super::metadata::preserved_time(&self.dir))
     }

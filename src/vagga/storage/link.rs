@@ -1,8 +1,9 @@
 //! Determines which project owns the storage directory that `.vagga/.lnk` points to.
 //!
 //! The symlink alone is not trusted, because a copied project or a cloned repository can contain it. A
-//! project owns the directory if the directory links back to the project. If the back link names another
-//! project that no longer uses the directory, the project is considered moved and also owns it.
+//! project owns the directory if the directory links back to the project. The back link may instead name
+//! another path, where no project uses the directory any more. The project is then considered to have moved
+//! from that path, and it also owns the directory.
 
 use std::fs;
 use std::io;
@@ -151,7 +152,8 @@ mod tests {
         symlink(at("S/app"), at("copy/.vagga/.lnk")).unwrap();
         let ownership_of = |project: &str| read_ownership(&at(project), &at("S")).unwrap();
         assert_eq!(ownership_of("app"), StorageDirOwnership::Unlinked);
-        // `app` has no link, so it counts as a new project at the owner's old path.
+        // The back link names `app`, but `app` does not link to the directory. `copy` therefore counts as the
+        // owner, which has moved away from that path.
         assert_eq!(ownership_of("copy"), StorageDirOwnership::Moved(at("S/app")));
         symlink("../../S/app", at("app/.vagga/.lnk")).unwrap();
         assert_eq!(ownership_of("app"), StorageDirOwnership::Owned(at("S/app")));

@@ -34,8 +34,8 @@ Signature: 8a477f597d28d172789f06886806bc55
 ";
 const REBUILDABLE_DIRS: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
 
-/// Writes the ignore files and cache tags if the project has none, regardless of which program created its
-/// directories. Costs one system call if they already exist.
+/// Writes the ignore files and `CACHEDIR.TAG` files if the project does not have them yet. This also covers
+/// directories that another program created. Costs one system call if the files already exist.
 pub(super) fn write_if_missing(vagga_dir: &Path, base: &Path) {
     let [first, ..] = IGNORE_FILES;
     match vagga_dir.join(first).symlink_metadata() {

@@ -11,9 +11,10 @@ use crate::sys::namespace::{IdMap, IdMapping};
 use crate::sys::path::ConfinedRoot;
 use crate::vagga::ids::{self, ContainerIdMaps};
 
-/// Writes `uid_map` and `gid_map` in the format of `/proc/PID/uid_map`.
+/// Writes the files `uid_map` and `gid_map` into the image directory `dir`, in the format of
+/// `/proc/PID/uid_map`.
 ///
-/// No `fsync` is needed: a file left empty by a power failure matches no ID map.
+/// No `fsync` is needed. If a power failure leaves a file empty, that file matches no ID map.
 pub fn write_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
     let (uid, gid) = ids::to_parent_namespace(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
@@ -36,10 +37,12 @@ pub fn same_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Name of the marker file that is owned by a non-root user of the container.
+/// Name of the marker file that reveals a copied image. The file belongs to a non-root user of the container,
+/// so a copy that does not preserve ownership changes its owner.
 const OWNER_MARKER_FILE: &str = "owner";
 
-/// Writes the marker file that `is_copy` checks, unless root owns every file in the image.
+/// Writes the marker file with which `is_copy` detects an image that was copied without its file owners.
+/// Writes nothing if root owns every file in the image.
 ///
 /// Must be called in the container's user namespace.
 pub fn write_owner_marker(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
@@ -108,11 +111,12 @@ pub fn read_environ(dir: &Path) -> io::Result<BTreeMap<String, String>> {
     serde_json::from_slice(&text).map_err(io::Error::other)
 }
 
-/// Name of the file that stores the latest modification time copied into the image by `preserve-times`, as a
-/// Unix timestamp.
+/// Name of the file that stores a Unix timestamp: the latest modification time among the files that were
+/// copied into the image with the `preserve-times` option.
 const PRESERVED_TIME_FILE: &str = "preserved_time";
 
-/// Records the latest modification time copied by `preserve-times`, unless `seconds` is 0.
+/// Records the latest modification time among the files that were copied into the image with the
+/// `preserve-times` option. Writes nothing if `seconds` is 0.
 pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
     match seconds {
         0 => Ok(()),
@@ -120,8 +124,8 @@ pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
     }
 }
 
-/// Returns the latest modification time that `preserve-times` copied into the image, or 0 if none was
-/// recorded.
+/// Returns the latest modification time among the files that were copied into the image with the
+/// `preserve-times` option, or 0 if no time was recorded.
 pub fn preserved_time(dir: &Path) -> i64 {
     let text = read_small(dir.join(PRESERVED_TIME_FILE)).unwrap_or_default();
     String::from_utf8_lossy(&text).parse().unwrap_or(0)

@@ -1,7 +1,7 @@
 //! The host directories for images, volumes and caches, and the locks that protect them.
 //!
-//! This module reads only the entries that are requested, so the cost of opening a storage does not grow with
-//! the number of images.
+//! This module reads only the directory entries that a caller requests. Opening the storage therefore takes
+//! the same time regardless of the number of images.
 
 mod anonymous;
 mod cache;
@@ -39,12 +39,13 @@ pub struct ProjectStorage {
     /// The directory that contains `.roots`, `.volumes` and `.transient`: either `vagga_dir` or a
     /// subdirectory of `storage-dir`.
     pub base: PathBuf,
-    /// Prefix of the targets of the `.vagga/NAME` symlinks: `.lnk` if `storage-dir` is set, otherwise empty.
+    /// Prefix of the target path of each `.vagga/NAME` symlink, which points to a container's image. The
+    /// prefix is `.lnk` if `storage-dir` is set, and empty otherwise.
     pub link_prefix: PathBuf,
     /// The cache directory: `cache-dir` if it is set, otherwise `.cache` in `base`.
     pub cache: PathBuf,
-    /// The cache for Debian packages. It is shared with the user's other projects if possible, and equals
-    /// `cache` otherwise.
+    /// The cache directory for Debian packages. If possible, this directory is shared with the user's other
+    /// projects. Otherwise it is the project's regular cache directory.
     pub shared: PathBuf,
 }
 
@@ -106,8 +107,8 @@ impl ProjectStorage {
         self.roots().join(format!("{name}.{short}"))
     }
 
-    /// Returns `<base>/.home-cache`, whose `NAME.UID` subdirectories hold each container's `~/.cache`. Unlike
-    /// `cache`, it is never shared between projects. It may not exist.
+    /// Returns the directory `<base>/.home-cache`, which may not exist. Each subdirectory `NAME.UID` holds
+    /// the `~/.cache` of one user in one container. This directory is never shared between projects.
     pub fn home_caches(&self) -> PathBuf {
         self.base.join(".home-cache")
     }
@@ -129,8 +130,8 @@ impl ProjectStorage {
     }
 }
 
-/// Returns `true` if a subdirectory of `storage-dir` belongs to a project, because it has a link back to the
-/// project or contains images.
+/// Returns whether `dir`, a subdirectory of `storage-dir`, is in use by a project. That is the case if `dir`
+/// contains images or a symlink back to the project.
 pub fn is_project_dir(dir: &Path) -> bool {
     let images = dir.join(".roots");
     dir.join(".lnk").is_symlink() || (images.is_dir() && !images.is_symlink())
@@ -167,8 +168,8 @@ fn ensure_internal_dir(path: &Path) -> Result<(), VaggaError> {
     }
 }
 
-/// Builds the failure for an I/O error at `path`. If permission was denied, the hint names the directory's
-/// owner.
+/// Converts an I/O error at `path` into a `VaggaError`. If permission was denied, the error's hint names the
+/// owner of the directory.
 fn path_failure(action: &str, path: &Path, e: &io::Error) -> VaggaError {
     let failure = fail(format!("{action} {path:?}: {e}"));
     let existing_ancestor = path

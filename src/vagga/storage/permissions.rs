@@ -1,21 +1,24 @@
 //! Restricts access to a project's storage directories to their owner and to the project directory's group.
 //!
-//! Images contain setuid programs. In a container these run as the container's root. On the host they would
-//! give any user who can reach them the privileges of the user who built the image.
+//! Images contain setuid programs. Inside a container, these programs run as the container's root. On the
+//! host, any user who can reach them would gain the privileges of the user who built the image.
 
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{chown, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// Mode bits to remove: all permissions for others, and the setgid bit. With setgid, files would inherit a
-/// group that is not mapped in containers, so a container's root could not remove them.
+/// Mode bits that are removed from storage directories: all permissions for other users, and the setgid bit.
+/// In a setgid directory, files would inherit a group that is not mapped into containers. A container's root
+/// could then not remove those files.
 const FORBIDDEN_MODE_BITS: u32 = 0o2007;
 const GROUP_MODE_BITS: u32 = 0o070;
 const OWNER_MODE_BITS: u32 = 0o700;
 
-/// Removes other users' access to `dir` if the current user owns it. The group gets the same permissions as
-/// on `project`, so container processes with other IDs can enter `dir` whenever they can enter the project.
+/// Removes other users' access to `dir`, if the current user owns `dir`.
+///
+/// The group of `dir` gets the same permissions as on the project directory. A container process with a
+/// different UID can then enter `dir` whenever it can enter the project.
 pub(super) fn restrict_access(dir: &Path, project: &Path) {
     if let Err(e) = try_restrict_access(dir, project) {
         log::info!("cannot restrict other users' access to {dir:?}: {e}");

@@ -47,8 +47,8 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
         |dir: &Path| fs::metadata(dir).map(|m| m.is_dir() && m.uid() == euid && m.mode() & 0o022 == 0);
     let usable = match is_private(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            // Under sudo, the home directory may belong to another user, who could not remove files created
-            // by root.
+            // Do not create the cache in another user's home directory, as would happen under sudo. That user
+            // could not remove files that root has created.
             let ancestor = dir.ancestors().skip(1).find(|ancestor| ancestor.exists());
             if ancestor.is_none_or(|ancestor| fs::metadata(ancestor).is_ok_and(|m| m.uid() != euid)) {
                 return Err(io::Error::other("the home directory belongs to another user"));

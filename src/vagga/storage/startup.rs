@@ -29,8 +29,8 @@ pub struct ImageStartupConfig {
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
-    /// Whether the image or layer was built by vagga 0.10 or earlier, which ignored `VOLUME` and did not
-    /// write this field.
+    /// Whether the image or layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`
+    /// instructions and did not write this field.
     #[serde(default = "true_if_absent")]
     pub predates_volumes: bool,
 }
@@ -40,7 +40,8 @@ fn true_if_absent() -> bool {
 }
 
 impl ImageStartupConfig {
-    /// Records a `VOLUME`. As in Docker, a relative path starts at the root. The root itself is ignored.
+    /// Records the path of a Dockerfile `VOLUME` instruction. As in Docker, a relative path is resolved
+    /// against `/`. A volume at `/` itself is ignored.
     pub fn add_volume(&mut self, path: &str) {
         let mut normalized = PathBuf::from("/");
         for component in Path::new(path).components() {
@@ -60,7 +61,8 @@ impl ImageStartupConfig {
         self.predates_volumes && !self.is_empty()
     }
 
-    /// Returns `true` for containers that are not based on an OCI image or a Dockerfile.
+    /// Returns whether the startup configuration is empty, as it is for containers that are not based on an
+    /// OCI image or a Dockerfile.
     fn is_empty(&self) -> bool {
         let empty = ImageStartupConfig {
             predates_volumes: self.predates_volumes,
@@ -111,7 +113,7 @@ mod tests {
         let parse = |text: &str| serde_json::from_str::<ImageStartupConfig>(text).unwrap();
         let old = parse(r#"{"entrypoint":[],"command":["postgres"],"work_dir":"","user":""}"#);
         assert!(old.may_lack_volumes());
-        // The flag survives in containers that are derived from the old image.
+        // A container that is derived from an image of vagga 0.10 inherits the `predates_volumes` flag.
         assert!(parse(&serde_json::to_string(&old).unwrap()).may_lack_volumes());
         assert!(!parse(r#"{"entrypoint":[],"command":[],"work_dir":"","user":""}"#).may_lack_volumes());
     }

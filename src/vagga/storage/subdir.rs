@@ -11,7 +11,8 @@ use super::{fail, VaggaError};
 use crate::sys::fs::{lock, replace_symlink};
 use crate::vagga::config::VaggaProject;
 
-/// Highest numeric suffix to try if a directory with the project's name already exists.
+/// Highest numeric suffix that is tried when naming a project's storage directory. A suffix is needed if a
+/// directory with the project's name already exists.
 const MAX_SUFFIX: u32 = 100;
 /// Exit code of `_init_storage_dir` for an invalid name or a missing `storage-dir` setting.
 const EXIT_INVALID_USAGE: u8 = 1;
@@ -30,7 +31,8 @@ pub(super) fn find_or_create(
     if !storage.is_dir() {
         return Err(missing_storage_dir_error(storage));
     }
-    // Some network file systems do not support locks. Ignore the error, because only the first use can race.
+    // Ignore a failure to lock, because some network file systems do not support locks. The lock only matters
+    // when two processes use a project's storage for the first time simultaneously.
     let _lock = lock(&storage.join("."), true, true);
     let replace =
         |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| create_error(link, &e));
@@ -64,7 +66,8 @@ fn copied_project_warning(root: &Path, dir: &Path, owner: &Path) -> String {
     )
 }
 
-/// Returns the owner of the storage directory that `root` links to, if the owner is a different project.
+/// Returns the path of another project if that project owns the storage directory to which the project at
+/// `root` is linked. This happens when a project is copied.
 pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, VaggaError> {
     Ok(match link::read_ownership(root, storage)? {
         StorageDirOwnership::Foreign { owner, .. } => Some(owner),
@@ -137,8 +140,8 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, VaggaError> {
     }
 }
 
-/// Creates and returns the subdirectory named by the environment variable `var`. Several checkouts may share
-/// it, so it has no back link.
+/// Creates and returns the subdirectory of `storage` whose name is the value of the environment variable
+/// `var`. Several checkouts may share this subdirectory, so it has no symlink back to a project.
 fn shared_dir(
     storage: &Path,
     var: &str,

@@ -20,8 +20,8 @@ use crate::vagga::storage::ContainerImage;
 /// Paths at which every exported process has a tmpfs.
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 
-/// Adds the image's `VOLUME`s to `resolved` and returns warnings. `resolved` is the configuration of
-/// `process` with the image's program and user applied.
+/// Adds the volumes that the image declares with `VOLUME` to `resolved`, and returns warnings. `resolved` is
+/// the configuration of `process`, already completed with the image's default program and user.
 pub fn add_volumes(
     process: &ExportCandidate,
     resolved: &mut CommandInfo,
@@ -53,8 +53,8 @@ pub fn add_volumes(
             resolved.volumes.remove(&path);
             continue;
         }
-        // Anonymous volumes with files typically hold dependencies (`node_modules`), which must be updated
-        // with each release.
+        // If the image has files at the path of an anonymous volume, they are typically dependencies such as
+        // `node_modules`. Each release must update them, so no volume may hide them.
         if is_anonymous && has_files == Some(true) {
             warn("not exported, because it would hide files of the image; the directory is read-only unless you mount a named !Persistent volume there");
             resolved.volumes.remove(&path);
@@ -83,8 +83,8 @@ fn set_owner(
     }
     let owner = image.stat(path).ok().and_then(|stat| {
         let owner = (ids.uid.to_inside(stat.uid)?, ids.gid.to_inside(stat.gid)?);
-        // Exported volumes have mode 755, so a world-writable directory of root is assigned to the process's
-        // user instead.
+        // Exported volumes have mode 755. If the image's directory belongs to root and is world-writable,
+        // give the volume to the process's user, so that the process can still write to it.
         let is_shared = owner.0 == 0 && stat.mode & 0o002 != 0;
         (!is_shared).then_some(owner)
     });

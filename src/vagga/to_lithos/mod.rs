@@ -71,11 +71,13 @@ const EXPORT_IGNORE_FILES: [(&str, &str); 3] = [
 pub struct LithosExport {
     /// Path of the exported image directory.
     pub image: PathBuf,
-    /// The ID maps under which the whole export is readable and has the file owners that its containers see.
+    /// The container's UID and GID maps. In a user namespace with these maps, every file of the export is
+    /// readable. File owners also appear there as they do inside the container.
     pub ids: ContainerIdMaps,
     /// Path of each daemon's container configuration file inside the image, by process name.
     pub daemons: BTreeMap<String, String>,
-    /// Names of the services that run to completion. Nothing starts them in production.
+    /// Names of the exported services that run to completion instead of running permanently. In production,
+    /// these services are not started automatically.
     pub jobs: Vec<String>,
     /// One-line warnings about behavior that differs in production.
     pub notes: Vec<String>,
@@ -148,8 +150,8 @@ pub fn export(
     })
 }
 
-/// Builds the processes to export. Each command line comes from `build_argv` and is prefixed with the init
-/// commands of the process's volumes.
+/// Builds the list of processes to export. `build_argv` computes the command line of each process. If the
+/// process's volumes have init commands, the command line is extended to run those commands first.
 fn processes_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &ContainerConfig, &ConfinedRoot),
     commands: &[processes::ExportCandidate<'a>],
@@ -210,7 +212,8 @@ fn check_does_not_exist(dir: &Path) -> Result<(), VaggaError> {
     }
 }
 
-/// Merges notes that have the same text into one line of the form `A, B: text`.
+/// Merges warnings that differ only in their subject. For example, `A: text` and `B: text` become `A, B:
+/// text`.
 fn merge_notes(notes: Vec<String>) -> Vec<String> {
     let mut merged: Vec<(String, String)> = Vec::new();
     for note in notes {
@@ -226,8 +229,8 @@ fn merge_notes(notes: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the base environment: the default `PATH`, the image's variables and the `environ-file`. The
-/// `environ` settings override it.
+/// Returns the base environment variables of exported processes: the default `PATH`, the image's variables
+/// and the contents of `environ-file`. The `environ` keys in `vagga.yaml` override these variables.
 fn base_environ(
     image: &ContainerImage,
     root: &ConfinedRoot,

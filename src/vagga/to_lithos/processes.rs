@@ -86,7 +86,8 @@ pub fn select<'a>(
 }
 
 impl ExportCandidate<'_> {
-    /// Returns the owner from which the names of this process's anonymous volumes are derived.
+    /// Returns the command or service that this process comes from. The names of the process's anonymous
+    /// volumes are derived from that owner.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
         // A service is named `GROUP-SERVICE`; a command has no suffix.
         match self.name.get(self.command.len() + 1..) {
@@ -104,8 +105,8 @@ pub fn jobs(candidates: &[ExportCandidate]) -> Vec<String> {
     jobs.map(|candidate| candidate.name.clone()).collect()
 }
 
-/// Returns warnings about services of exported groups that run in another container and are therefore not
-/// included.
+/// Returns warnings about services that are missing from the export. Such a service belongs to an exported
+/// service group, but runs in a container other than `container`.
 fn other_container_warnings(candidates: &[ExportCandidate], container: &str) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     for candidate in candidates {
@@ -180,10 +181,10 @@ fn process_kind(group: &SuperviseInfo, info: &CommandInfo) -> ExportedProcessKin
     }
 }
 
-/// Returns whether a member of a `wait-all-successful` group is long-running.
+/// Returns whether a service in a `wait-all-successful` group runs permanently rather than to completion.
 ///
-/// Batch jobs use that mode, but so does every file that `_import` writes, because a Compose service may exit
-/// without stopping the others.
+/// The group's mode does not answer this. Batch jobs use that mode, but `_import` also uses it for every
+/// Docker Compose file, because a Compose service may exit without stopping the others.
 fn is_long_running(info: &CommandInfo) -> bool {
     let is_imported = matches!(info.run, RunSpec::Image(_))
         && (info.network.is_some() || info.write_mode != WriteMode::read_only);
@@ -193,10 +194,10 @@ fn is_long_running(info: &CommandInfo) -> bool {
         || info.common.pass_tcp_socket.is_some()
 }
 
-/// Returns the reason not to export a service by default, if there is one.
+/// Returns the reason to leave a service out of the default export, or `None` if the service is exported.
 ///
-/// A test would run in a loop against production data. A server that appears in two groups would run twice on
-/// the same data.
+/// Tests are left out, because lithos would run them in a loop against production data. A server that an
+/// earlier group already contains is left out, because it would run twice on the same data.
 fn skip_reason(
     command: &str,
     group: &SuperviseInfo,

@@ -132,7 +132,8 @@ const PRESENTATION_KEYS: [(&str, &str); 9] = [
     ("expect_inotify_limit", "1"),
 ];
 
-/// Keys whose translation needs a built image. The shell tests cover them.
+/// Keys of `vagga.yaml` whose export cannot be tested without a built image. The shell tests cover these
+/// keys.
 const KEYS_NEEDING_IMAGE: [&str; 7] = [
     "container.setup",
     "container.data_dirs",

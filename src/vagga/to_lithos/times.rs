@@ -1,10 +1,10 @@
 //! Derives file modification times from file contents, so that a changed file has a different mtime in each
 //! release.
 //!
-//! In vagga images, all copied or generated files have one of two fixed times. Web servers and browsers treat
-//! a file with the same size and mtime as unchanged (RFC 9110, validators) and would keep showing the old
-//! page. rsync would also skip such a file, for example a password that was replaced by one of the same
-//! length.
+//! In a vagga image, every copied or generated file has one of two fixed modification times. Web servers and
+//! browsers treat a file with the same size and mtime as unchanged (RFC 9110, validators), so they would keep
+//! showing an old page. rsync would also skip such a file, for example when a password is replaced by another
+//! of the same length.
 
 use std::fs::File;
 use std::io;
@@ -16,8 +16,8 @@ use crate::sys::path::ConfinedRoot;
 use crate::vagga::build::reproducibility;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
-/// Replaces each fixed file time with a time that is derived from the file's content, at most about six
-/// months before `epoch`.
+/// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
+/// from the file's content, and lies at most about six months before `epoch`.
 pub fn set_content_based_times(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {

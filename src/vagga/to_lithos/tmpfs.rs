@@ -1,7 +1,8 @@
 //! Exports the `subdirs` and `files` of tmpfs volumes.
 //!
-//! lithos mounts an empty tmpfs, so a shell creates the contents before it executes the program. Adding a
-//! lithos key instead would make the release unusable on nodes that are not yet upgraded.
+//! lithos can only mount an empty tmpfs. The exported command line therefore starts a shell, which creates
+//! the contents and then executes the program. A new lithos key for the contents would make the export
+//! unusable on nodes with an older lithos.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -25,8 +25,8 @@ const DEFAULT_TMPFS_BYTES: u64 = 100 << 20;
 /// Smallest tmpfs size that acts as a limit. A size of 0 means unlimited.
 const MIN_TMPFS_BYTES: u64 = 1;
 
-/// Default value of `kill-unresponsive-after`. This short timeout suits Ctrl-C in a terminal, so it is not
-/// exported and lithos uses its own longer default.
+/// Default value of vagga's `kill-unresponsive-after` key. This short timeout is meant for Ctrl-C in a
+/// terminal. The default is therefore not exported, and lithos applies its own, longer default.
 const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 
 /// The lithos `kind` of an exported process.
@@ -113,10 +113,10 @@ pub fn translate(input: &LithosTranslationInput) -> GeneratedLithosConfig {
     out
 }
 
-/// Returns the contents of the processes file.
+/// Returns the contents of the lithos processes file, which lists the processes to run.
 ///
-/// This file is generated separately because it needs the image name, which is a hash that covers the other
-/// configuration files.
+/// This file contains the image name, which includes a hash of the process configuration files. It can
+/// therefore only be generated after those files.
 pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) -> String {
     let entries = entries.iter().map(|(name, kind)| {
         let keys = [
@@ -426,10 +426,11 @@ fn data_dir(container: &str) -> String {
     format!("/var/lib/lithos-data/{container}")
 }
 
-/// Returns the UID that owns a new volume.
+/// Returns the UID that lithos should set as the owner of a new persistent volume.
 ///
-/// In vagga, `external-user-id` makes the files of a process belong to a different UID. lithos has no such
-/// mapping, so the process's own UID is used.
+/// This is normally the volume's configured owner. However, in vagga a process with `external-user-id`
+/// creates files under that external UID, and lithos has no such mapping. If the configured owner is such an
+/// external UID, the process's own UID is returned instead.
 fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolume) -> u32 {
     let is_external_owner = |process: &&ExportedProcess| {
         let mut volumes = volume_init::persistent_volumes(input.container, process.info);

@@ -18,8 +18,8 @@ pub struct VolumeInitCommand<'a> {
     pub mount_point: &'a Path,
     /// Name of the command.
     pub command: &'a str,
-    /// The command's configuration, or `None` if the daemon cannot run the command itself, for example
-    /// because the user or container differs.
+    /// The configuration of the init command. `None` if the exported daemon cannot run the command before its
+    /// own program, for example because the command needs a different user or container.
     pub info: Option<&'a CommandInfo>,
 }
 

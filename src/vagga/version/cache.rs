@@ -20,11 +20,13 @@ use crate::vagga::storage::ProjectStorage;
 
 /// Maximum total size of the encoded steps and file contents in the cache.
 const MAX_CACHED_BYTES: usize = 64 << 20;
-/// A referenced container that expands to more than this many containers is encoded as its digest instead of
-/// inline. Without this limit, hashing can take minutes before each command.
+/// Limit on the number of containers that a container's references expand to, counting repeats. Above this
+/// limit, the version hash includes only the digest of the referenced container instead of all its steps.
+/// Without the limit, hashing can take minutes before each command.
 const MAX_CONTAINER_USES: u64 = 1 << 17;
-/// Maximum number of uses that a Dockerfile stage may expand to before it is encoded as its digest. Each use
-/// hashes the stage's files again, and a stage often contains the whole build context.
+/// Limit on the number of stages that a Dockerfile stage's references expand to, counting repeats. Above this
+/// limit, the version hash includes only the digest of the stage instead of all its steps. The limit is low
+/// because every repeat hashes a stage's files again, and a stage often contains the whole build context.
 const MAX_STAGE_USES: u64 = 64;
 /// Time spent reading files after which a progress message is printed.
 const PROGRESS_MESSAGE_DELAY: Duration = Duration::from_secs(2);
@@ -34,15 +36,19 @@ const PROGRESS_MESSAGE_DELAY: Duration = Duration::from_secs(2);
 pub struct VersionCache {
     /// The encoded steps of each container.
     encoded: RefCell<BTreeMap<String, Rc<EncodedSteps>>>,
-    /// The hasher state after a container's steps, keyed by the container and the preceding state.
+    /// The state of the hasher after a container's steps were added. The key identifies the container and the
+    /// state of the hasher before those steps.
     states: RefCell<BTreeMap<String, VersionHasher>>,
-    /// The number of containers that each container expands to, including itself and repeated references.
+    /// For each container, the total number of containers that it refers to directly or indirectly. The count
+    /// includes the container itself and every repeated reference.
     use_counts: RefCell<BTreeMap<String, u64>>,
-    /// Digests of the containers that are encoded as a digest instead of inline.
+    /// Digests of referenced containers that are too large to expand. The version hash includes such a digest
+    /// in place of the container's steps.
     pub(super) digests: RefCell<BTreeMap<String, VersionHasher>>,
-    /// Metadata stamps of the containers that other containers refer to.
+    /// File metadata fingerprints of the containers that other containers refer to, by container name.
     pub(super) stamps: RefCell<BTreeMap<String, FileMetadataStamp>>,
-    /// Metadata stamp of each requested container, with the time at which the scan started.
+    /// For each container whose version was requested, the fingerprint of its file metadata and the time at
+    /// which the scan of its files started.
     scans: RefCell<BTreeMap<String, Option<(FileMetadataStamp, SystemTime)>>>,
     records: OnceCell<VersionRecords>,
     cached_bytes: Cell<usize>,
@@ -87,8 +93,9 @@ impl VersionCache {
         records.find(&stamp)
     }
 
-    /// Returns the container's metadata stamp and the start time of the scan, computing them on first use.
-    /// Returns `None` if the version does not depend on any file contents.
+    /// Returns the fingerprint of the container's file metadata, and the time at which the scan of the files
+    /// started. The files are scanned only on the first call. Returns `None` if the container's version does
+    /// not depend on any file contents.
     fn scan_files(
         &self,
         project: &VaggaProject,
@@ -126,16 +133,17 @@ impl VersionCache {
         Ok(version)
     }
 
-    /// Records a computed version for later runs, if the container's files were scanned beforehand and have
-    /// not changed since.
+    /// Saves a computed version on disk for later vagga runs. Does nothing unless the container's file
+    /// metadata was scanned before the computation and has not changed since.
     pub fn record_version(&self, storage: &ProjectStorage, name: &str, recorded: &RecordedVersion) {
         if let Some(Some((stamp, started))) = self.scans.borrow().get(name) {
             record::add(&storage.vagga_dir, stamp, *started, recorded);
         }
     }
 
-    /// Returns whether the container `name` exceeds `MAX_CONTAINER_USES` when expanded and must be encoded as
-    /// its digest.
+    /// Returns whether the references of the container `name` expand to more containers than
+    /// `MAX_CONTAINER_USES` allows (`MAX_STAGE_USES` for a Dockerfile stage). The version hash then includes
+    /// the container's digest instead of its steps.
     pub(super) fn is_too_large_to_inline(&self, project: &VaggaProject, name: &str) -> bool {
         let mut steps = project
             .config
@@ -167,8 +175,8 @@ impl VersionCache {
         uses
     }
 
-    /// Writes the cached encoding of a container's steps to `sink` and returns it. Returns `None` if it is
-    /// not cached.
+    /// Writes the cached encoding of the steps of the container `name` to `sink`, and also returns that
+    /// encoding. Returns `None` if the encoding is not cached.
     pub(super) fn replay(&self, name: &str, sink: &mut dyn VersionSink) -> Option<Rc<EncodedSteps>> {
         let encoded = self.encoded.borrow().get(name).cloned()?;
         encoded.replay(sink);
@@ -186,8 +194,8 @@ impl VersionCache {
         }
     }
 
-    /// Returns the cached hasher state after a container's steps. `key` identifies the container and the
-    /// preceding state.
+    /// Returns the cached state that the hasher had after a container's steps were added. `key` identifies
+    /// the container and the state of the hasher before those steps.
     pub(super) fn state(&self, key: &str) -> Option<VersionHasher> {
         self.states.borrow().get(key).cloned()
     }

@@ -42,7 +42,8 @@ pub struct VersionEncoder<'a> {
     pub work: Rc<ConfinedRoot>,
     /// Current nesting depth of containers and sub-configurations, used to detect cycles.
     depth: u32,
-    /// If set, the encoder hashes file metadata instead of file contents and records the files here.
+    /// Collects the input files while a metadata fingerprint is computed. If this field is set, the encoder
+    /// hashes the metadata of each file instead of its contents.
     pub(super) stamp_collector: Option<&'a MetadataStampCollector>,
     /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
     recordings: Vec<EncodedSteps>,
@@ -95,14 +96,16 @@ impl<'a> VersionEncoder<'a> {
         }
     }
 
-    /// Encodes `title ␀ value ␀`. Numbers are decimal, and booleans are `true` or `false`.
+    /// Writes one field to the hash input as `title ␀ value ␀`, where `␀` is a NUL byte. Numbers are decimal,
+    /// and booleans are `true` or `false`.
     pub fn field(&mut self, title: &str, value: impl Display) {
         self.item.clear();
         let _ = write!(self.item, "{title}\0{value}\0");
         self.send_item();
     }
 
-    /// Encodes `title ␀ path ␀`, using the raw bytes of the path.
+    /// Writes a path field to the hash input as `title ␀ path ␀`, where `␀` is a NUL byte. The path is
+    /// written as raw bytes.
     pub fn path(&mut self, title: &str, path: &Path) {
         self.bytes(title, path.as_os_str().as_bytes());
     }
@@ -121,7 +124,7 @@ impl<'a> VersionEncoder<'a> {
         }
     }
 
-    /// Encodes `title ␀`, then each element followed by `␀`.
+    /// Writes a list field to the hash input: the title and then each element, each followed by a NUL byte.
     pub fn list(&mut self, title: &str, list: &[impl AsRef<OsStr>]) {
         self.item.clear();
         self.item.extend_from_slice(title.as_bytes());
@@ -186,8 +189,8 @@ impl<'a> VersionEncoder<'a> {
         }
     }
 
-    /// Encodes a file's metadata in place of its contents when computing a metadata stamp. Returns `false` if
-    /// the caller must read the file instead.
+    /// If the encoder is computing a metadata fingerprint, encodes `stat` in place of the file's contents and
+    /// returns `true`. Otherwise returns `false`, and the caller must encode the contents.
     pub fn try_encode_metadata(&mut self, stat: &FileStatus) -> bool {
         let Some(collector) = self.stamp_collector else {
             return false;
@@ -196,10 +199,11 @@ impl<'a> VersionEncoder<'a> {
         true
     }
 
-    /// Encodes extra inputs that affect the image but are excluded from the version hash, so that existing
-    /// images keep their versions.
+    /// Calls `encode` to write inputs that affect the image but are not part of the version hash. These
+    /// inputs go into a separate hash, because adding them to the version hash would change the versions of
+    /// existing images.
     ///
-    /// Read errors are ignored here and left for the build to report.
+    /// Read errors are ignored here. The build reports them later.
     pub fn extra_inputs(&mut self, encode: impl FnOnce(&mut VersionEncoder) -> Result<(), VersionHashError>) {
         let mut digest = VersionHasher::new();
         let (work, ids) = (self.work.clone(), self.ids);
@@ -254,8 +258,8 @@ impl<'a> VersionEncoder<'a> {
             .ok_or_else(|| VersionHashError::failed(format!("container {name:?} not found")))
     }
 
-    /// Returns the directory name and the root of the up-to-date image of the container `name`, or `NotReady`
-    /// if it is not built.
+    /// Returns the directory name and the open root directory of the up-to-date image of the container
+    /// `name`. Fails with `NotReady` if that image is not built.
     pub fn image(&self, name: &str) -> Result<(PathBuf, ConfinedRoot), VersionHashError> {
         let version = self.cache.version(self.project, self.storage, self.ids, name)?;
         let dir = self.storage.image_dir(name, &version.short());

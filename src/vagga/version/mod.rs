@@ -1,9 +1,9 @@
 //! Computes the version hash of a container: BLAKE2b-512 over the encoded build steps and the files that they
 //! read.
 //!
-//! The byte encoding must not change, because it makes images portable between implementations. A step is
-//! `COMMAND ␀ name ␀`, followed by `title ␀ value ␀` for each field. A list is `title ␀ element ␀ …`. Files
-//! contribute their raw contents.
+//! The byte encoding must not change, so that other implementations of vagga compute the same hashes and can
+//! use the same images. With `␀` as a NUL byte, a step is `COMMAND ␀ name ␀`, followed by `title ␀ value ␀`
+//! for each field. A list is `title ␀ element ␀ …`. Files contribute their raw contents.
 //!
 //! Hashing runs in the launcher, outside any namespace. File owners are translated to container IDs through
 //! the ID map.
@@ -118,9 +118,11 @@ pub fn version(
     Ok(digest.finish())
 }
 
-/// Computes the version hash, and also returns the hasher state before each step and after the last step.
+/// Computes the version hash of `container`. Also returns the state of the hasher before each build step and
+/// after the last step.
 ///
-/// These states name the build layers. If hashing fails, they end before the first step that is not ready.
+/// The layer cache uses these states to name its layers. If hashing fails, the list of states ends before the
+/// first step whose inputs are not available yet.
 pub fn version_by_steps(
     cache: &VersionCache,
     project: &VaggaProject,
@@ -134,7 +136,8 @@ pub fn version_by_steps(
     (encoded.map(|()| version), boundaries)
 }
 
-/// Returns the hasher state after adding `step` to `before`, using the current contents of the step's files.
+/// Continues hashing from the state `before` by adding `step`, and returns the new hasher state. The step's
+/// files are read as they are now.
 pub fn hash_next_step(
     project: &VaggaProject,
     storage: &ProjectStorage,

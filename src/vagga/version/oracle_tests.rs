@@ -17,7 +17,8 @@ fn corpus() -> Option<PathBuf> {
     Some(shared.join("corpus")).filter(|dir| dir.join("oracle.json").exists())
 }
 
-/// Returns our result in the format of `oracle.json`: the hash, or the exit code.
+/// Computes the version hash of `container`, and returns it in the format of `oracle.json`, which holds the
+/// results of the original vagga. The value is the hash on success, or the exit code on failure.
 fn actual_result(dir: &Path, container: &str) -> Value {
     let Ok(project) = config::load_project(dir, &|_| None) else {
         return serde_json::json!({ "exit": 126 });

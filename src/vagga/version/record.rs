@@ -1,5 +1,6 @@
-//! The file `.vagga/.versions`, which maps metadata stamps to version hashes so that a command does not have
-//! to reread its container's files.
+//! The file `.vagga/.versions`, which caches version hashes so that a command does not have to reread its
+//! container's files. Each record maps a stamp, which is a fingerprint of the files' metadata, to a version
+//! hash.
 //!
 //! The file has one record per line, with the newest last. All fields are hex digits:
 //!
@@ -7,8 +8,9 @@
 //! STAMP VERSION EXTRA CHECKSUM
 //! ```
 //!
-//! `MAX_CHUNK_METADATA_BYTES` is the hash of the extra inputs, or `-` if there are none. `CHECKSUM` covers the other fields. A
-//! damaged record is ignored, which only causes the files to be read again.
+//! `EXTRA` is the hash of the inputs that are excluded from the version hash, or `-` if there are none.
+//! `CHECKSUM` covers the other fields. A damaged record is ignored, which only causes the files to be read
+//! again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -73,7 +75,8 @@ impl VersionRecords {
     }
 }
 
-/// Appends a record, unless the files may have changed since the stamp was taken at `started`.
+/// Appends a record that maps `stamp` to the version `recorded`. `started` is the time at which the scan for
+/// `stamp` began. Nothing is recorded if the files may have changed since then.
 ///
 /// A write error is only logged, because the next run can read the files again.
 pub fn add(vagga_dir: &Path, stamp: &FileMetadataStamp, started: SystemTime, recorded: &RecordedVersion) {
@@ -88,7 +91,8 @@ fn try_add(
     started: SystemTime,
     recorded: &RecordedVersion,
 ) -> io::Result<()> {
-    // Fast path: the local clock already detects most files that changed too recently to trust.
+    // A file that changed very recently can change again without getting a new timestamp, so its metadata
+    // cannot be trusted. As a fast path, detect most such files with the local clock.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if stamp.latest_change.sec >= now.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64 {
         return Ok(());

@@ -11,8 +11,8 @@ pub trait VersionSink {
     fn item(&mut self, bytes: &[u8]);
     /// Receives an unframed chunk of a file's contents.
     fn contents(&mut self, bytes: &[u8]);
-    /// Receives an input that affects the image but is excluded from the version hash, so that existing
-    /// images keep their versions.
+    /// Receives an input that affects the image but is not part of the version hash. Adding such inputs to
+    /// the version hash would change the versions of existing images.
     fn extra_input(&mut self, _: &[u8]) {}
     /// Marks the start of a top-level build step, or the end of the last one.
     fn boundary(&mut self) {}
@@ -24,7 +24,8 @@ pub trait VersionSink {
     fn resume(&mut self, _: VersionHasher) {}
 }
 
-/// Incrementally computes a version hash and a separate hash of the extra inputs.
+/// Incrementally computes the version hash of a container. Inputs that affect the image but are excluded from
+/// the version hash go into a second, separate hash.
 #[derive(Clone)]
 pub struct VersionHasher {
     version: Blake2b512,

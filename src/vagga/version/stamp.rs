@@ -1,7 +1,9 @@
-//! Fingerprints a container's files by name, size, timestamps and inode number, without reading them.
+//! Computes stamps. A stamp is a fingerprint of the names, sizes, timestamps and inode numbers of a
+//! container's files, so computing it does not read the files.
 //!
-//! Equal stamps imply equal versions, with the same exception as in git's index: a file that was modified
-//! just before it was read may change again within one timestamp tick, so its stamp cannot be trusted.
+//! Equal stamps imply equal versions, with one exception that git's index has too. A file that was modified
+//! just before it was read may change again without getting a new timestamp. The stamp of such a file cannot
+//! be trusted.
 
 use std::cell::Cell;
 

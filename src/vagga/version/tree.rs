@@ -31,7 +31,8 @@ pub struct HashedFileTree<'a> {
     pub root: &'a ConfinedRoot,
     /// Path of the tree inside `root`.
     pub source: &'a Path,
-    /// The path that is hashed in place of `source`.
+    /// The path under which the tree appears in the hash input. It replaces the tree's real location,
+    /// `source`.
     pub hashed_path: PathBuf,
     /// The attributes to hash for each entry, in addition to its name and contents.
     pub attributes: HashedFileAttributes,

@@ -350,8 +350,9 @@ fn node_ruby_and_php_steps_match_vectors() {
     assert_eq!(f.version("x").unwrap().short(), "5abd5479");
 }
 
-/// The original vagga ignores lock files. They are hashed only if they exist, so other versions stay
-/// compatible.
+/// The original vagga does not include lock files such as `Gemfile.lock` in the version hash. This
+/// implementation hashes them only if they exist, so containers without lock files keep their original
+/// versions.
 #[test]
 fn lock_files_change_the_version() {
     let npm = Step::NpmDependencies(NpmDependencies {

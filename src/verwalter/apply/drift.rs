@@ -61,7 +61,8 @@ impl DriftDetector {
         self.next_check_at
     }
 
-    /// Checks the files if a check is due. Returns the roles that have a changed file with `correct-drift`.
+    /// Checks the rendered files for external changes, if a check is due. Returns the roles that must be
+    /// rendered again, because a changed file has the `correct-drift` option.
     pub fn check_if_due(&mut self, now: u64) -> Vec<String> {
         if self.next_check_at.is_none_or(|at| now < at) {
             return Vec::new();

@@ -12,7 +12,8 @@ use crate::verwalter::template::directory;
 
 /// Variables that can differ on every render and are therefore excluded from the fingerprint.
 const VOLATILE_VARIABLES: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
-/// Templates that use this variable depend on the whole schedule.
+/// Name of the template variable that holds the whole schedule. A template that mentions this name depends on
+/// every part of the schedule.
 const FULL_SCHEDULE_VARIABLE: &[u8] = b"full_schedule";
 
 /// The digest of a template directory, and whether its templates use the full schedule.

@@ -56,7 +56,8 @@ impl PendingImages {
         renderable
     }
 
-    /// Describes the image that `role` is waiting for, including the transfer progress.
+    /// Returns a description of the image that `role` is waiting for, including its transfer progress.
+    /// Returns `None` if the role is not waiting for an image.
     pub fn awaited_by(&self, role: &str) -> Option<String> {
         let image = self.waiting.get(role)?;
         let fraction = self.incomplete.get(image).copied().unwrap_or_default();

@@ -1,22 +1,22 @@
 //! Applies a schedule on this node. Each role is rendered by its own `verwalter_render` process. A few of
 //! these run at a time while the daemon's event loop continues.
 //!
-//! Running renders register their file descriptors with the loop's [`EpollPoller`], all under one token. The loop
-//! wakes up for that token and at `ScheduleApplier::deadline`, and calls `ScheduleApplier::advance` in every
-//! iteration. Nothing here blocks for longer than it takes to write a log line or a small file. `now` is
-//! always [`monotonic::millis`](crate::sys::monotonic::millis).
+//! Running renders register their file descriptors with the event loop's [`EpollPoller`], all under one
+//! token. The event loop must wake up for that token and at `ScheduleApplier::deadline`. It calls
+//! `ScheduleApplier::advance` in every iteration. Nothing here blocks for longer than it takes to write a log
+//! line or a small file. `now` is always [`monotonic::millis`](crate::sys::monotonic::millis).
 //!
 //! ```no_run
 //! use std::rc::Rc;
 //! use orchestration::sys::monotonic::millis;
-//! use orchestration::sys::poller::{Events, Poller};
+//! use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
 //! use orchestration::verwalter::apply::{ApplySettings, ScheduleApplier};
 //! use orchestration::verwalter::schedule::Schedule;
 //!
 //! # fn newest_schedule() -> Option<Rc<Schedule>> { None }
 //! # fn main() -> std::io::Result<()> {
 //! let settings = ApplySettings::new("alpha", "/etc/verwalter", "/var/log/verwalter", "/var/lib/verwalter");
-//! let (poller, mut events) = (Poller::new()?, Events::new());
+//! let (poller, mut events) = (EpollPoller::new()?, EpollEventBuffer::new());
 //! // Loads the roles that the previous daemon applied. 5 is the poller token.
 //! let mut applier = ScheduleApplier::new(settings, &poller, 5)?;
 //! loop {
@@ -136,7 +136,8 @@ pub struct ScheduleApplier {
     target: Option<TargetSchedule>,
     /// Whether the current schedule still has to be written to the deployment logs.
     has_unlogged_schedule: bool,
-    /// The IDs of unfinished deployments.
+    /// The IDs of the deployments that are still in progress. A deployment is a batch of role renders that
+    /// share one ID in the logs.
     open_deployments: BTreeSet<String>,
 }
 
@@ -188,8 +189,8 @@ impl ScheduleApplier {
         }
     }
 
-    /// Replaces the schedule to apply, like `set_schedule`, but with the roles that the query module has
-    /// selected.
+    /// Replaces the schedule to apply. The caller supplies this node's `roles`, which the operator's
+    /// `query.wasm` module has derived from the schedule. Otherwise the same as `set_schedule`.
     pub fn set_schedule_with_roles(
         &mut self,
         schedule: Rc<Schedule>,
@@ -216,8 +217,8 @@ impl ScheduleApplier {
         }
     }
 
-    /// Compares all roles with their current variables and templates, and queues the changed roles. This also
-    /// runs automatically one second after the last template change.
+    /// Queues a render of each role whose variables or templates have changed since its last render. This
+    /// function also runs automatically one second after the last template change.
     pub fn rescan(&mut self, now: u64) {
         let Some(order) = &mut self.target else {
             return;
@@ -239,8 +240,8 @@ impl ScheduleApplier {
         self.queue.set_goals(fingerprints, now);
     }
 
-    /// Returns two sets of variables for this node's roles: the scheduled variables and the ones actually in
-    /// use.
+    /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
+    /// this node. The second has the variables in use, which are older while a role waits for its image.
     pub fn roles(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
         self.target
             .as_ref()
@@ -261,11 +262,11 @@ impl ScheduleApplier {
         Ok(())
     }
 
-    /// Restores the most recent state of `role` that differs from the current state. The restored state stays
-    /// until the role's scheduled variables or templates change, or until the operator requests a render of
-    /// the role.
+    /// Renders `role` from its most recent earlier input that differs from the current input. The restored
+    /// input overrides the schedule. The override ends when the role's scheduled variables or templates
+    /// change, or when the operator requests a render of the role.
     ///
-    /// Fails if the role is not scheduled on this node or has no previous state.
+    /// Fails if the role is not scheduled on this node or has no earlier input.
     pub fn restore_previous(&mut self, role: &str, now: u64) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
         let order = self.target.as_ref().ok_or("there is no schedule yet")?;
@@ -331,12 +332,13 @@ impl ScheduleApplier {
         self.journal.error()
     }
 
-    /// Returns whether all roles match the schedule.
+    /// Returns whether every role on this node has been rendered or removed as the schedule requires.
     pub fn is_settled(&self) -> bool {
         self.unapplied().next().is_none()
     }
 
-    /// Returns the roles that do not match the schedule yet. A role may appear twice.
+    /// Returns the roles that have not yet been rendered or removed as the schedule requires. A role may
+    /// appear twice.
     pub fn unapplied(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
         let busy = roles.filter(|(_, role)| !matches!(role.state(), RoleRenderState::Applied));
@@ -354,7 +356,8 @@ impl ScheduleApplier {
         status::role_statuses(self, now)
     }
 
-    /// Opens a deployment that covers all roles that are due.
+    /// Starts a new deployment, which is a batch of renders with one ID in the logs. The deployment includes
+    /// every role that is due to be rendered or removed.
     fn begin_deployment(&mut self, now: u64) {
         let Some(order) = &self.target else {
             return;
@@ -389,14 +392,16 @@ impl ScheduleApplier {
     fn start(&mut self, role: &str, goal: &RoleGoal, now: u64) {
         let is_removal = *goal == RoleGoal::Removed;
         if is_removal && !self.records.contains(role) {
-            // The operator has deleted the role's record, which skips the cleanup.
+            // The operator has deleted the role's on-disk record. The role then counts as removed, and its
+            // cleanup commands do not run.
             return self.finish_role(role, Ok(()), now);
         }
         match self.spawn_task(role, is_removal, now) {
             Ok(task) => {
                 self.drift.unwatch(role);
                 if is_removal {
-                    // Record the current drift, so that later changes can be attributed to this removal.
+                    // Check the rendered files for changes now. Any change that is found after this role's
+                    // removal can then be attributed to the removal.
                     self.drift.check_now();
                 }
                 self.tasks.insert(role.to_string(), task);
@@ -532,9 +537,10 @@ impl ScheduleApplier {
         }
     }
 
-    /// Renders the roles whose files were changed by the removal of the role `removed`. This happens when a
-    /// role is renamed: both names use the same files, and the old name is removed after the new one is
-    /// rendered.
+    /// Renders the remaining roles again if the removal of the role `removed` has changed their files.
+    ///
+    /// This happens when a role is renamed. Both names use the same files, and the old name is removed after
+    /// the new name is rendered.
     fn repair_after_removal(&mut self, removed: &str, now: u64) {
         for role in self.drift.check_now() {
             log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
@@ -550,8 +556,8 @@ impl ScheduleApplier {
         self.queue.finish(role, result, now);
     }
 
-    /// Updates the on-disk record of `role` after a render or removal, so that the record covers every file
-    /// that may exist.
+    /// Updates the on-disk record of `role` after a render or removal. The record is needed to remove the
+    /// role later, so it must exist as long as any file of the role may exist.
     fn update_records(
         &mut self,
         role: &str,

@@ -1,7 +1,8 @@
-//! Adds the names of a role's `once` daemons to its variables.
+//! Adds the names of a role's `once` daemons to its variables. A `once` daemon must never run on two nodes at
+//! the same time.
 //!
-//! The renderer passes the names to `lithos_switch`, and lithos then does not start these daemons after
-//! a boot until the role has been rendered again. They may have moved while the node was off.
+//! The renderer passes the names to `lithos_switch`. After a reboot, lithos does not start these daemons
+//! until the role has been rendered again, because they may have moved to another node in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use serde_json::{Map, Value};
 use super::RoleVariables;
 use crate::verwalter::render::ONCE_DAEMONS;
 
-/// Sets the variable in each role that runs a `once` daemon on this node, and removes it from all others.
+/// Sets the `once_daemons` variable of each role to the role's `once` daemons (daemons that must never run
+/// twice) on this node. Removes the variable from roles that have no such daemon.
 pub fn mark(roles: &mut BTreeMap<String, RoleVariables>, schedule: &Map<String, Value>) {
     for variables in roles.values_mut() {
         variables.remove(ONCE_DAEMONS);
@@ -27,9 +29,10 @@ pub fn mark(roles: &mut BTreeMap<String, RoleVariables>, schedule: &Map<String, 
     }
 }
 
-/// Removes the `once` daemons that have left this node from a role's previous variables. A role that waits
-/// for an image is rendered from its previous variables, and that render must not start a second copy of such
-/// a daemon.
+/// Removes from a role's `previous` variables the `once` daemons that are no longer scheduled on this node.
+///
+/// A role that waits for an image is rendered from its previous variables. That render must not start a
+/// second copy of a daemon that has moved to another node.
 pub fn remove_departed(previous: &mut RoleVariables, scheduled: &RoleVariables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
     let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {

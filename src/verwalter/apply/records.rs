@@ -93,8 +93,9 @@ pub struct RoleStateSnapshot {
 /// An earlier state of a role that the operator has restored. It overrides the schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoredRoleState {
-    /// The fingerprint of the scheduled state that is overridden. The override ends when that fingerprint
-    /// changes.
+    /// The fingerprint (a digest of variables and templates) that the schedule gave the role when the
+    /// operator restored the earlier state. Once the schedule gives the role a different fingerprint, the
+    /// role follows the schedule again.
     pub against: String,
     /// The render input of the restored state.
     pub source: RoleStateSnapshot,
@@ -105,9 +106,10 @@ pub struct RestoredRoleState {
 pub struct RoleStateHistory {
     /// The most recently applied state.
     pub last: Option<RoleStateSnapshot>,
-    /// The most recent applied state that differs from `last`.
+    /// The last state that was applied before the most recent one and that differs from it. A restore returns
+    /// to this state.
     pub before: Option<RoleStateSnapshot>,
-    /// The state that the operator has restored.
+    /// An earlier state that the operator has restored, and that overrides the schedule.
     pub hold: Option<RestoredRoleState>,
 }
 
@@ -175,8 +177,8 @@ impl RoleHistoryStore {
     pub fn begin_render(&self, role: &str) -> bool {
         let file = self.file(role, "unfinished");
         let unfinished = file.exists();
-        // If the disk is full, the only consequence is that conditions may be treated as unchanged after a
-        // failure.
+        // Ignore a write error, such as a full disk. Without this marker file, the only risk is that the
+        // render after a failed render skips its `!Condition` commands.
         let _ = fs::write(file, "");
         unfinished
     }

@@ -18,8 +18,8 @@ use crate::verwalter::render::report::WrittenFile;
 
 /// The program name of the renderer.
 const RENDERER_NAME: &str = "verwalter_render";
-/// Time that a renderer gets after its time limit to stop its commands and exit. It then receives SIGTERM,
-/// and SIGKILL after the same time again.
+/// Extra time that a renderer gets after its time limit, to stop its commands and exit. The renderer then
+/// receives SIGTERM. If it is still running after a second period of this length, it receives SIGKILL.
 const KILL_GRACE_PERIOD_MS: u64 = 5_000;
 /// Interval for checking whether the renderer has exited, on systems without pidfd support.
 const EXIT_POLL_INTERVAL_MS: u64 = 100;
@@ -146,7 +146,8 @@ impl RendererProcess {
         }
     }
 
-    /// Returns the written files or the failure if the process has exited.
+    /// Returns `None` while the renderer is running. Once it has exited, returns the files that it wrote, or
+    /// its failure.
     ///
     /// A renderer that exceeds its time limit receives SIGTERM, which also stops its commands, and later
     /// SIGKILL.
@@ -187,7 +188,8 @@ impl RendererProcess {
 
     fn result(&mut self, status: ExitStatus) -> Result<Vec<WrittenFile>, RenderFailure> {
         if status.success() {
-            // Output that is not a valid report comes from a different program, so its files are unknown.
+            // If the output is not a valid report, the renderer was replaced by a different program. The
+            // files that it wrote are then unknown.
             return Ok(
                 serde_json::from_slice(&read_captured(&mut self.report, MAX_REPORT_BYTES))
                     .unwrap_or_default(),

@@ -14,7 +14,8 @@ use super::RoleVariables;
 pub struct RoleInputSelector {
     history: RoleHistoryStore,
     restored: BTreeMap<String, RestoredRoleState>,
-    /// The fingerprint of each role according to the schedule, ignoring restored states.
+    /// The digest of each role's scheduled variables and templates. An earlier state that the operator has
+    /// restored does not affect this digest.
     fingerprints: BTreeMap<String, RoleFingerprint>,
 }
 
@@ -30,8 +31,11 @@ impl RoleInputSelector {
         })
     }
 
-    /// Returns the fingerprint of each role's render input for the schedule with `schedule_hash`. A restored
-    /// state is dropped if the role's scheduled variables or templates have changed.
+    /// Returns, by role name, a digest of the input from which each role is to be rendered. `schedule_hash`
+    /// identifies the current schedule.
+    ///
+    /// If the operator has restored an earlier state of a role, that state is dropped when the role's
+    /// scheduled variables or templates have changed.
     pub fn update_fingerprints(
         &mut self,
         roles: &BTreeMap<String, RoleVariables>,

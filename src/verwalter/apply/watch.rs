@@ -10,7 +10,8 @@ use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollPoller, PollInterest};
 use crate::verwalter::template::directory;
 
-/// Files are written one after another, so a rescan waits until nothing has changed for this long.
+/// Time without further template changes after which the templates are rescanned. The delay is needed because
+/// an update writes its files one after another.
 const DEBOUNCE_MS: u64 = 1_000;
 /// Maximum delay between the first change and the rescan, even if changes continue.
 const MAX_DEBOUNCE_MS: u64 = 10_000;
@@ -55,7 +56,8 @@ impl TemplateWatch {
     }
 
     fn watch(&self, root: &Path, templates: &BTreeSet<&str>) -> io::Result<InotifyWatcher> {
-        // A `InotifyWatcher` that is created from a descriptor also reports changes of file contents.
+        // Recreate the watcher from its file descriptor, because only an `InotifyWatcher` that is created
+        // this way also reports changes of file contents.
         let watch = InotifyWatcher::from(InotifyWatcher::new()?.as_fd().try_clone_to_owned()?);
         let mut dirs = BTreeSet::from([root.to_path_buf()]);
         for template in templates.iter().filter_map(|t| normalize_relative(Path::new(t))) {
@@ -98,8 +100,8 @@ impl TemplateWatch {
     }
 }
 
-/// Returns whether `error` means that the directory does not exist. An unreadable directory, in contrast, may
-/// have subdirectories.
+/// Returns whether `error` means that a directory does not exist. This differs from an unreadable directory,
+/// which may have subdirectories that need watching.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR))
 }

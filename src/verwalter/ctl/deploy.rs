@@ -36,7 +36,7 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<i32
         .map(|text| resolve_addresses(text))
         .collect();
     deployment.addresses = resolved.iter().flatten().flatten().copied().collect();
-    // A name that does not resolve is only an error if no other name resolves.
+    // A hostname that cannot be resolved is ignored, unless none of the given hostnames can be resolved.
     match resolved
         .into_iter()
         .find_map(Result::err)

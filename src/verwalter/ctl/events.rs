@@ -6,7 +6,7 @@ use super::{print_value, VerwalterClient};
 use crate::sys::calendar::UtcDateTime;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
-/// Number of recent events that are shown with a role.
+/// Number of recent cluster events that are printed with the details of a role.
 const RECENT_EVENT_COUNT: usize = 5;
 
 /// Prints all events, or only the events that contain `word`.
@@ -24,8 +24,8 @@ pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) ->
     print_value(is_json, &events, format_events)
 }
 
-/// Formats the latest events that mention `role`, which explain its current placement. Returns an empty
-/// string if the client is not allowed to read events.
+/// Formats the latest cluster events that mention `role`. These events explain why the role runs on its
+/// current nodes. Returns an empty string if the client is not allowed to read events.
 pub fn recent_for_role(client: &mut VerwalterClient, role: &str) -> String {
     let all = client.get("/v1/events").unwrap_or_default();
     let is_match = |event: &&Value| has_word(event["text"].as_str().unwrap_or_default(), role);

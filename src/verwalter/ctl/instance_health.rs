@@ -62,8 +62,9 @@ pub fn problem_lines(role: &str, node: &str, on_node: &Value) -> Vec<String> {
     lines
 }
 
-/// Adds the latest log lines to each role that has unhealthy instances. Nodes that do not return the log are
-/// skipped, because a cluster with a key only serves logs to clients that have the key.
+/// Adds the latest log lines to each role in `roles` that has unhealthy instances. A node that does not
+/// return its log is skipped without an error. This is expected if the cluster has a key and the client does
+/// not.
 pub fn add_logs(client: &mut VerwalterClient, roles: &mut Value) {
     let mut calls = Vec::new();
     let mut targets = Vec::new();

@@ -33,7 +33,7 @@ pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> 
         }
         thread::sleep(POLL_INTERVAL);
         let more = fetch_range(client, &path, &format!("bytes={size}-"))?;
-        // A smaller size means that a new log file has started.
+        // If the log has become smaller, it was rotated. Continue from the start of the new file.
         (text, size) = match more {
             Some((_, new)) if new < size => (Vec::new(), 0),
             Some(more) => more,

@@ -282,8 +282,8 @@ fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result
     if !response.is_null() {
         return print_value(true, &response, |_| String::new());
     }
-    // A custom scheduler may ignore an action or have nothing to do for it. The client cannot distinguish the
-    // two cases.
+    // An unchanged schedule can mean that a custom scheduler ignored the action, or that the action required
+    // no change. The client cannot distinguish the two cases.
     if before.is_some() && schedule_hash(client) == before {
         print_stderr(
             "note: the scheduler received the action, but the schedule did not change; either nothing \

@@ -16,7 +16,8 @@ use crate::verwalter::schedule::rollout::RolloutState;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive failed polls that are tolerated. A leader election takes less time than this.
 const MAX_FAILED_POLLS: u32 = 30;
-/// A node with errors may never apply its whole schedule. The drain stops waiting for it after this many polls.
+/// Number of polls after which `drain` stops waiting for a node with errors to apply its schedule. Such a
+/// node may never apply its whole schedule.
 const MAX_POLLS_WITH_ERRORS: u32 = 30;
 
 /// The arguments of the `drain` command.

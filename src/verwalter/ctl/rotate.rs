@@ -22,7 +22,9 @@ struct ShellSafeNode {
     id: String,
 }
 
-/// Writes the new key to `FILE.new` and prints the commands. The nodes in `lost` do not receive the new key.
+/// Generates a new cluster key and prints the commands that distribute it. The key is written next to the
+/// current key file, with the suffix `.new`. `lost` names the nodes that must not receive the new key, for
+/// example because they are compromised.
 pub fn run(
     client: &mut VerwalterClient,
     parsed: &ParsedArgs<VerwalterCtlOption>,
@@ -45,8 +47,8 @@ pub fn run(
     Ok(0)
 }
 
-/// Splits `peers` into the lost nodes, which `names` lists, and the remaining nodes. Fails if a name matches
-/// no peer.
+/// Splits `peers` into two lists: the nodes that `names` lists as lost, which must not receive the new key,
+/// and the remaining nodes. Fails if a name matches no peer.
 fn partition_peers(
     peers: &[Value],
     names: &[&str],
@@ -63,7 +65,8 @@ fn partition_peers(
     }
     let is_lost = |peer: &&Value| names.iter().any(|name| has_name(peer, name));
     let (lost, others): (Vec<&Value>, Vec<&Value>) = peers.iter().partition(is_lost);
-    // A lost node's name only appears in a shell comment, so an unsafe name must not block the key rotation.
+    // The name of a lost node appears only in a comment of the generated script. A name with shell
+    // metacharacters must therefore not block the key rotation.
     let by_id = |status: &Value| {
         shell_safe_node(status)
             .or_else(|_| shell_safe_node(&json!({ "hostname": status["id"], "id": status["id"] })))

@@ -119,7 +119,8 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
         cluster_name,
         networks: inherited,
     } = contacted?;
-    // The cluster ignores a node outside its networks, regardless of that node's own options.
+    // Check that this node has an address in the cluster's networks as well as in the requested networks. The
+    // cluster would otherwise ignore this node, regardless of its own options.
     network::advertised_address(&inherited)?;
     network::advertised_address(&requested)?;
     let networks = if requested.is_empty() {
@@ -198,8 +199,8 @@ struct JoinContact {
     networks: Vec<IpSubnet>,
 }
 
-/// Fetches the cluster's settings from the node at `distribution_address`. The address must be within the
-/// `requested` networks and within the networks that the node reports.
+/// Fetches the cluster's settings from the existing node at `distribution_address`. Fails unless that address
+/// is in the `requested` networks (from `--network`) and in the networks that the cluster uses.
 fn contact(
     remote: &mut DaemonApiClient,
     key: &ClusterKey,
@@ -246,8 +247,8 @@ fn contact(
     })
 }
 
-/// Fetches the other node's welcome message and verifies its MAC. The message must be authentic, because it
-/// determines who may deploy to this node.
+/// Fetches the settings for joining the cluster from an existing node, and verifies their MAC. The settings
+/// must be authentic, because they determine who may deploy to this node.
 fn fetch_welcome(
     remote: &mut DaemonApiClient,
     key: &ClusterKey,

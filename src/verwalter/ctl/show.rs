@@ -51,7 +51,8 @@ fn single_line(text: &str) -> String {
     sanitize_for_terminal(&lines.join("; "))
 }
 
-/// Returns whether a role is applied on its node, with no error, drift, pending image or restored state.
+/// Returns whether a role is applied on its node without any complication. Complications are an error,
+/// externally changed files, an image that is still being transferred, and a restored earlier state.
 fn is_cleanly_applied(role: &Value) -> bool {
     RenderState::from_status(role) == Some(RenderState::Applied)
         && role["error"].is_null()
@@ -201,8 +202,8 @@ pub fn roles_text(roles: &Value) -> String {
         .max()
         .unwrap_or_default()
         .max(7);
-    // APPLIED and READY share the last column with the problem texts, which can be wider than all other
-    // columns.
+    // The APPLIED and READY values are formatted together as the table's last column. That column also holds
+    // the problem texts, which can be wider than all other columns.
     let both = |[applied, ready]: [&str; 2]| format!("{applied:width$}  {ready}").trim_end().to_string();
     let has_ready_counts = counts.iter().any(|[_, ready]| !ready.is_empty());
     let mut lines = vec![[

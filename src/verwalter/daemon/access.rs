@@ -41,7 +41,8 @@ const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
     &["upgrades", "*", "why"],
 ];
 
-/// Status errors that can quote the operator's files or the output of the operator's code.
+/// The kinds of status errors whose messages are hidden from unauthenticated clients. These messages can
+/// quote the operator's files or the output of the operator's code.
 const SENSITIVE_ERRORS: [DaemonErrorSubject; 4] = [
     DaemonErrorSubject::Query,
     DaemonErrorSubject::Runtime,
@@ -127,9 +128,11 @@ pub fn check_secret_access(
     })
 }
 
-/// Returns whether the client may receive the unredacted `schedule`.
+/// Returns whether the client may receive the complete `schedule`, including variables that can contain
+/// secrets.
 ///
-/// Fails with a 409 response if a peer's token is for a different schedule or was made with a different key.
+/// Other nodes authenticate with a token for a specific schedule. Fails with a 409 response if the token is
+/// for a different schedule or was made with a different cluster key.
 pub fn may_read_full_schedule(
     daemon: &VerwalterDaemon,
     client: HttpConnectionId,
@@ -208,9 +211,9 @@ fn select_paths(object: &Map<String, Value>, paths: &[&[&str]]) -> Value {
     Value::Object(selected.collect())
 }
 
-/// Returns a warning if only one of verwalter and cantal has the cluster key on this node.
+/// Returns a warning if, on this node, verwalter has the cluster key and cantal does not, or the reverse.
 ///
-/// An attacker could then control the cluster through the daemon without a key.
+/// An attacker could then control the cluster through whichever daemon has no key.
 pub fn missing_key_warning(daemon: &VerwalterDaemon) -> Option<String> {
     let has_key = !daemon.options.keys.all().is_empty();
     match (has_key, daemon.network.agent_has_key()?) {

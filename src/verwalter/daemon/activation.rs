@@ -8,13 +8,14 @@ use super::scheduling::SchedulerDriver;
 use crate::verwalter::apply::{RenderState, RoleStatus};
 use crate::verwalter::distribution::ipc::ConfigActivationReport;
 
-/// Delay before the first report, so that the event loop has read the inotify events caused by the
-/// installation.
+/// Delay between installing a configuration and first reporting its effects. The event loop needs this time
+/// to read the inotify events that the installation caused.
 const FIRST_REPORT_DELAY_MS: u64 = 100;
-/// Time after an installation at which reporting stops, because every changed report is sent to all nodes.
+/// Time for which the effects of a newly installed configuration are reported. The time is limited because
+/// every change of the report is sent to all nodes.
 const REPORT_PERIOD_MS: u64 = 300_000;
-/// Number of failures after which a role is reported. A role can fail once if the new schedule reaches its
-/// node before the new files.
+/// Number of consecutive render failures after which a role is reported as broken by the new configuration. A
+/// single failure is normal if the new schedule reaches a node before the new files do.
 const FAILURES_TO_REPORT: u32 = 2;
 
 /// Tracks the effects of the configuration that this node installed most recently.
@@ -23,7 +24,8 @@ pub struct InstalledConfiguration {
     installed_at: u64,
     /// Roles that were already failing for other reasons when the configuration was installed.
     already_failing: BTreeSet<String>,
-    /// Roles that a configuration has broken. Deploying again must not turn their failures into warnings.
+    /// Roles that started to fail because of this or an earlier configuration. A repeated deployment must
+    /// still report them as failures, and not as warnings about roles that were already failing.
     broken_roles: BTreeSet<String>,
 }
 
@@ -52,7 +54,7 @@ impl InstalledConfiguration {
         }
     }
 
-    /// Returns whether the first report is still pending.
+    /// Returns whether the configuration was installed too recently to report its effects.
     pub fn is_new(&self, now: u64) -> bool {
         now < self.installed_at + FIRST_REPORT_DELAY_MS
     }

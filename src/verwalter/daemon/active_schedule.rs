@@ -18,8 +18,8 @@ use crate::verwalter::schedule::{backup, disk, Schedule};
 
 /// Delay before retrying to save a schedule.
 const SAVE_RETRY_INTERVAL_MS: u64 = 5000;
-/// Delay before retrying a schedule for which `query.wasm` returned no roles. The module may have been
-/// replaced by then.
+/// Delay before `query.wasm` is called again after it failed to derive the roles from a schedule. The
+/// operator may have replaced the module by then.
 const QUERY_RETRY_INTERVAL_MS: u64 = 30_000;
 
 /// Applies schedules on this node.
@@ -30,10 +30,11 @@ pub struct ActiveScheduleManager {
     dry_run: bool,
     /// Hash of the active schedule.
     hash: Option<String>,
-    /// A schedule, with its scheduler log, that waits for the next iteration of the event loop. Parsing and
-    /// saving several megabytes in one iteration would delay a heartbeat.
+    /// A new schedule and its scheduler log, which are applied in the next iteration of the event loop. The
+    /// work is split because parsing and saving several megabytes in one iteration would delay a heartbeat.
     pending: Option<(Rc<Schedule>, Option<String>)>,
-    /// Whether the set of locally complete images is known. No new schedule is applied before that.
+    /// Whether the daemon has learned which images are complete on this node. No new schedule is applied
+    /// until then.
     has_image_status: bool,
     unsaved: Option<UnsavedSchedule>,
     query_module: QueryModule,
@@ -188,8 +189,8 @@ impl ActiveScheduleManager {
         }
     }
 
-    /// Updates the fraction of each deployed image that each node has, indexed by image and node. `None`
-    /// means that it is not known yet.
+    /// Stores the transfer progress of the deployed images: the fraction that each node has received, indexed
+    /// by image and node. `None` means that the progress is not known yet.
     pub fn set_images(&mut self, images: Option<&BTreeMap<String, BTreeMap<String, f64>>>, now: u64) {
         self.has_image_status = images.is_some();
         let entries = images.into_iter().flatten();
@@ -204,8 +205,8 @@ impl ActiveScheduleManager {
         );
     }
 
-    /// Returns the variables of this node's roles twice: as scheduled, and as currently applied while images
-    /// are still missing.
+    /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
+    /// this node. The second has the variables in use, which are older while a role waits for its image.
     pub fn variables(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
         self.apply.roles()
     }
@@ -318,8 +319,8 @@ impl ActiveScheduleManager {
             && self.query_retry_at.is_none()
     }
 
-    /// Returns the hash of the schedule that `status` describes, or `None` while a new schedule or new
-    /// templates are being read.
+    /// Returns the hash of the schedule that the current role statuses refer to. Returns `None` while a new
+    /// schedule or new templates are being read.
     pub fn current_schedule(&self) -> Option<&str> {
         let is_reading = self.pending.is_some()
             || self.query_module.is_finding_roles()

@@ -49,7 +49,8 @@ pub fn handle_request(
     }
 }
 
-/// Computes the response to `request`, or `None` if it will be sent later. An error is also a response.
+/// Computes the response to `request`. Returns `Ok(None)` if the response will be sent later. An `Err` holds
+/// an error response for the client.
 fn respond(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
@@ -93,7 +94,8 @@ fn respond(
     }
 }
 
-/// Handles the routes that `route_value` does not cover.
+/// Handles the routes that need their own response logic. Routes that simply return a JSON value are handled
+/// by `route_value`.
 fn dispatch(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
@@ -224,7 +226,8 @@ fn custom_frontend(daemon: &VerwalterDaemon, request: &HttpRequest, has_route: b
     frontend::serve(config, request).or_else(|| Some(frontend::index(config, default_frontend?)))
 }
 
-/// Returns the result of a route that can be rendered in any output format, or `None` for other routes.
+/// Returns the JSON value for a route that simply returns data, which the caller can convert to any output
+/// format. Returns `None` for all other routes.
 fn route_value(
     daemon: &VerwalterDaemon,
     route: VerwalterEndpoint,
@@ -371,7 +374,8 @@ fn relay(
     }
 }
 
-/// Builds the request for another node's status. It is authenticated only if the client may read secrets.
+/// Builds the request that fetches the status of the node `hostname` on behalf of a client. The request is
+/// authenticated with the cluster key only if that client may read secrets.
 fn peer_status_request(
     daemon: &VerwalterDaemon,
     hostname: &str,

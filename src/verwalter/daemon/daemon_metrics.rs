@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::daemon::metric_files::CANTAL_PATH;
 use crate::metrics::{schedule, MetricDefinition, MetricsWriter};
 
-/// Index in the metric files. The following constants are indexes too.
+/// Index of the counter of operator actions in the daemon's metric files.
 const ACTIONS_INDEX: usize = 0;
 const TOTAL_ERRORS_INDEX: usize = 1;
 const TOTAL_FAILURES_INDEX: usize = 2;
@@ -24,7 +24,7 @@ const STATES: [&str; 3] = [
 #[derive(Debug)]
 pub struct VerwalterDaemonMetrics {
     writer: Option<MetricsWriter>,
-    /// The published texts, in the order of [`STATES`].
+    /// The last published text of each state metric, in the order of [`STATES`].
     states: [Option<String>; STATES.len()],
 }
 
@@ -58,8 +58,9 @@ impl VerwalterDaemonMetrics {
         }
     }
 
-    /// Publishes why the schedule is not applied: roles have failed, the scheduler is failing, or rendering
-    /// is still in progress. `now` is in milliseconds since the Unix epoch.
+    /// Publishes a metric with the reason why the schedule is not fully applied: roles have failed, the
+    /// scheduler is failing, or rendering is still in progress. `now` is in milliseconds since the Unix
+    /// epoch.
     pub fn set_schedule_state(
         &mut self,
         failed: &[&str],
@@ -76,7 +77,8 @@ impl VerwalterDaemonMetrics {
         self.set_state(schedule::STATE_METRIC, text, now);
     }
 
-    /// Publishes one of [`STATES`]. An empty text means that nothing is wrong. `now` is in milliseconds since the epoch.
+    /// Publishes `text` as the value of the state metric `name`, which must be listed in [`STATES`]. An empty
+    /// text means that there is no problem. `now` is in milliseconds since the Unix epoch.
     pub fn set_state(&mut self, name: &str, text: String, now: u64) {
         let index = STATES.iter().position(|state| *state == name);
         let (Some(writer), Some(index)) = (&self.writer, index) else {
@@ -98,8 +100,8 @@ impl VerwalterDaemonMetrics {
         self.add(ACTIONS_INDEX, 1);
     }
 
-    /// Publishes the current numbers of daemon errors, failed roles and peers. Increases are also added to
-    /// the totals.
+    /// Publishes the current numbers of daemon errors, failed roles and peers. If the number of errors or of
+    /// failed roles has grown, the increase is also added to the corresponding cumulative counter.
     pub fn set_counts(&self, errors: usize, failing: usize, peers: usize) {
         for (current, total, count) in [
             (CURRENT_ERRORS_INDEX, TOTAL_ERRORS_INDEX, errors),

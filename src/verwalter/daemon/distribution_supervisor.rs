@@ -42,8 +42,8 @@ const FIRST_REPORT_TIMEOUT_MS: u64 = 10_000;
 /// Minimum interval between updates to the distribution process. The leader of a large cluster runs its event
 /// loop thousands of times per second.
 const UPDATE_INTERVAL_MS: u64 = 100;
-/// A deployment succeeds only after each new instance has run this long. Applications often crash
-/// at the end of their startup, long after a process without a readiness check counts as ready.
+/// Time for which each new instance must run before a deployment counts as successful. Without a readiness
+/// check, a process counts as ready immediately, but applications often crash at the end of their startup.
 const OBSERVATION_MILLIS: u64 = 20_000;
 /// Maximum number of lines of a role's error message that are reported.
 const MAX_ERROR_LINES: usize = 4;
@@ -103,8 +103,8 @@ impl DistributionSupervisor {
         }
     }
 
-    /// Starts or stops the process depending on `accept.yaml`, and detects changes to its rules. Must be
-    /// called periodically.
+    /// Starts the distribution process if `accept.yaml` exists, and stops it otherwise. Also detects changes
+    /// to the deployment rules. Must be called periodically.
     pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: u64) {
         if options.dry_run || !options.config.join(ACCEPT_FILE).exists() {
             (self.process, self.error, self.files_revision) = (None, None, 0);
@@ -265,7 +265,8 @@ impl DistributionSupervisor {
         entries.collect()
     }
 
-    /// Like `images`, but returns `None` while a newly started process has yet to send its first report.
+    /// Returns the fraction of each image that each node has, indexed by image name and node name. Returns
+    /// `None` while a newly started distribution process has not sent its first report.
     pub fn images_if_reported(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
         let awaits_report = |running: &DistributionChild| {
             !running.has_reported && now < running.started_at + FIRST_REPORT_TIMEOUT_MS
@@ -306,7 +307,8 @@ impl DistributionSupervisor {
             ))
     }
 
-    /// Returns a warning if release variables are withheld from the scheduler.
+    /// Returns a warning if some variables of a release are not passed to the scheduler, because a deploy key
+    /// may not set them.
     pub fn release_warning(&self) -> Option<String> {
         let releases = &self.report.restricted_releases;
         (!releases.is_empty()).then(|| releases.join("; "))
@@ -385,7 +387,7 @@ fn collect_inputs(
             .collect(),
         needed_images: needed,
         roles,
-        // `/v1/status` has a warning for each state that cannot be decoded.
+        // Skip rollout states that cannot be decoded. `/v1/status` has a warning for each of them.
         rollouts: rollouts
             .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
             .collect(),
@@ -432,8 +434,9 @@ fn role_state(
     }
 }
 
-/// Marks a running role whose instances have not yet run for [`OBSERVATION_MILLIS`]. An instance that
-/// has failed within that time makes the role count as starting again.
+/// Sets `role.is_observed` if an instance of the role has run for less than [`OBSERVATION_MILLIS`], and is
+/// therefore not yet considered stable. If such an instance has also been restarted after a failure, a
+/// running role is reported as starting.
 fn observe(
     role: &mut RoleImageUsage,
     daemons: Option<&BTreeMap<String, Vec<ServiceInstanceStatus>>>,

@@ -153,7 +153,8 @@ pub struct VerwalterDaemonOptions {
     pub zone: String,
     /// All host names that browsers may use to reach this node.
     pub all_names: Vec<String>,
-    /// The URL path prefix that a reverse proxy leaves on requests. May be empty.
+    /// The URL path prefix under which a reverse proxy serves this daemon, if the proxy does not strip that
+    /// prefix from requests. May be empty.
     pub proxy_path: String,
     /// The address of the local cantal agent, which provides the node list.
     pub cantal: SocketAddr,

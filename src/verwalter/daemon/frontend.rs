@@ -71,8 +71,8 @@ fn file_response(mime_type: &str, file: File) -> io::Result<HttpResponse> {
 
 /// Builds a Content Security Policy that allows WebAssembly, fonts, styles and the inline scripts of `page`.
 ///
-/// Scripts that are injected later, for example through a name or a log line, are blocked because they could
-/// steal the login token.
+/// The policy blocks scripts that an attacker injects later, for example through a name or a log line. Such
+/// scripts could steal the login token.
 fn content_security_policy(page: &str) -> String {
     // Normalize line endings as browsers do before they hash a script.
     let page = page.replace("\r\n", "\n").replace('\r', "\n");

@@ -19,8 +19,8 @@ pub struct ClusterHistory {
     leader: Option<String>,
     /// Time since which the cluster has had no leader, in monotonic milliseconds.
     leaderless_since: Option<u64>,
-    /// The node and description of each current problem, indexed by subject. Descriptions exclude counters
-    /// that keep changing.
+    /// The current cluster problems, indexed by subject. Each value is the affected node and a description.
+    /// The descriptions leave out counters that keep changing, so that one problem is recorded only once.
     problems: BTreeMap<String, (String, String)>,
     schedule: String,
     error: Option<String>,
@@ -72,7 +72,8 @@ impl ClusterHistory {
             self.schedule.clone_from(&schedule.stamp().hash);
             let changes = schedule.data().get("changes").and_then(Value::as_array);
             for change in changes.into_iter().flatten().filter_map(Value::as_str) {
-                // Use the schedule's timestamp, so that all nodes record an identical event, and only once.
+                // Use the schedule's timestamp as the time of the event. All nodes then record an identical
+                // event, and the log can discard duplicates.
                 self.add(schedule.stamp().timestamp, change);
             }
         }

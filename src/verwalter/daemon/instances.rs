@@ -28,8 +28,8 @@ const SCAN_INTERVAL_MS: u64 = 2300;
 const FETCH_RETRY_INTERVAL_MS: u64 = 500;
 /// Maximum number of report requests that are started at once.
 const MAX_FETCHES_PER_TURN: usize = 20;
-/// Delay per cluster member between two reports that the leader publishes. It limits the load in a large
-/// cluster, where all followers fetch each report at once.
+/// Minimum interval between two health reports of the leader, per node in the cluster. All followers fetch
+/// each report at once, so a larger cluster needs a longer interval to limit the load.
 const PUBLISH_DELAY_PER_NODE_MS: u64 = 5;
 /// Time that a new leader allows for collecting the reports of all followers.
 const NEW_LEADER_GRACE_PERIOD_MS: u64 = 5000;
@@ -40,12 +40,12 @@ const MAX_REPORTED_PROBLEMS: usize = 100;
 /// Timeout for fetching a peer's health report.
 const FETCH_TIMEOUT_MS: u64 = 3000;
 
-/// Time that lithos gets to stop an unscheduled instance, or to report it as stopping, before the instance
-/// counts as an error.
+/// Time for which an instance may keep running on a node where it is no longer scheduled, before that counts
+/// as an error. Within this time, lithos must stop the instance or report it as stopping.
 const UNSCHEDULED_GRACE_PERIOD_MS: u64 = 10_000;
 
-/// Per-role progress is published only when a schedule takes longer than this to apply. Otherwise
-/// the leader would fetch two more reports from every node for every schedule.
+/// Time that a node may take to apply a schedule before it starts publishing which roles are still unapplied.
+/// Without this delay, the leader would fetch two more reports from every node for every schedule.
 const SLOW_APPLY_MILLIS: u64 = 1000;
 
 /// Tracks the health of service instances on this node and across the cluster.
@@ -56,14 +56,15 @@ pub struct InstanceHealthTracker {
     local_services: InstancesByRole,
     next_scan_at: u64,
     was_applied: bool,
-    /// The current progress of the roles on this node.
+    /// The roles on this node that have failed or are not applied yet.
     role_progress: RoleProgress,
     /// The monotonic time at which this node last had its whole schedule applied.
     last_settled_at: u64,
-    /// The role progress at the last scan of the instances. Progress and instances are published together, so
-    /// that a role never appears as applied next to the instances of its previous version.
+    /// The failed and unapplied roles at the time of the last scan of the instances. Both are published
+    /// together. A role therefore never appears as applied while the report still lists the instances of its
+    /// previous version.
     published_progress: RoleProgress,
-    /// Whether any node's published progress has changed since the scheduler was last notified.
+    /// Whether the failed or unapplied roles of any node have changed since the scheduler was last notified.
     has_role_changes: bool,
     /// The latest report from each peer, with its digest.
     peer_reports: BTreeMap<MachineId, (u64, NodeHealthReport)>,
@@ -79,7 +80,8 @@ pub struct InstanceHealthTracker {
     has_errors: bool,
     /// Nodes with errors other than instance failures, such as a failed role. Only the leader fills this set.
     nodes_with_errors: BTreeSet<String>,
-    /// Problems about nodes that share a machine ID, as detected from the packets that reach this node.
+    /// One problem for each machine ID that two nodes share. This node detects them from the election packets
+    /// that it receives.
     duplicate_ids: Vec<ClusterProblem>,
     /// A description of the instances that run on this node although they are not scheduled here, and the
     /// time at which they were first seen.
@@ -128,8 +130,9 @@ impl InstanceHealthTracker {
         all.fold(self.next_scan_at, u64::min)
     }
 
-    /// Returns whether the schedule is applied and the instances have been scanned since then, so that peers
-    /// receive both facts together.
+    /// Returns whether this node may report its schedule as applied. This requires `is_applied`, and a scan
+    /// of the instances after the schedule was applied. Peers then never combine the new schedule with
+    /// outdated instance states.
     pub fn are_settled(&mut self, is_applied: bool, now: ClockReading) -> bool {
         if is_applied && !self.was_applied {
             self.next_scan_at = now.monotonic;
@@ -138,7 +141,8 @@ impl InstanceHealthTracker {
         is_applied && self.next_scan_at > now.monotonic
     }
 
-    /// Records the progress of the roles on this node, and schedules a scan if it has to be published.
+    /// Records which roles on this node have failed or are not applied yet. If that differs from the
+    /// published report, requests an immediate scan of the instances, which publishes a new report.
     pub fn set_role_progress(&mut self, mut progress: RoleProgress, now: ClockReading) {
         if self.was_applied {
             self.last_settled_at = now.monotonic;
@@ -152,7 +156,8 @@ impl InstanceHealthTracker {
         self.role_progress = progress;
     }
 
-    /// Returns whether the scheduler should run because roles have made progress on some node.
+    /// Returns whether the failed or unapplied roles of any node have changed since the last call. If so, the
+    /// scheduler should run again.
     pub fn take_role_changes(&mut self) -> bool {
         std::mem::take(&mut self.has_role_changes)
     }
@@ -294,8 +299,8 @@ impl InstanceHealthTracker {
                 .collect(),
             roles: Some(self.published_progress.clone()),
         };
-        // Drop the generic error entry for this node, because the local status already lists the specific
-        // errors.
+        // Remove the generic problem which states that this node has errors. The local status already lists
+        // the specific errors.
         let local_entry = has_errors_problem(&self.hostname);
         self.cluster_problems.retain(|problem| *problem != local_entry);
         let text = canonical::to_json(&report);
@@ -339,8 +344,9 @@ impl InstanceHealthTracker {
                     .peer_reports
                     .get(&leader)
                     .map(|(_, report)| report.problems.iter());
-                // Prefer local data about this node's instances. Keep the leader's entries about a duplicate
-                // ID or an unreachable node, which cannot be detected locally.
+                // Ignore the leader's entries about this node's instances, because the local data is more
+                // current. Keep entries which state that this node is unreachable or has a duplicate ID,
+                // because this node cannot detect those problems itself.
                 let others = reported.into_iter().flatten().filter(|problem| {
                     problem.node != self.hostname
                         || matches!(
@@ -395,8 +401,8 @@ impl InstanceHealthTracker {
         network: &ClusterNetwork,
         now: ClockReading,
     ) {
-        // The HTTP response is not authenticated, so verify it against the digest from the election packet,
-        // which has a MAC.
+        // The HTTP response is not authenticated. Verify it against the digest in the peer's election packet,
+        // which is protected by a MAC.
         let expected = network.service_revisions().get(&id).copied();
         let verified = response.ok().filter(|body| Some(short_digest(body)) == expected);
         match verified.and_then(|body| serde_json::from_slice::<NodeHealthReport>(&body).ok()) {
@@ -472,7 +478,8 @@ impl InstanceHealthTracker {
         &self.local_services
     }
 
-    /// Returns whether `problems` covers the whole cluster, which is not the case shortly after an election.
+    /// Returns whether the list of known problems covers the whole cluster. Shortly after an election, the
+    /// list is incomplete.
     pub fn is_complete(&self, now: u64) -> bool {
         match self.election_role {
             (true, _) => now >= self.role_changed_at + NEW_LEADER_GRACE_PERIOD_MS,

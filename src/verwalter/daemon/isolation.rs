@@ -1,7 +1,8 @@
 //! Diagnoses why this node has no leader while other nodes have one.
 //!
-//! Election packets cannot reveal the reason, so this node fetches the HTTP status of the peers whose packets
-//! do not arrive. The responses are not authenticated, and they only affect a status message.
+//! Election packets do not reveal the reason. This node therefore fetches `/v1/status` from the peers whose
+//! packets do not arrive. The responses are not authenticated, which is acceptable because they only affect a
+//! status message.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -14,8 +15,8 @@ use crate::verwalter::instances::ClusterProblem;
 
 /// Interval between two status requests.
 const PROBE_INTERVAL_MS: u64 = 3000;
-/// Lifetime of a diagnosis. It spans several probes, because some of them may go to nodes that no longer
-/// exist.
+/// Time for which the diagnosed reason for this node's isolation stays valid. It covers several status
+/// requests, because some requests may go to nodes that no longer exist.
 const DIAGNOSIS_TTL_MS: u64 = 30_000;
 
 /// Probes the status of peers to find out why this node is isolated from the cluster.
@@ -72,7 +73,8 @@ impl NodeIsolationProbe {
         self.diagnosis = status.and_then(|status| Some((diagnose(&status, peer, local_ip)?, now)));
     }
 
-    /// Returns the diagnosis, which replaces the generic "no leader" message in the status.
+    /// Returns the reason why this node is isolated from the cluster, if one was found recently. The status
+    /// shows this reason instead of the generic "no leader" message.
     pub fn reason(&self, now: u64) -> Option<String> {
         let (message, _) = self
             .diagnosis

@@ -51,7 +51,8 @@ impl ElectionVoteFile {
         self.unsaved = self.write(vote).err().map(|e| (vote, describe_error(e)));
     }
 
-    /// Retries a failed write, because the next vote that would rewrite the file may be months away.
+    /// Tries again to save a vote whose write has failed. Otherwise the file would stay outdated until the
+    /// next election, which may be months away.
     pub fn retry(&mut self) {
         if let Some((vote, _)) = self.unsaved {
             self.store(vote);
@@ -71,9 +72,10 @@ impl ElectionVoteFile {
         })
     }
 
-    /// Overwrites the file in place, which works on a full disk because its block is already allocated.
+    /// Overwrites the vote file in place. This works even on a full disk, because the file's block is already
+    /// allocated.
     ///
-    /// The text is smaller than a sector, so the write is atomic.
+    /// The text is smaller than a disk sector, so the write is atomic.
     fn overwrite(&self, text: &str) -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).open(&self.file)?;
         let padding = (file.metadata()?.len() as usize).saturating_sub(text.len());

@@ -88,7 +88,8 @@ impl SchedulerMetrics {
                 self.responses.insert(id, (now.monotonic, datasets.collect()));
                 self.error = None;
             }
-            // An unreachable node is normal, but an invalid rule is not. See `SchedulerMetrics::error`.
+            // Only store the error here. `SchedulerMetrics::error` reports it if no node returns results,
+            // which indicates an invalid rule. A single unreachable node is normal.
             Err(reason) => self.error = Some(reason),
         }
     }

@@ -5,9 +5,10 @@ use serde_json::{Map, Value};
 use crate::verwalter::instances::state::InstanceState;
 use crate::verwalter::instances::InstancesByRole;
 
-/// Returns the roles that should have instances on `node` but have none under the supervision of lithos.
+/// Returns the roles for which the schedule assigns instances to `node`, but for which lithos reports none.
 ///
-/// Templates may start a role by other means than lithos, so only roles for which `has_sandbox` is true count.
+/// A role's templates may start it without lithos. Only roles that have a lithos sandbox, according to
+/// `has_sandbox`, are therefore checked.
 pub fn roles<'a>(
     schedule: &'a Map<String, Value>,
     node: &str,

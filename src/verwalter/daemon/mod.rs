@@ -14,11 +14,14 @@
 //! | `history` | the cluster event log |
 //! | `instances` | the health of service instances on this node and in the cluster |
 //! | `query_module` | runs the operator's `query.wasm`, which derives roles from a schedule |
-//! | `questions` | outgoing HTTP requests and their responses |
+//! | `missing_instances` | finds scheduled roles for which lithos reports no instances |
+//! | `isolation` | diagnoses why this node has no leader |
+//! | `last_vote` | stores this node's election vote on disk |
+//! | `outgoing_requests` | outgoing HTTP requests and their responses |
 //! | `access` | access control for data that can contain secrets |
-//! | `routes`, `api`, `status`, `files`, `page`, `frontend` | the HTTP API and the web UI |
+//! | `routes`, `api`, `status`, `files`, `web_ui`, `frontend` | the HTTP API and the web UI |
 //! | `graphql` | the GraphQL API |
-//! | `flags`, `stderr_log`, `own_metrics` | the command line, logging, and the daemon's own metrics |
+//! | `flags`, `stderr_log`, `daemon_metrics` | the command line, logging, and the daemon's own metrics |
 
 mod access;
 mod activation;
@@ -86,7 +89,8 @@ const CLIENT_POLLER_ID: u8 = 2;
 /// Interval for polling cantal's node list while cantal fails to respond or the election is unstable.
 const FAST_PEER_POLL_INTERVAL_MS: u64 = 1000;
 const PEER_POLL_INTERVAL_MS: u64 = 5000;
-/// Periodic tasks may run this much before their deadline, so that they can share a wake-up with a heartbeat.
+/// Maximum time by which a periodic task may run early. The task can then share a wake-up of the event loop
+/// with an election heartbeat.
 const TIMER_SLACK_MS: u64 = 420;
 const EXIT_STARTUP_FAILED: i32 = 3;
 const EXIT_HTTP_BIND_FAILED: i32 = 81;
@@ -110,7 +114,8 @@ struct VerwalterDaemon {
     history: ClusterHistory,
     /// Time of the next request for cantal's node list.
     next_peer_poll_at: u64,
-    /// The outcome of the last request for cantal's node list.
+    /// The time at which cantal last returned its node list, in milliseconds since the Unix epoch, or the
+    /// error of the last request.
     cantal: Result<u64, String>,
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
@@ -241,8 +246,8 @@ impl VerwalterDaemon {
     fn run(&mut self) -> Result<(), String> {
         let mut events = EpollEventBuffer::new();
         loop {
-            // After any other event, run a full iteration, because the previous one may have left work to
-            // finish.
+            // If the previous iteration handled any event other than election packets, it may have left work
+            // to finish. The next wake-up must then run a full iteration.
             let may_stay_idle = has_only_packets(&events);
             let now = self
                 .wait(&mut events, may_stay_idle)
@@ -254,17 +259,17 @@ impl VerwalterDaemon {
         }
     }
 
-    /// Waits until a full iteration of the event loop is needed.
+    /// Waits until a full iteration of the event loop is needed, and returns the current time.
     ///
-    /// An idle node mostly handles heartbeats that change nothing. If `may_stay_idle` is set, the network
-    /// layer processes them without returning.
+    /// An idle node mostly receives heartbeats that change nothing. If `may_stay_idle` is set, this function
+    /// handles such heartbeats itself and keeps waiting.
     fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
         let due = self.deadline();
         loop {
             self.poller.wait(events, Some(due.min(self.network.deadline())))?;
             let now = self.clock.read();
-            // Handle packets before timers. After a suspend, the new leader's packet must be processed before
-            // the old leader's timeout.
+            // Handle packets before timers. If a new leader was elected while this node was suspended, its
+            // packet must be processed before the timeout for the old leader fires.
             if events.iter().any(|event| event.token == PACKETS_TOKEN) {
                 self.network.receive(now.monotonic);
             }
@@ -305,8 +310,8 @@ impl VerwalterDaemon {
         }
         let actions = self.network.poll(now.monotonic);
         self.sync_leader_epoch();
-        // Process the previously adopted schedule first. A schedule that arrives below is processed in the
-        // next iteration.
+        // Apply the schedule that an earlier iteration has received. A schedule that arrives in this
+        // iteration is applied in the next one.
         for (id, response) in self.active_schedule.turn(now.monotonic) {
             self.server.respond(id, response);
         }
@@ -423,7 +428,8 @@ impl VerwalterDaemon {
     fn publish_shortfalls(&mut self, now: ClockReading) {
         use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
         let schedule = self.network.exchange().last().map(|schedule| schedule.data());
-        // A schedule that is not applied yet has its own alert, and lithos before 0.10 does not report instances.
+        // Compare scheduled and running instances only if the comparison is meaningful. A schedule that is
+        // not applied yet has its own alert, and lithos before 0.10 does not report instances.
         let is_comparable =
             self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
         let has_sandbox = |role: &str| {
@@ -446,7 +452,8 @@ impl VerwalterDaemon {
             missing.unwrap_or_default().join(", "),
             now.wall,
         );
-        // Every node has the same schedule, so only the leader raises this alert.
+        // Only the leader raises an alert for problems that the scheduler reports, because every node has the
+        // same schedule.
         let problem = schedule
             .filter(|_| self.network.status().is_leader)
             .and_then(|schedule| crate::verwalter::roles::problems(schedule).next())
@@ -492,8 +499,8 @@ impl VerwalterDaemon {
         }
     }
 
-    /// Passes the epoch in which this node is the leader, if any, to the scheduler. Fails pending requests if
-    /// leadership was lost.
+    /// Informs the scheduler whether this node is the leader, and in which election epoch. If this node has
+    /// lost the leadership, clients that wait for the scheduler receive an error.
     fn sync_leader_epoch(&mut self) {
         let status = self.network.status();
         for id in self
@@ -544,10 +551,10 @@ impl VerwalterDaemon {
         self.active_schedule.adopt(schedule, Some(scheduler_log));
     }
 
-    /// Restores an earlier schedule. The scheduler continues from it and does not retry the versions that
-    /// were rolled back (see [`rollback`]).
+    /// Replaces the current schedule with the schedule `earlier`. The scheduler continues from the restored
+    /// schedule, and does not retry the versions that this rollback removes (see [`rollback`]).
     ///
-    /// Fails if this node is not the leader, has no schedule yet, or is running the scheduler.
+    /// Fails if this node is not the leader, has no schedule yet, or is in the middle of a scheduler run.
     fn roll_back(&mut self, earlier: &Schedule, now: ClockReading) -> Result<(), &'static str> {
         let current = self
             .network

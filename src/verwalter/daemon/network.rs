@@ -25,8 +25,9 @@ use crate::verwalter::schedule::Schedule;
 
 /// Maximum number of packets to read per event loop iteration, so that other work is not starved.
 const MAX_PACKETS_PER_POLL: usize = 1000;
-/// Size of the socket's receive buffer. All nodes reply to the leader's ping at once, and even the shortest
-/// reply occupies about 800 bytes, so the kernel's default buffer overflows at about 250 nodes.
+/// Size of the UDP socket's receive buffer. All nodes reply to the leader's ping at once, and even the
+/// shortest reply occupies about 800 bytes of the buffer. The kernel's default buffer would overflow at about
+/// 250 nodes.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// Time for which a cluster may be without a leader before that is reported as an error.
@@ -39,13 +40,14 @@ pub struct NodeStatusReport {
     pub applied: bool,
     /// Total number of errors, failed roles and daemons with unhealthy instances.
     pub errors: u32,
-    /// Revision number that changes whenever the node's service report changes.
+    /// Revision number that changes whenever the node's report on the health of its instances changes.
     pub services_revision: u64,
 }
 
 impl NodeStatusReport {
-    /// Returns whether the scheduler should run again: the error count has changed, or the schedule has just
-    /// been applied. A new schedule that is not yet applied does not count.
+    /// Returns whether this report differs from `before` in a way that requires another scheduler run. That
+    /// is the case if the error count has changed, or if the node has finished applying its schedule. Merely
+    /// receiving a new schedule does not count.
     fn shows_progress_since(self, before: NodeStatusReport) -> bool {
         self.errors != before.errors || (self.applied && !before.applied)
     }
@@ -62,7 +64,7 @@ pub struct ClusterNetwork {
     election: LeaderElection,
     exchange: ScheduleExchange,
     peers: PeerDirectory,
-    /// The facts of this node, and of each peer that has reported its facts.
+    /// The zone, memory size and CPU count of this node, and of each peer that has reported them.
     facts: BTreeMap<MachineId, NodeFacts>,
     /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     source_addresses: BTreeMap<MachineId, SocketAddr>,
@@ -74,9 +76,9 @@ pub struct ClusterNetwork {
     last_seen_at: BTreeMap<MachineId, u64>,
     /// Monotonic time since which the cluster has had no leader, in milliseconds.
     leaderless_since: Option<u64>,
-    /// The latest service report revision that each peer has announced.
+    /// The latest revision number that each peer has announced for its instance health report.
     service_revisions: BTreeMap<MachineId, u64>,
-    /// Peers whose service report revision has changed since the last call of `take_changed_peers`.
+    /// Peers that have announced a new instance health report since the last call of `take_changed_peers`.
     changed_peers: BTreeSet<MachineId>,
     /// Whether a node has applied its schedule or changed its error count since the last call of
     /// `take_progress`.
@@ -86,8 +88,12 @@ pub struct ClusterNetwork {
     election_snapshot: Option<ElectionSnapshot>,
 }
 
-/// The epoch, the leader if that is another node, whether the leader lacks a quorum, and the partition that
-/// this node can reach if it is the leader.
+/// The parts of the election state whose changes concern the rest of the daemon. The fields are:
+///
+/// 1. The epoch.
+/// 2. The leader, if that is another node.
+/// 3. Whether the leader lacks a quorum.
+/// 4. The numbers of reachable and known nodes, if this node is the leader.
 type ElectionSnapshot = (u64, Option<MachineId>, bool, Option<LeaderReachability>);
 
 impl ClusterNetwork {
@@ -181,12 +187,14 @@ impl ClusterNetwork {
         !self.legacy_peers.is_empty()
     }
 
-    /// Returns the number of join addresses that have not responded, or 0 if any peer is known.
+    /// Returns the number of addresses that cantal was asked to join and that have not responded. Returns 0
+    /// once any peer is known.
     pub fn pending_join_count(&self) -> usize {
         self.peers.pending_join_count()
     }
 
-    /// Returns a message if this node has join addresses but has never reached a peer.
+    /// Returns an error message if this node was configured to join other nodes but has never reached any of
+    /// them.
     pub fn isolation_error(&self) -> Option<String> {
         self.peers.isolation_error(|| self.status().is_leader)
     }
@@ -201,7 +209,7 @@ impl ClusterNetwork {
         self.last_vote.error()
     }
 
-    /// Returns a problem report for each peer that has a clone with the same machine ID.
+    /// Returns one problem for each machine ID that two hosts are using, as happens when a disk is cloned.
     pub fn clone_problems(&self, now: u64) -> Vec<ClusterProblem> {
         let clones = self.gate.duplicate_ids(now).filter_map(|clones| {
             let (copy, resident) = (clones.rejected_address, clones.accepted_address);
@@ -251,7 +259,8 @@ impl ClusterNetwork {
         Some(unreachable.map(|(_, peer)| &*peer.hostname).collect())
     }
 
-    /// Describes the election while it is too recent for `no_leader_error` to report an error.
+    /// Returns a status message about an election that is in progress and has not yet lasted long enough to
+    /// count as an error.
     pub fn election_progress(&self, now: u64) -> Option<String> {
         let since = self
             .leaderless_since
@@ -296,12 +305,12 @@ impl ClusterNetwork {
         })
     }
 
-    /// Returns the latest service report revision that each peer has announced.
+    /// Returns the latest revision number that each peer has announced for its instance health report.
     pub fn service_revisions(&self) -> &BTreeMap<MachineId, u64> {
         &self.service_revisions
     }
 
-    /// Returns the peers whose service report revision has changed since the last call.
+    /// Returns the peers that have announced a new instance health report since the last call.
     pub fn take_changed_peers(&mut self) -> BTreeSet<MachineId> {
         std::mem::take(&mut self.changed_peers)
     }
@@ -352,7 +361,8 @@ impl ClusterNetwork {
             if self.facts.get(&packet.id) != Some(&packet.facts) {
                 self.facts.insert(packet.id, packet.facts.clone());
             }
-            // Releases that do not send a hostname are the ones that fetch schedules without authentication.
+            // A packet without a hostname comes from an older release. Such releases also fetch schedules
+            // without authentication.
             match packet.hostname.is_empty() {
                 true => self.legacy_peers.insert(packet.id),
                 false => self.legacy_peers.remove(&packet.id),
@@ -411,7 +421,7 @@ impl ClusterNetwork {
         self.step_exchange(exchange::ScheduleExchangeEvent::Fetched(from, schedule), now);
     }
 
-    /// Returns the parent schedules for the next run of the scheduler.
+    /// Returns the earlier schedules from which the next scheduler run computes the new schedule.
     pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
         self.exchange.parents()
     }
@@ -443,8 +453,9 @@ impl ClusterNetwork {
         std::mem::take(&mut self.actions)
     }
 
-    /// Runs the timers between two calls of `poll`. Returns `true` if there is a leader and nothing that
-    /// concerns the rest of the daemon has changed since the last `poll`.
+    /// Runs only the election and exchange timers, without a full iteration of the event loop. Returns `true`
+    /// if the daemon can stay idle: the cluster has a leader, and nothing relevant has changed since the last
+    /// call of `poll`.
     pub fn heartbeat(&mut self, now: u64) -> bool {
         let is_same = self
             .tick(now)

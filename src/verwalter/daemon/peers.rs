@@ -10,8 +10,8 @@ use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 use crate::verwalter::election::timing::MEMBERSHIP_RETENTION_MS;
 
-/// A larger change of the agent's start time means that the agent has restarted. The reported time also
-/// shifts slightly when the system clock is adjusted.
+/// Maximum change in the cantal agent's reported start time that does not count as a restart of the agent.
+/// The reported time shifts slightly when the system clock is adjusted.
 const AGENT_START_TOLERANCE_MS: u64 = 100;
 
 /// A peer counts as up if cantal has received a report from it within this time.
@@ -59,9 +59,10 @@ pub struct PeerDirectory {
     /// Whether the agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
     pending_joins: Vec<String>,
-    /// Peers from before the agent's restart that the new agent has not listed yet.
+    /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
+    /// yet.
     unlisted: BTreeSet<MachineId>,
-    /// Monotonic time at which the `unlisted` peers are dropped.
+    /// Monotonic time at which peers are dropped if the restarted cantal agent has still not listed them.
     unlisted_expire_at: u64,
 }
 
@@ -85,8 +86,11 @@ impl PeerDirectory {
         self.hostnames.insert(id, hostname.into());
     }
 
-    /// Returns the number of join addresses that have not responded, or 0 if any peer is known. Instances
-    /// that this node would start may already be running on those nodes.
+    /// Returns the number of addresses that cantal was asked to join and that have not responded. Returns 0
+    /// once any peer is known.
+    ///
+    /// The count matters for scheduling, because the nodes at those addresses may already run the instances
+    /// that this node would start.
     pub fn pending_join_count(&self) -> usize {
         if self.all.is_empty() {
             self.pending_joins.len()
@@ -95,8 +99,8 @@ impl PeerDirectory {
         }
     }
 
-    /// Returns a message if this node has join addresses but has reached no peer. A node that has had peers
-    /// before does not become the leader in this situation.
+    /// Returns an error message if this node was configured to join other nodes but has reached none of them.
+    /// If this node has had peers in the past, it does not become the leader while it is isolated.
     pub fn isolation_error(&self, is_leader: impl FnOnce() -> bool) -> Option<String> {
         if self.pending_join_count() == 0 {
             return None;
@@ -341,7 +345,8 @@ mod tests {
             message.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
             "{message}"
         );
-        // An unreachable peer with the same name has probably been replaced.
+        // Two peers with the same name are not an error if one is unreachable. That peer has probably been
+        // replaced.
         for (name, now) in [("a", 90_000), ("b", 51_000), ("c", 51_000)] {
             assert_eq!(duplicate_error(name, now), None);
         }
@@ -365,13 +370,14 @@ mod tests {
             assert_eq!(known.collect::<String>(), expected, "{started} {ids}");
         };
         check_update(5000, "123", "123");
-        // A removed peer disappears, even though the clock has shifted slightly.
+        // The agent's start time shifts slightly, which does not count as a restart. A peer that the agent no
+        // longer lists is therefore removed.
         check_update(5009, "12", "12");
         // The agent restarts. It finds one old peer and one new peer, but never the other old peer.
         check_update(90_000, "", "12");
         check_update(90_000, "1", "12");
         check_update(90_000, "14", "124");
-        // A peer that the new agent has listed can be removed again.
+        // Once the restarted agent has listed a peer, dropping that peer from the list removes it as usual.
         check_update(90_000, "4", "24");
         now += MEMBERSHIP_RETENTION_MS;
         let empty = list("{\"peers\": [], \"startup_time\": 90000}");

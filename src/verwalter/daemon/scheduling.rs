@@ -27,7 +27,8 @@ use crate::verwalter::scheduler::{
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
 const RESIGN_AFTER_FAILING_MS: u64 = 300_000;
 
-/// The sources of the scheduler's input, other than the election packets of the nodes.
+/// The daemon components that supply the scheduler's input: metrics, instance health and deployed images. The
+/// rest of the input comes from election packets.
 type SchedulerInputSources<'a> = (
     &'a SchedulerMetrics,
     &'a InstanceHealthTracker,
@@ -96,8 +97,8 @@ impl SchedulerDriver {
 
     /// Sets the epoch in which this node is the leader, or `None` if it is not the leader.
     ///
-    /// A change stops the scheduler until `start_leading` is called, because its result would be based on an
-    /// outdated schedule. Returns the clients whose requests were cancelled.
+    /// If the epoch changes, the scheduler stops until `start_leading` is called, because a run would start
+    /// from an outdated schedule. Returns the clients whose pending requests were cancelled.
     pub fn set_epoch(&mut self, epoch: Option<u64>) -> Vec<HttpConnectionId> {
         if std::mem::replace(&mut self.epoch, epoch) == epoch {
             return Vec::new();

@@ -83,8 +83,8 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     })
 }
 
-/// Returns warnings by subject. A warning describes something that works, but not as well as an operator may
-/// assume.
+/// Returns the warnings for `/v1/status`, by subject. A warning describes a limitation or risk that does not
+/// stop the node from working.
 fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
     let all = [
         ("cluster-key", access::missing_key_warning(daemon)),
@@ -103,9 +103,11 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         .collect()
 }
 
-/// Returns a warning that names the roles whose rollout state cannot be decoded, because deployments cannot
-/// follow their progress. Clients without the cluster key can read warnings, so the decoding errors, which
-/// quote the schedule, are left out.
+/// Returns a warning that names the roles whose rollout state in the schedule cannot be decoded. A deployment
+/// cannot follow the progress of such a role.
+///
+/// The warning omits the decoding errors. They quote the schedule, and clients without the cluster key can
+/// read warnings.
 fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
     let invalid = RolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
@@ -119,14 +121,15 @@ fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     ))
 }
 
-/// Returns a subject and an error for each other zone in which all nodes are unreachable. A failed network
-/// link is then more likely than a failure of every node.
+/// Returns one error, with its subject, for each zone other than this node's zone in which every node is
+/// unreachable. The likely cause is a failed network link to that zone, and not a failure of every node.
 fn unreachable_zones(daemon: &VerwalterDaemon, now: ClockReading) -> Vec<(String, String)> {
     let network = &daemon.network;
     let unreachable = daemon.instances.unreachable_nodes(network, now.monotonic);
     let mut zones: BTreeMap<String, Vec<bool>> = BTreeMap::new();
     for (id, peer) in network.peers().iter().filter(|_| !unreachable.is_empty()) {
-        // A follower may never have received a packet from another follower.
+        // Prefer the zone that image distribution has received. Election packets also carry the zone, but a
+        // follower may never have received one from another follower.
         let zone = daemon
             .distribution
             .zone(&peer.hostname)

@@ -37,7 +37,8 @@ const KEEP_KIND: ValueSchema = ValueSchema::Number {
     min: 1,
     max: MAX_RETAINED_RELEASES as i64,
 };
-/// Schema of the `rate` setting. At a lower rate, peers would time out before one block has been transferred.
+/// Schema of the `rate` setting, which limits the transfer rate of images. The schema has a minimum, because
+/// at a lower rate peers would time out before one block has been transferred.
 const RATE_KIND: ValueSchema = ValueSchema::Number {
     min: 10_000,
     max: i64::MAX,
@@ -97,7 +98,8 @@ impl DiskSpaceReserve {
             Some(percent) => parse_unsigned(percent)
                 .filter(|n| *n <= MAX_RESERVE_PERCENT)
                 .map(DiskSpaceReserve::Percent),
-            // Reject sizes from 1 to 100 bytes: the author of `free: 10` means a percentage.
+            // Reject plain numbers from 1 to 100. They would mean bytes, but someone who writes `free: 10`
+            // most likely means 10%.
             None => parse_unsigned(text)
                 .filter(|size| *size == 0 || *size > 100)
                 .map(DiskSpaceReserve::Size),
@@ -202,9 +204,9 @@ impl AcceptRules {
         Ok(Some(rules))
     }
 
-    /// Returns a copy of the rules with the deploy keys reloaded from `keys/`.
+    /// Returns a copy of the rules in which only the deploy keys are reloaded from `keys/`.
     ///
-    /// Revoking a key must work even while `accept.yaml` is invalid.
+    /// This allows an operator to revoke a key even while `accept.yaml` is invalid and cannot be reloaded.
     pub fn with_current_keys(&self, settings: &DistributionSettings) -> AcceptRules {
         let mut rules = self.clone();
         rules.keys.retain(|_, signer| signer.is_owner());
@@ -342,7 +344,8 @@ pub fn parse_owner_key(line: &str) -> Result<AuthorizedSigner, String> {
     })
 }
 
-/// Checks that `dir` can be replaced as a whole without affecting any of the `protected` paths.
+/// Checks that a deployment can replace the whole configuration directory `dir` without affecting any of the
+/// `protected` paths.
 pub fn check_replaceable<'a>(
     name: &str,
     dir: &Path,

@@ -96,10 +96,11 @@ pub fn authenticate<'a>(
 /// Domain separator that distinguishes response MACs from other MACs made with the cluster key.
 const RESPONSE_MAC_DOMAIN: &str = "carrier-answer";
 
-/// Adds the request path and a MAC to a response body, to prove that a cluster node sent it for this path.
+/// Adds the request path and a MAC to a response body. They prove that a node of this cluster sent the body
+/// in response to that path.
 ///
-/// Without the MAC, a man in the middle could inject releases, because only the node that receives an upload
-/// checks the deploy key.
+/// Only the node that receives an upload checks the deploy key. Without the MAC, a man in the middle could
+/// therefore inject releases between nodes.
 pub fn add_response_mac(key: &ClusterKey, path: &str, body: &[u8]) -> Vec<u8> {
     let mut authenticated = [path.as_bytes(), b"\n", body].concat();
     key.append_mac(RESPONSE_MAC_DOMAIN, &mut authenticated);

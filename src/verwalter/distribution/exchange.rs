@@ -6,8 +6,8 @@
 //! blocks from any peer that has some, and each node uses a different order. Soon every node has blocks to
 //! offer, without central coordination.
 //!
-//! Nodes ask another zone only for blocks that their own zone lacks. Each node of the zone requests a
-//! different shard, so each block crosses the link between the zones once.
+//! A node requests blocks from another zone only if its own zone lacks them. Each node of the zone requests a
+//! different subset (shard) of the blocks, so each block crosses the link between the zones once.
 
 mod peer;
 
@@ -68,7 +68,8 @@ pub struct BlockShard {
 impl BlockShard {
     /// Returns the `missing` blocks that belong to this shard.
     ///
-    /// If there are none, a same-zone shard falls back to all missing blocks.
+    /// If the shard contains none of them and the request goes to a peer in the same zone, returns all
+    /// missing blocks instead.
     pub fn select_blocks(self, missing: Vec<usize>) -> Vec<usize> {
         let is_in_shard = |number: &usize| number / BLOCKS_PER_STRIPE % self.count == self.index;
         let selected: Vec<usize> = missing.iter().copied().filter(is_in_shard).collect();
@@ -96,7 +97,8 @@ pub enum PeerRequestOutcome {
 
 /// Reports which manifests, indexes and blocks the local image store still needs.
 pub trait DownloadNeeds {
-    /// Returns whether the release manifest with this name and precedence key should be fetched.
+    /// Returns whether this node should fetch the release manifest `name` that a peer has announced.
+    /// `precedence_key` decides between different manifests with the same name.
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
     /// Returns the names of the images whose index is missing.
     fn images_missing_index(&self) -> Vec<String>;
@@ -107,12 +109,13 @@ pub trait DownloadNeeds {
 /// Progress of one image download.
 #[derive(Debug)]
 struct ImageDownload {
-    /// Time at which the download started or last received blocks. Blocks from the cross-zone fallback after
-    /// a stall do not count.
+    /// Time at which the download started or last received blocks. When a download stalls, the node requests
+    /// all missing blocks from other zones. Blocks from that fallback do not update this time.
     last_progress_at: u64,
-    /// Same-zone peers that reported having none of the missing blocks.
+    /// Peers in this node's zone that have none of the missing blocks, according to their responses.
     ///
-    /// `None` once blocks have arrived from another zone: all same-zone peers then count as exhausted.
+    /// `None` once blocks have arrived from another zone. All peers in this node's zone are then assumed to
+    /// lack the missing blocks.
     exhausted_peers: Option<BTreeSet<String>>,
 }
 
@@ -146,7 +149,8 @@ impl ImageExchange {
         }
     }
 
-    /// Replaces the set of peers. The cluster has changed, so unreachable peers are retried immediately.
+    /// Replaces the set of peers. Peers that were unreachable are retried immediately, because the cluster
+    /// membership has changed.
     pub fn set_peers(&mut self, nodes: &BTreeMap<String, SocketAddr>) {
         self.peers
             .retain(|name, peer| nodes.get(name) == Some(&peer.address));
@@ -323,8 +327,8 @@ impl ImageExchange {
                 .iter()
                 .filter(|(name, precedence_key)| local_store.needs_manifest(name, precedence_key))
             {
-                // Check this peer again later: the request may fail or return a different manifest with the
-                // same name.
+                // Look at this peer's announcement again later. The request for the manifest may fail, or may
+                // return a different manifest with the same name.
                 peer.may_have_new_releases = true;
                 let requested = self.in_flight.iter().filter_map(|request| match request {
                     DistributionRequest::Manifest(_, name) => Some(name),
@@ -383,7 +387,8 @@ impl ImageExchange {
         }
     }
 
-    /// Returns the shard of `image` that this node fetches from other zones on behalf of its zone.
+    /// Returns the subset of the blocks of `image` that this node should fetch from other zones. The nodes of
+    /// a zone divide the blocks among themselves and then share them.
     ///
     /// Returns `None` while a peer in the same zone may have the missing blocks.
     fn cross_zone_shard(&mut self, image: &str) -> Option<BlockShard> {
@@ -491,7 +496,8 @@ impl ImageExchange {
             (PeerRequestOutcome::Success, true, exhausted) => *exhausted = None,
             _ => {}
         }
-        // Blocks from the cross-zone fallback do not show that the same-zone peers have recovered.
+        // After a stall, this node requests all missing blocks from other zones. Receiving those blocks does
+        // not count as progress, because it does not show that the peers in this zone have recovered.
         if outcome == PeerRequestOutcome::Success
             && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS)
         {

@@ -1,6 +1,8 @@
-//! Keeps the setuid files and file capabilities of images away from the other users of a node.
+//! Prevents other users of a node from running the setuid files and the files with capabilities in deployed
+//! images.
 //!
-//! Images are unpacked with their owners and modes. A local user who can reach such a file gains its privileges.
+//! Images are unpacked with their original owners and modes. A local user who can reach such a file would
+//! gain its privileges.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -26,7 +28,8 @@ pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageLayout) -> 
         return Ok(());
     }
     match layout.entries.iter().find_map(|entry| Some((privilege_kind(entry)?, &entry.path))) {
-        // Progress lines end at the first colon, so the fix must come before any.
+        // The client's progress output cuts this message off at the first colon, so the suggested fix must
+        // come first.
         Some((kind, path)) => Err(format!(
             "run `chmod 700 {}` on this node; other users can enter that image-dir, and {image} contains {kind} (/{})",
             dir.display(),

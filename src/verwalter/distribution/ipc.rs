@@ -46,11 +46,12 @@ pub struct DistributionInputs {
     /// Addresses of the distribution processes on other nodes, indexed by node name.
     #[serde(rename = "machines")]
     pub peers: BTreeMap<String, SocketAddr>,
-    /// Nodes that verwalter cannot reach. The distribution process would otherwise notice this only on its
-    /// next request.
+    /// Nodes that the verwalter daemon cannot reach. Without this list, the distribution process would notice
+    /// an unreachable node only when it next sends a request to that node.
     #[serde(rename = "silent")]
     pub unreachable_nodes: BTreeSet<String>,
-    /// Images named in the current or pending variables of this node's roles.
+    /// Images that the variables of this node's roles refer to. This covers both the applied variables and
+    /// scheduled variables that are not applied yet.
     #[serde(rename = "needed")]
     pub needed_images: BTreeSet<String>,
     /// The roles whose variables name images, indexed by role name.
@@ -86,7 +87,8 @@ pub struct ConfigActivationReport {
     pub scheduler_error: Option<String>,
     /// Roles that have failed since the installation, one line each.
     pub failures: Vec<String>,
-    /// Problems of roles that do not count against this configuration, one line each.
+    /// Role problems that this configuration did not cause, one line each. They do not make the deployment
+    /// fail.
     pub warnings: Vec<String>,
 }
 
@@ -104,7 +106,8 @@ pub struct RoleImageUsage {
 }
 
 impl RoleImageUsage {
-    /// Collects the image names and the version from a role's variables. Earlier sources take precedence.
+    /// Collects the image names and the version from a role's variables. `sources` are maps of variables,
+    /// ordered from the highest to the lowest priority.
     pub fn from_variables<'a>(sources: impl IntoIterator<Item = &'a Map<String, Value>>) -> RoleImageUsage {
         let mut role = RoleImageUsage::default();
         for variables in sources {
@@ -165,13 +168,15 @@ pub struct DistributionReport {
     pub zones: BTreeMap<String, String>,
     /// Image distribution errors on this node, one line each.
     pub errors: Vec<String>,
-    /// Releases with variables that are withheld from the scheduler, one line each.
+    /// One warning line for each release that sets variables which a deploy key may not set. Those variables
+    /// are not passed to the scheduler.
     pub restricted_releases: Vec<String>,
     /// The `image-dir` of each application that this node accepts.
     pub image_dirs: BTreeSet<PathBuf>,
     /// The version of the newest configuration, once it is installed here.
     pub configuration: Option<String>,
-    /// The order, authority and volumes of the releases in `versions`.
+    /// Further metadata of the releases: their deployment order, whether an owner key signed them, and their
+    /// persistent volumes.
     pub deployments: DeploymentMetadata,
 }
 
@@ -183,7 +188,8 @@ pub struct DeploymentMetadata {
     /// Releases, indexed by application and version.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub releases: BTreeMap<String, BTreeMap<String, ReleaseInfo>>,
-    /// The container files with a persistent volume, by image.
+    /// For each image, the paths of the lithos container configuration files that declare a persistent
+    /// volume.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub persistent: PersistentVolumeConfigs,
 }
@@ -213,7 +219,8 @@ pub struct ImageDetails {
     pub retention: Option<ImageRetentionReason>,
 }
 
-/// The reason why a node retains an image. The serialized strings are released values of `/v1/images`.
+/// The reason why a node retains an image. `/v1/images` returns the serialized strings, so they must not
+/// change between releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum ImageRetentionReason {

@@ -44,7 +44,8 @@ pub struct ReleaseManifest {
     /// directory of the same name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<String>,
-    /// The UID and GID maps that were applied to the file owners in the image.
+    /// The UID and GID maps with which the client translated the file owners in the image from container IDs
+    /// to host IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ids: Option<SandboxIdMaps>,
     /// Fingerprint of the key that signed the manifest.
@@ -52,8 +53,10 @@ pub struct ReleaseManifest {
     /// Signing time in seconds since the Unix epoch.
     #[serde(rename = "signed")]
     pub signed_at: u64,
-    /// Whether the release replaces all earlier ones, whatever their names. Releases that 0.10 deployed
-    /// do not, so that an upgrade of verwalter cannot activate an old release that never ran.
+    /// Whether this release replaces all earlier releases, regardless of how their version names sort.
+    ///
+    /// The field is false for releases that were deployed with verwalter 0.10. Otherwise, upgrading verwalter
+    /// could activate an old release that has never run.
     #[serde(default)]
     pub supersedes: bool,
 }
@@ -166,10 +169,10 @@ impl SignedRelease {
         self.manifest.content_digest() == other.manifest.content_digest()
     }
 
-    /// Returns a key that resolves conflicts between manifests with the same release name.
+    /// Returns a sort key that decides between two different manifests with the same release name.
     ///
-    /// The smaller key, which belongs to the earlier manifest, wins on every node regardless of arrival
-    /// order.
+    /// The earlier manifest has the smaller key. Every node keeps the manifest with the smaller key,
+    /// regardless of the order in which the manifests arrive.
     pub fn precedence_key(&self) -> String {
         let digest = block_digest(self.text.as_bytes()).to_hex();
         format!(

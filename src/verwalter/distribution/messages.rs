@@ -25,7 +25,8 @@ pub struct NodeAnnouncement {
     /// Applications whose images the node accepts.
     #[serde(rename = "takes")]
     pub accepted_applications: BTreeSet<String>,
-    /// The precedence key of each manifest that the node has, indexed by `APPLICATION/VERSION`.
+    /// The manifests that the node has, indexed by `APPLICATION/VERSION`. Each value is the manifest's
+    /// precedence key, which decides between different manifests with the same name.
     pub versions: BTreeMap<String, String>,
     /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
     pub images: BTreeMap<String, f64>,
@@ -40,9 +41,11 @@ pub struct NodeAnnouncement {
     pub active_versions: BTreeMap<String, ActiveVersionStatus>,
     /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
     pub grants: Option<DeployKeyGrants>,
-    /// The effects of the node's latest configuration. Release 0.10.0 does not send this field.
+    /// Whether the node's scheduler and roles work with its most recently installed configuration. Release
+    /// 0.10.0 does not send this field.
     pub activation: Option<ConfigActivationReport>,
-    /// The container files with a persistent volume, for each complete image. Empty for a 0.10 node.
+    /// For each image that is complete on the node, the paths of the lithos container configuration files
+    /// that declare a persistent volume. Empty if the node runs release 0.10.
     pub persistent: PersistentVolumeConfigs,
 }
 
@@ -83,7 +86,8 @@ pub struct DeployPreflight {
     pub newest: Option<ReleaseManifest>,
     /// For a configuration deployment, the current content of each configuration directory.
     pub directories: BTreeMap<String, Option<ConfigDirListing>>,
-    /// For each directory that was deployed, all directories of that deployment. Release 0.10.0 does not send this field.
+    /// Maps each deployed configuration directory to the list of all directories that were deployed together
+    /// with it. Release 0.10.0 does not send this field.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
 }
 
@@ -118,7 +122,8 @@ pub struct ReleaseRolloutStatus {
     /// Versions of the application that were deployed after this release.
     #[serde(rename = "newer")]
     pub newer_versions: BTreeSet<String>,
-    /// For a configuration with `keys/`: the revoked keys that each node may still accept. Release 0.10.0 does not send this field.
+    /// For each node, the revoked deploy keys that the node may still accept. Only set for a configuration
+    /// deployment that includes `keys/`. Release 0.10.0 does not send this field.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
     /// Digest of the image and variables that the responding node stores under this version name. Release
     /// 0.10.0 does not send this field.
@@ -140,7 +145,8 @@ pub struct NodeRolloutStatus {
     /// The version that is active on the node.
     #[serde(rename = "runs")]
     pub active_version: Option<ActiveVersionStatus>,
-    /// For a configuration: its effects on the node, unless the node runs release 0.10.0.
+    /// In a configuration deployment, whether the node's scheduler and roles work with the new configuration.
+    /// `None` if the node runs release 0.10.0.
     pub activation: Option<ConfigActivationReport>,
 }
 

@@ -8,9 +8,11 @@ use serde_json::{Map, Value};
 
 use super::manifest::{application_of, is_image_name, SignedRelease};
 
-/// Variables that the scheduler toolbox, the daemon or the renderer define or interpret.
+/// Variables that a release signed with a deploy key may not set, because the scheduler toolbox, the daemon
+/// or the renderer defines or interprets them.
 ///
-/// `timestamp` is not reserved: `version.auto` reads it from the release, and the daemon replaces it before rendering.
+/// `timestamp` is not reserved. The toolbox's `version.auto` reads it from the release, and the daemon
+/// replaces it before rendering.
 const RESERVED_VARIABLES: [&str; 10] = [
     "deployment_id",
     "files",
@@ -34,7 +36,7 @@ pub fn violations(release: &SignedRelease) -> impl Iterator<Item = (&String, Str
     variables.filter_map(|(name, value)| Some((name, check(release, name, value).err()?)))
 }
 
-/// Returns the variables of `release` without its [`violations`].
+/// Returns the variables of `release`, without those that a deploy key may not set (see [`violations`]).
 pub fn permitted_variables(release: &SignedRelease) -> Map<String, Value> {
     let mut variables = release.manifest.variables.clone();
     for (name, _) in violations(release) {
@@ -99,7 +101,8 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
 /// Checks every string in `value`, including the keys of tables.
 fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     match value {
-        // Nodes download, retain and wait for every image that is named in a role's variables.
+        // Reject the name of another application's image. Nodes would download, retain and wait for every
+        // image that a role's variables name.
         Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
             format!("{text} is an image of another application; use an image of {application}"),
         ),
@@ -115,7 +118,8 @@ fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-/// Returns whether `text` would end the value in the YAML mapping `{key: TEXT}` and begin another entry.
+/// Returns whether `text` could inject an additional key into a YAML file. This happens if a template inserts
+/// `text` into a mapping such as `{key: TEXT}`, and `text` ends the value and starts another entry.
 fn adds_yaml_key(text: &str) -> bool {
     text.split_once(',')
         .is_some_and(|(_, rest)| rest.contains(": ") || rest.ends_with(':'))

@@ -54,8 +54,8 @@ impl SandboxIdMaps {
             to_host_id(&self.users, file.uid),
             to_host_id(&self.groups, file.gid),
         );
-        // Clear the setuid or setgid bit of an unmapped owner, because the bit was meant for a different user
-        // or group.
+        // If the file's owner or group is not in the ID map, it is replaced by `nobody`. Clear the
+        // corresponding setuid or setgid bit, because the bit was meant for a different user or group.
         file.mode &= !(uid.map_or(0o4000, |_| 0) | gid.map_or(0o2000, |_| 0));
         (file.uid, file.gid) = (uid.unwrap_or(NOBODY), gid.unwrap_or(NOBODY));
     }
@@ -85,7 +85,8 @@ pub struct SandboxImageSettings {
 }
 
 impl SandboxImageSettings {
-    /// Returns default settings for a directory of images that no container runs.
+    /// Returns default settings that store images in the directory `images`. They are meant for images that
+    /// have no sandbox, because they never run as containers.
     pub fn with_directory(images: PathBuf) -> SandboxImageSettings {
         SandboxImageSettings {
             image_dir: images,

@@ -1,7 +1,8 @@
-//! Finds the container files of an image that mount a `!Persistent` volume.
+//! Finds the lithos container configuration files in an image that declare a `!Persistent` volume.
 //!
-//! The scheduler pins the processes defined in these files to their nodes. Nodes scan the image itself, so
-//! the result also covers hand-written container files and releases that 0.10 deployed.
+//! The scheduler does not move the processes that these files define to other nodes. Each node scans the
+//! image itself, so the result also covers hand-written files and releases that were deployed with verwalter
+//! 0.10.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -11,14 +12,19 @@ use super::store::ImageStore;
 use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRoot;
 
-/// Maximum number of path components of a container file, as in `/app/config/db.yaml`.
+/// Maximum number of path components of a lithos container configuration file in an image. For example,
+/// `/app/config/db.yaml` has three.
 const MAX_DEPTH: usize = 3;
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// Limits how much one image can add to the announcement that a node sends to its peers.
+/// Maximum number of container configuration files that are reported for one image. This limits the size of
+/// the announcement that a node sends to its peers.
 const MAX_FILES_PER_IMAGE: usize = 256;
 
-/// Absolute paths of container files with a persistent volume, by image name. An image without an
-/// entry is unknown: it is incomplete, unreadable, or an erofs or squashfs file.
+/// For each image name, the absolute paths of the lithos container configuration files that declare a
+/// persistent volume.
+///
+/// An image has no entry if it could not be scanned, because it is incomplete, unreadable, or an erofs or
+/// squashfs file.
 pub type PersistentVolumeConfigs = BTreeMap<String, BTreeSet<String>>;
 
 /// Scans newly completed images and drops the entries of removed images.
@@ -70,7 +76,8 @@ fn scan_directory(root: &ConfinedRoot, directory: &Path, found: &mut BTreeSet<St
 
 /// Returns whether `text` contains `!Persistent` outside of comment lines.
 ///
-/// A false positive, such as the tag inside a string, only pins a process to its node.
+/// A false positive, such as the tag inside a string, is harmless. It only prevents the scheduler from moving
+/// a process to another node.
 fn has_persistent_tag(text: &str) -> bool {
     text.lines()
         .any(|line| line.contains("!Persistent") && !line.trim_start().starts_with('#'))

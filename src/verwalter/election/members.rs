@@ -22,9 +22,10 @@ pub struct ElectionMembership {
     list: Vec<ElectionMember>,
     /// The time at which the latest peer list arrived.
     updated_at: Option<u64>,
-    /// The number of nodes that were known before the restart, or 0 once that number no longer applies.
+    /// The cluster size that was saved before the daemon restarted. It counts towards the quorum while the
+    /// peers are being rediscovered. 0 once the saved size no longer applies.
     previous_size: u32,
-    /// The time at which `previous_size` expires.
+    /// The time at which the cluster size from before the daemon's restart stops being used.
     previous_size_expires_at: u64,
 }
 

@@ -5,7 +5,8 @@ use crate::cluster::MachineId;
 /// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ElectionMessage {
-    /// The epoch that the message refers to. In a rejection, this is the newest epoch that the sender knows.
+    /// The election epoch that the message refers to. In a reply that rejects a request, this is the newest
+    /// epoch that the sender knows.
     pub epoch: u64,
     /// In a request, the sender's monotonic time in milliseconds. A reply echoes that value, so that replayed
     /// packets can be ignored.
@@ -36,7 +37,8 @@ pub enum ElectionMessageBody {
         /// The number of nodes that the sender knows, including itself.
         cluster_size: u32,
     },
-    /// The sender's only vote in this epoch. A vote for the sender itself is a candidate's request for votes.
+    /// The sender's vote, of which each node has only one per epoch. If the sender votes for itself, the
+    /// message also requests the votes of the other nodes.
     Vote {
         /// The node that receives the vote.
         target: MachineId,

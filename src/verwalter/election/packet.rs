@@ -29,14 +29,15 @@ pub struct ElectionPacket {
     pub id: MachineId,
     /// The leader election message.
     pub message: ElectionMessage,
-    /// In a ping, the schedule that the sender has computed as the current leader. In other packets, the
-    /// latest schedule that the sender has.
+    /// Identifies a schedule. In a ping, this is the schedule that the sender has computed as the current
+    /// leader. In other packets, it is the latest schedule that the sender has.
     pub schedule: Option<ScheduleStamp>,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
     /// The number of errors and failed roles on the sender.
     pub errors: u32,
-    /// Revision number of the sender's service report. It is 0 for older releases, which have no such report.
+    /// Revision number of the sender's instance health report. It is 0 for older releases, which have no such
+    /// report.
     pub services_revision: u64,
     /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
     /// release.

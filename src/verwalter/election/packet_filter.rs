@@ -10,10 +10,11 @@ use crate::cluster::{ClusterKeyring, MachineId};
 
 /// Minimum interval between two warnings about the same kind of rejection.
 const WARNING_INTERVAL_MS: u64 = 60_000;
-/// Time for which a machine ID stays bound to the address of its last packet. This is longer than any gap
-/// between the packets of an active node.
+/// Time after a node's last packet during which packets with the same machine ID from another address are
+/// rejected. This is longer than any gap between the packets of an active node.
 const ADDRESS_BINDING_MS: u64 = SLOW_ATTEMPT_TIMEOUT_RANGE_MS.1 + 1000;
-/// A clone that has sent no packet for this long is no longer reported.
+/// Time without packets from a host with a duplicate machine ID, after which the duplicate is no longer
+/// reported.
 const CLONE_EXPIRY_MS: u64 = 3 * ADDRESS_BINDING_MS;
 /// Maximum number of tracked senders. This is far more than the size of any cluster.
 const MAX_SENDERS: usize = 10_000;
@@ -35,8 +36,9 @@ struct SenderAddressBinding {
     last_seen_at: u64,
     /// Another address that has used the same machine ID, and the time of its last packet.
     other: Option<(IpAddr, u64)>,
-    /// The time of the last packet from `other`, if `address` has sent a packet since then. This indicates a
-    /// clone, because a node that has changed its address does not use the old address again.
+    /// The time of the last rejected packet from a second address with the same machine ID. It is only set if
+    /// the accepted address has sent a packet afterwards. That order indicates two hosts, because a node that
+    /// has merely changed its address never uses the old address again.
     clone_seen_at: Option<u64>,
 }
 
@@ -92,8 +94,10 @@ impl ElectionPacketFilter {
         packet.map_err(|reason| self.throttled_warning(reason, source, now))
     }
 
-    /// Rejects a machine ID that is in use at another address. The address that cantal lists takes
-    /// precedence, because all packets are sent there. Otherwise the first address wins.
+    /// Checks that the machine ID `id` is not in use at an address other than `source`.
+    ///
+    /// If two addresses use one ID, the address that cantal lists wins, because all packets are sent there.
+    /// Otherwise the address that was seen first wins.
     pub(super) fn check_sender(
         &mut self,
         id: MachineId,

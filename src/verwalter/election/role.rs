@@ -43,7 +43,7 @@ pub enum ElectionRole {
     },
 }
 
-/// The newest accepted ping. Older pings are treated as replays.
+/// The newest ping that this node has accepted from a leader. Any older ping is treated as a replayed packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct LastAcceptedPing {
     pub leader: MachineId,

@@ -254,12 +254,13 @@ impl LeaderElection {
     fn vote(&mut self, epoch: u64, target: MachineId, actions: &mut Vec<ElectionAction>) {
         self.epoch = epoch;
         (self.durable.epoch, self.durable.vote) = (epoch, Some(target));
-        // Persist a repeated vote too, because the first write may have failed on a full disk.
+        // Write the vote to disk even if it repeats an earlier vote, because the first write may have failed
+        // on a full disk.
         actions.push(ElectionAction::Persist(self.durable));
     }
 
-    /// Becomes the leader of a minority partition in a new epoch. This lasts until a quorum responds or a
-    /// leader with a quorum appears.
+    /// Makes this node the leader of a partition that has no quorum, in a new epoch. The node stays in this
+    /// role until a quorum responds to it or a leader with a quorum appears.
     fn become_minority_leader(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
         let alive = match &mut self.role {
             ElectionRole::PreCandidate { votes, .. } => std::mem::take(votes),
@@ -369,7 +370,8 @@ impl LeaderElection {
             ElectionAction::Send(ping.leader, ElectionMessage { epoch, sent, body })
         };
         if ping.epoch < self.epoch {
-            // The newer epoch in the reply forces the sender to be re-elected before this node follows it.
+            // The ping is from an older epoch. Reply with this node's newer epoch, which forces the sender to
+            // be elected again before this node follows it.
             return actions.push(reply(self.epoch));
         }
         let repeated = self
@@ -463,8 +465,8 @@ impl LeaderElection {
         actions.push(ElectionAction::Send(from, reply));
     }
 
-    /// Counts a pre-vote reply. If the pre-vote was granted, `granted` is the cluster size that the voter
-    /// knows.
+    /// Counts the reply of the node `from` to this node's pre-vote request. `granted` is `None` if the node
+    /// refused. Otherwise it is the cluster size that the node knows.
     fn count_pre_vote(
         &mut self,
         from: MachineId,

@@ -108,9 +108,10 @@ impl LeaderElection {
         self.members.list()
     }
 
-    /// Returns whether `message`, which was just passed to `step`, is current, so that the rest of its packet
-    /// can be trusted. Replayed packets and pings from a leader that this node does not follow are not
-    /// current.
+    /// Returns whether `message` is current, in which case the status fields in its packet can be trusted.
+    /// Call this right after passing the message to `step`.
+    ///
+    /// A replayed packet is not current. Neither is a ping from a leader that this node does not follow.
     pub fn is_fresh_message(&self, from: MachineId, message: &ElectionMessage) -> bool {
         match message.body {
             ElectionMessageBody::Ping { .. } => self

@@ -19,16 +19,17 @@ pub const STEP_DOWN_TIMEOUT_MS: u64 = 1300;
 /// Time after a leader's ping, or after startup, during which a node votes for no other candidate. It exceeds
 /// `STEP_DOWN_TIMEOUT_MS`, so that the old leader steps down before a new leader is elected.
 pub const VOTE_LOCK_MS: u64 = 1400;
-/// Range of the random time after which a follower without pings starts an election. The lower bound is
-/// `VOTE_LOCK_MS`, because an earlier request would be rejected.
+/// Range of the random time after which a follower that receives no pings starts an election. The lower bound
+/// is `VOTE_LOCK_MS`, because the other nodes would refuse to vote before that time.
 pub const ELECTION_TIMEOUT_RANGE_MS: (u64, u64) = (VOTE_LOCK_MS, 2000);
 /// Range of the duration of one election attempt. It is random so that two candidates do not collide
 /// repeatedly, and it must cover two round trips and a disk write on every voter.
 pub const ATTEMPT_TIMEOUT_RANGE_MS: (u64, u64) = (300, 800);
-/// Range of the attempt duration after `MAX_FAST_ATTEMPTS` attempts. A node that cannot win should not put
-/// load on its peers.
+/// Range of the duration of one election attempt, once a node has made `MAX_FAST_ATTEMPTS` attempts without
+/// success. These attempts are slower, so that a node that cannot win puts little load on its peers.
 pub const SLOW_ATTEMPT_TIMEOUT_RANGE_MS: (u64, u64) = (2000, 4000);
-/// Number of consecutive election attempts that use `ATTEMPT_TIMEOUT_RANGE_MS`.
+/// Number of consecutive failed election attempts after which a node switches to slower attempts
+/// (`SLOW_ATTEMPT_TIMEOUT_RANGE_MS`).
 pub const MAX_FAST_ATTEMPTS: u32 = 5;
 /// Time after startup for which a node without peers waits for peers before it elects itself.
 pub const SINGLE_NODE_DELAY_MS: u64 = 5000;

@@ -69,8 +69,9 @@ pub use state_machine::{
     ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState,
 };
 
-/// Time for which a new leader waits for reports from its peers. This covers a ping, its reply and one retry
-/// of both. A schedule that is announced later becomes a parent of a later run.
+/// Time for which a new leader waits for its peers to report their schedules, before it runs the scheduler.
+/// This covers a ping, its reply and one retry of both. A schedule that is reported later becomes an input of
+/// a later scheduler run.
 const REPORT_WAIT_MS: u64 = 600;
 /// Time after which a new leader continues without the schedules that it could not fetch.
 const COLLECT_TIMEOUT_MS: u64 = 5000;
@@ -81,13 +82,16 @@ const HEDGE_DELAY_MS: u64 = 500;
 /// Range of the random delay before a peer is used again after a failed fetch. The delay doubles with each
 /// further failure.
 const FETCH_BACKOFF_RANGE_MS: (u64, u64) = (100, 300);
-/// Maximum number of times that the fetch backoff doubles, which results in about 30 to 60 s.
+/// Maximum number of times that the delay after a failed schedule fetch doubles. The longest delay is about
+/// 30 to 60 s.
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
-/// A node that has received no ping for this long may have been marked as down by the leader.
+/// Time without a ping after which a node must assume that the leader has marked it as down.
 const ABSENCE_THRESHOLD_MS: u64 = 1200;
-/// Maximum time for which a reconnected node keeps its roles if the leader's schedule was computed without
-/// that node. A `once` daemon may run twice during this time, as it already has since the node was marked as
-/// down.
+/// Maximum time for which a node that has reconnected keeps its roles while it waits for a new schedule. The
+/// leader's current schedule may assign it no roles, because the leader considered the node down.
+///
+/// A `once` daemon may run on two nodes during this time. That has already been the case since the node was
+/// marked as down.
 const REJOIN_GRACE_PERIOD_MS: u64 = 3000;
 /// Interval for checking whether a pending fetch must be retried.
 const FETCH_POLL_INTERVAL_MS: u64 = 100;

@@ -9,14 +9,15 @@ use crate::verwalter::schedule::{Schedule, ScheduleStamp};
 /// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
 const MAX_PARENTS: usize = 32;
 
-/// The schedules that no successful local scheduler run has processed yet, and a record of the processed
-/// ones.
+/// The parent schedules, from which the next scheduler run continues. These are the schedules that no
+/// successful local run has processed yet. The struct also records which schedules were already processed.
 #[derive(Debug, Clone, Default)]
 pub struct ParentSchedules {
     list: Vec<Rc<Schedule>>,
     /// The hashes of the parents that were passed to the current run.
     in_use: Vec<String>,
-    /// The timestamp of the newest processed schedule from each origin node.
+    /// For each node that has computed schedules, the timestamp of its newest schedule that the local
+    /// scheduler has processed.
     seen: BTreeMap<MachineId, u64>,
 }
 
@@ -27,8 +28,8 @@ impl ParentSchedules {
         self.in_use.clear();
     }
 
-    /// Returns whether the schedule with `stamp` is new to the scheduler. An older schedule from a known
-    /// origin is not new.
+    /// Returns whether the scheduler has yet to process the schedule with `stamp`. A schedule does not count
+    /// as new if a later schedule from the same leader is already known.
     pub fn is_new(&self, stamp: &ScheduleStamp) -> bool {
         let seen = self
             .seen
@@ -40,8 +41,8 @@ impl ParentSchedules {
         !seen && !self.list.iter().any(|s| covers(s.stamp()))
     }
 
-    /// Adds `schedule` if it is new, replacing an older schedule from the same origin. Returns whether it was
-    /// added.
+    /// Adds `schedule` as a parent, unless the scheduler has already processed it. It replaces any older
+    /// parent that the same node has computed. Returns whether the schedule was added.
     pub fn add(&mut self, schedule: Rc<Schedule>) -> bool {
         let is_new = self.is_new(schedule.stamp());
         if is_new {

@@ -73,10 +73,10 @@ impl ScheduleSources {
         self.0.values().filter_map(move |s| s.offer(now))
     }
 
-    /// Picks a peer to fetch the schedule `hash` from, and marks it as busy. The peer must have the schedule,
-    /// be idle and not be in backoff.
+    /// Picks a peer to fetch the schedule `hash` from, and marks that peer as busy.
     ///
-    /// Also returns `None` while another request for the same schedule is more recent than the hedge delay.
+    /// Returns `None` unless some peer has the schedule, is idle, and is not in backoff after a failure. Also
+    /// returns `None` if the same schedule was requested from another peer less than `HEDGE_DELAY_MS` ago.
     pub fn start_fetch(&mut self, hash: &str, random: &mut SeededRng, now: u64) -> Option<MachineId> {
         let is_recent = |s: &ScheduleSource| {
             s.pending_request

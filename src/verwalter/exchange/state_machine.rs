@@ -24,7 +24,8 @@ pub enum ScheduleExchangeEvent<'a> {
     Peers(&'a [MachineId]),
     /// The current election status. It may be unchanged.
     Election(&'a ElectionStatus),
-    /// A packet that the election has accepted as current.
+    /// An election packet has arrived, and the election state machine has confirmed that it is neither
+    /// outdated nor replayed.
     Packet(&'a ElectionPacket),
     /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
     Fetched(MachineId, Option<Rc<Schedule>>),
@@ -39,10 +40,11 @@ pub enum ScheduleExchangeAction {
     /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleExchangeEvent::Fetched` must follow
     /// within about 3 s.
     Fetch(MachineId),
-    /// This node is the leader and has collected the parent schedules, so the scheduler may run.
+    /// This node is the leader and has collected the existing schedules from its peers, so the scheduler may
+    /// run.
     ParentsCollected,
-    /// Another parent schedule has arrived after the initial collection, so the scheduler should run again
-    /// soon.
+    /// The leader has fetched another existing schedule from a peer after the scheduler was started. The
+    /// scheduler should run again soon to take that schedule into account.
     ParentAdded,
     /// This node has the current leader's schedule. Store it, and apply it if it is not active yet.
     Confirmed(Rc<Schedule>),
@@ -74,7 +76,8 @@ enum ScheduleExchangeRole {
     Leader {
         epoch: u64,
         since: u64,
-        /// The previous leader, from which no report is expected.
+        /// The previous leader, which has timed out. The new leader does not wait for a schedule report from
+        /// that node.
         lost_leader: Option<MachineId>,
         collected: bool,
         /// Whether this node has computed a schedule during this leadership term.
@@ -101,11 +104,12 @@ pub struct ScheduleExchange {
     hostname: String,
     /// The time of the last ping from a leader.
     last_ping_at: Option<u64>,
-    /// The end of the grace period after a reconnect, during which the leader's schedule may have been
-    /// computed without this node.
+    /// The end of the grace period that starts when this node reconnects to the leader. Until then, a
+    /// schedule without roles for this node is not applied, because the leader may have computed it while
+    /// this node was down.
     rejoin_grace_until: u64,
-    /// A schedule that was computed without this node. It is held back until a newer schedule arrives or the
-    /// grace period ends.
+    /// A schedule that the leader computed while it considered this node down. The schedule is not applied
+    /// until the grace period after the reconnect ends. A newer schedule replaces it.
     deferred: Option<Rc<Schedule>>,
     deadline: u64,
 }
@@ -176,8 +180,8 @@ impl ScheduleExchange {
         self.deadline
     }
 
-    /// Returns the parents for a scheduler run that is starting, newest first. They remain parents until the
-    /// run's `ScheduleExchangeEvent::Computed`.
+    /// Returns the schedules from which a starting scheduler run continues, newest first. They are kept until
+    /// `ScheduleExchangeEvent::Computed` delivers the result of that run.
     pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
         self.parents.begin_run()
     }
@@ -187,7 +191,8 @@ impl ScheduleExchange {
         self.last.as_ref()
     }
 
-    /// Returns the schedule of the current leadership term, if this node has it.
+    /// Returns the schedule that the current leader has computed since its election, if this node has that
+    /// schedule.
     pub fn stable(&self) -> Option<&Rc<Schedule>> {
         let (ScheduleExchangeRole::Leader { computed: true, .. }
         | ScheduleExchangeRole::Follower { confirmed: true, .. }) = self.role
@@ -290,7 +295,9 @@ impl ScheduleExchange {
         self.sources.record_report(packet.id, report)
     }
 
-    /// Handles a fetched schedule and returns whether it was useful.
+    /// Handles a schedule that was fetched from a peer. Returns `false` if the peer sent a schedule that this
+    /// node cannot use: one that the leader has already processed, or one that a follower did not expect from
+    /// its leader.
     fn on_fetched(
         &mut self,
         schedule: Rc<Schedule>,
@@ -322,8 +329,9 @@ impl ScheduleExchange {
         }
     }
 
-    /// Returns whether `schedule` removes all roles from this node just after it has reconnected. The leader
-    /// then computed the schedule while it considered this node down.
+    /// Returns whether applying `schedule` should be delayed. This is the case if this node has just
+    /// reconnected and the schedule removes all of its roles. The leader then computed the schedule while it
+    /// considered this node down.
     fn should_defer(&self, schedule: &Schedule, now: u64) -> bool {
         let has_roles = |schedule: &Schedule| {
             let node = schedule
@@ -354,8 +362,9 @@ impl ScheduleExchange {
     }
 
     /// On the leader, fetches every schedule that the scheduler has not processed, from any node that has it.
-    /// This continues after the election, which is how the other side's schedule arrives when a network
-    /// partition heals.
+    ///
+    /// The leader keeps doing this throughout its term. When a network partition heals, it thereby obtains
+    /// the schedule of the other partition.
     fn collect(&mut self, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
         let mut missing: Vec<&ScheduleStamp> = self.sources.offers(now).collect();
         missing.retain(|stamp| self.parents.is_new(stamp));

@@ -19,8 +19,8 @@ use crate::metrics::reader::RawMetricFiles;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::running_name;
 
-/// Time for which the last reported states stay valid after lithos stops reporting. This covers a rewrite of
-/// the metric files or a restart of lithos.
+/// Time for which the last reported instance states stay valid after lithos stops reporting. The time is long
+/// enough for lithos to rewrite its metric files or to restart.
 const STALE_STATE_GRACE_MS: u64 = 1500;
 
 /// A reader for the metric files of lithos that caches the last reported instance states.
@@ -150,7 +150,8 @@ impl LithosStateReader {
                 since,
                 first_seen_ms: at,
             } = *seen;
-            // The clock may have been set since it was written.
+            // The wall clock may have been changed since lithos wrote the timestamp. The age is therefore at
+            // least the monotonic time since this state was first observed.
             let age = now
                 .wall
                 .saturating_sub(since)

@@ -1,7 +1,7 @@
 //! Extracts from the output log of a role the lines that explain why an instance fails.
 //!
-//! All daemons and versions of a role share one log. The markers that lithos writes at each start and exit delimit the runs of an
-//! instance.
+//! All daemons and versions of a role share one log. lithos writes a marker line whenever an instance starts
+//! or exits. These lines delimit the runs of an instance.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -17,12 +17,14 @@ use crate::sys::path::ConfinedRoot;
 pub const STDIO_LOG_DIR: &str = "/var/log/lithos/stderr";
 /// Number of bytes that are read from the end of a log.
 pub const LOG_TAIL_BYTES: u32 = 32_000;
-/// Enough lines to show an exception above a typical stack trace.
+/// Maximum number of log lines that are shown for a failing instance. This is enough to include the exception
+/// message above a typical stack trace.
 const MAX_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 300;
 const CANNOT_START_PREFIX: &str = "Cannot start ";
 
-/// Reads the output log of `role` on this node and returns the lines that [`last_lines`] selects.
+/// Reads the output log of `role` on this node, and returns the lines that explain why one of its daemons
+/// fails (see [`last_lines`]).
 pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<Vec<String>> {
     let Some((daemon, _)) = failing_instance(role, services) else {
         return Ok(Vec::new());
@@ -75,7 +77,8 @@ fn failing_instance<'a>(
 #[derive(Debug, Default)]
 struct InstanceRun {
     output: Vec<String>,
-    /// The log marker for the exit or failed start of this run, without the uptime.
+    /// The marker line that lithos logged when this run exited or failed to start. The uptime is removed from
+    /// the text.
     exit: Option<String>,
 }
 
@@ -83,12 +86,14 @@ fn crash_output(runs: Vec<InstanceRun>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
         let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START_PREFIX));
-        // lithos 0.10.0 does not write a "Cannot start" marker.
+        // lithos 0.10.0 does not write a "Cannot start" marker with the reason. In that case, refer the user
+        // to the main log of lithos.
         return vec![
             reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
         ];
     }
-    // A run that exited differently may belong to the previous version.
+    // Only consider the latest runs that exited in the same way. An earlier run with a different exit may
+    // belong to the previous version.
     let finished = runs.into_iter().rev().skip_while(|run| run.exit != last_exit);
     let mut same_failure = finished.take_while(|run| run.exit == last_exit);
     let with_output = same_failure.find(|run| !run.output.is_empty());
@@ -160,7 +165,9 @@ mod tests {
     const STOP: &str = r#"!Process "shop/web.0" killed by signal SIGTERM[15], uptime 900s"#;
     const CRASH: &str = r#"!Process "shop/web.0" exited with code 1, uptime 0s"#;
 
-    /// Builds a log in which `!` introduces a marker. Without a `cause`, the instance is running but not ready.
+    /// Builds a log from `lines` and returns the lines that explain the instance's failure. A line that
+    /// starts with `!` becomes a lithos marker line. `cause` is the exit cause of a crashing instance. With
+    /// `None`, the instance is running but not ready.
     fn extract_lines(lines: &[&str], cause: Option<&str>) -> Vec<String> {
         let format = |line: &&str| match line.strip_prefix('!') {
             Some(marker) => format!("2031-04-05T06:07:08Z: ----- {marker} -----\n"),

@@ -23,8 +23,8 @@ pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
 /// The text that is displayed in place of `UNREACHABLE_WIRE_TEXT`.
 pub const UNREACHABLE_DISPLAY_TEXT: &str = "is unreachable";
 
-/// The status of one service instance, using the terms of `metrics::instance`. A report from another node may
-/// contain values that only a later release defines.
+/// The status of one service instance. Its states and exit causes are defined in `metrics::instance`. A
+/// status from another node may contain values that only a later release defines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceInstanceStatus {
@@ -108,8 +108,8 @@ impl ClusterProblem {
         }
     }
 
-    /// Returns the text to display. `UNREACHABLE_WIRE_TEXT` keeps its wording on the wire because 0.10.0
-    /// nodes compare it.
+    /// Returns the description of the problem for display. For an unreachable node, this differs from the
+    /// `text` field, which must keep its old wording because nodes that run 0.10.0 compare it.
     pub fn description(&self) -> &str {
         match &*self.text {
             UNREACHABLE_WIRE_TEXT => UNREACHABLE_DISPLAY_TEXT,
@@ -153,8 +153,9 @@ pub fn instance_problems<'a>(
 }
 
 /// Returns an error if a daemon is running on `node` although its role is scheduled only on other nodes.
-/// verwalter only removes roles that it has a record of, so such a daemon keeps running if the storage
-/// directory is lost.
+///
+/// This happens if verwalter's storage directory is lost. verwalter only removes roles that it has a record
+/// of, so the daemon keeps running.
 pub fn misplaced_daemon_error(
     services: &InstancesByRole,
     schedule: &Map<String, Value>,

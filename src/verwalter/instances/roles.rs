@@ -1,4 +1,5 @@
-//! The health of each role on a node, so that a failing role does not delay or roll back another.
+//! Tracks the health of each role on a node separately, so that one failing role does not delay or roll back
+//! the rollout of another role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ pub struct RoleProgress {
     pub partial: Option<PartialSchedule>,
 }
 
-/// A schedule of which a node has applied every role except `unapplied`.
+/// Identifies a schedule that a node has applied only partly, and lists the roles that are not applied yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialSchedule {
     /// Hash of the schedule.
@@ -27,10 +28,12 @@ pub struct PartialSchedule {
     pub unapplied: BTreeSet<String>,
 }
 
-/// The per-role fields of a node in the scheduler's input. Both are absent for a 0.10 node.
+/// The health of each role on one node, as it appears in the scheduler's input. Both fields are absent for a
+/// node that runs release 0.10.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct RoleHealth {
-    /// Number of errors by role: a failed rendering, and each daemon with unhealthy instances.
+    /// The number of errors of each role. A failed render counts as one error, and so does each daemon with
+    /// unhealthy instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_errors: Option<BTreeMap<String, u32>>,
     /// Roles of the newest schedule that the node has not applied yet. If this field is present, the node has
@@ -40,10 +43,10 @@ pub struct RoleHealth {
 }
 
 impl RoleHealth {
-    /// Computes the per-role health of a node.
+    /// Computes the health of each role on a node.
     ///
-    /// `newest_schedule` is the hash of the schedule that the scheduler continues from. Progress with any
-    /// other schedule is ignored.
+    /// `newest_schedule` is the hash of the schedule that the scheduler continues from. If the node's list of
+    /// unapplied roles refers to a different schedule, that list is ignored.
     pub fn new(
         progress: &RoleProgress,
         services: &InstancesByRole,

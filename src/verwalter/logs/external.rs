@@ -59,7 +59,8 @@ impl ExternalLogDirs {
         Ok(ExternalLogDirs(log_dirs))
     }
 
-    /// Opens the log file `NAME/path`.
+    /// Opens an external log. `name` has the form `NAME/path`, where `NAME` is a key of `log-dirs` and `path`
+    /// is a file in that directory.
     ///
     /// Fails with `PermissionDenied` if no directory is called `NAME`, and with `NotFound` if the file is
     /// missing or the path escapes the directory.

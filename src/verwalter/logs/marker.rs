@@ -4,15 +4,16 @@ use serde_derive::Serialize;
 
 use crate::sys::calendar::UtcDateTime;
 
-/// A position in a text log. The offset is the size of the file in bytes before the marker line was written.
+/// The position in a text log that an index record points to. A segment is one file of a log. The offset is
+/// the size of that file in bytes just before the event's line was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "variant", content = "fields")]
 pub enum DeploymentLogPosition {
-    /// A segment and an offset in the global log.
+    /// A position in the global log: the name of the log file (segment) and a byte offset.
     Global(String, u64),
-    /// A segment and an offset in the changes log.
+    /// A position in the log of schedule changes: the name of the log file (segment) and a byte offset.
     Changes(String, u64),
-    /// A role name, and a segment and an offset in the log of that role.
+    /// A position in a role's log: the role name, the name of the log file (segment) and a byte offset.
     Role(String, String, u64),
     /// The `NAME/path` of an external log and its size.
     External(String, u64),
@@ -23,7 +24,7 @@ pub enum DeploymentLogPosition {
 pub enum DeploymentLogMarker {
     /// A deployment started.
     DeploymentStart,
-    /// The schedule includes a description of its changes.
+    /// The scheduler's description of the changes in a new schedule was logged.
     DeploymentChanges,
     /// Rendering of a role started.
     RoleStart,
@@ -31,7 +32,8 @@ pub enum DeploymentLogMarker {
     ActionStart(String),
     /// The commands of the named render file finished, or one of them failed.
     ActionFinish(String),
-    /// Rendering of a role failed. The error message follows, and then `RoleFinish`.
+    /// Rendering of a role failed. In the log, this marker is followed by the error message and then by a
+    /// `RoleFinish` marker.
     RoleError,
     /// Rendering of a role finished, successfully or not.
     RoleFinish,

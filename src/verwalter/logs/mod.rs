@@ -39,7 +39,8 @@ use crate::sys::path::ConfinedRoot;
 
 pub use retention::LogRetentionLimits;
 
-/// The placeholder segment name that is used when there is no log directory.
+/// The placeholder that replaces the name of a log file (segment) when there is no log directory, as in a dry
+/// run.
 const DRY_RUN_SEGMENT: &str = "dry-run";
 
 /// A handle for writing deployment logs and their index.
@@ -160,8 +161,8 @@ impl DeploymentLogs {
         DeploymentLogs { root, fallback }
     }
 
-    /// Opens a stream at the start of a deployment. Starts a new segment if the current one has reached 10
-    /// MiB.
+    /// Opens a log for writing at the start of a deployment. Starts a new file if the log's current file has
+    /// reached 10 MiB.
     ///
     /// Fails if permission is denied or the disk is full. Returns `InvalidInput` for a role name that
     /// [`is_role_name`] rejects.
@@ -169,8 +170,9 @@ impl DeploymentLogs {
         self.open_stream(stream, segment::MAX_SEGMENT_BYTES)
     }
 
-    /// Opens the current segment of a stream, regardless of its size. Fails in the same cases as
-    /// `open_rotating`.
+    /// Opens the current file of a log for writing, and never rotates it because of its size.
+    ///
+    /// Fails if permission is denied, the disk is full or the role name is invalid.
     pub fn open_latest(&self, stream: &DeploymentLogStream) -> io::Result<DeploymentLogFile> {
         self.open_stream(stream, u64::MAX)
     }

@@ -20,10 +20,10 @@ pub enum RequestedLogStream<'a> {
     Role(&'a str),
 }
 
-/// Opens a segment of a log stream. `name` is `latest`, a file name, or the timestamp part of a file name as
-/// used in index records.
+/// Opens one file of a deployment log for reading. `name` is `latest`, a file name, or only the timestamp in
+/// a file name, which is the form that index records use.
 ///
-/// Fails with `NotFound` if the file is missing, if `name` is not a valid segment name, or if the file is a
+/// Fails with `NotFound` if the file is missing, if `name` is not a valid log file name, or if the file is a
 /// symlink.
 pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::Result<File> {
     let missing = || io::Error::from(io::ErrorKind::NotFound);

@@ -12,8 +12,8 @@ use crate::sys::path::ConfinedRoot;
 pub struct LogRetentionLimits {
     /// The maximum time since the last write to a file, in seconds.
     pub max_age_secs: i64,
-    /// The maximum total size. Current segments count towards the total, but are not removed to meet this
-    /// limit.
+    /// The maximum total size of all log files. The current file of each log counts towards the total, but is
+    /// not removed to meet this limit.
     pub max_total_bytes: u64,
 }
 

@@ -127,7 +127,7 @@ fn rejects_path_traversal_and_symlinks() {
         let error = open(&t.0, RequestedLogStream::Role(role), name).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound, "{role} {name}");
     }
-    // Writers must not follow a symlink that replaces a segment either.
+    // If a log file is replaced by a symlink, writing to the log must not follow that symlink.
     fs::remove_file(t.0.join("web/latest")).unwrap();
     symlink("log.20200101000000.txt", t.0.join("web/latest")).unwrap();
     assert!(logs

@@ -113,7 +113,7 @@ fn summary(role_changes: &[RoleChange]) -> String {
     }
 }
 
-/// Returns the active schedule, which is the newest parent in the scheduler input.
+/// Returns the active schedule from the scheduler input `state`. It is the newest entry of `parents`.
 fn active_schedule(state: &Value) -> Map<String, Value> {
     let parent = state.get("parents").and_then(|parents| parents.get(0));
     parent.and_then(Value::as_object).cloned().unwrap_or_default()
@@ -131,8 +131,8 @@ fn load_scheduler_input(source: &str) -> Result<Value, String> {
         };
         let mut fetch = |path| remote.get(address, path).map_err(explain);
         let mut state = fetch("/v1/scheduler_input")?;
-        // The leader returns the input of its last run. The next run continues from the resulting schedule
-        // and has no actions yet.
+        // The leader returns the input of its last scheduler run. Update it to the input of the next run,
+        // which starts from the current schedule and has no actions yet.
         state["parents"] = json!([fetch("/v1/schedule")?["data"]]);
         state["actions"] = json!({});
         return Ok(state);

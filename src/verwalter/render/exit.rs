@@ -1,6 +1,7 @@
 //! Exit codes of `verwalter_render`.
 
-/// The variables or the sandbox directory are invalid, or the role lock timed out.
+/// The variables or the `sandbox/` configuration directory are invalid, or another process kept rendering the
+/// same role for too long.
 pub const INVALID_ARGUMENTS: i32 = 3;
 /// The variables do not name a template directory.
 pub const NO_TEMPLATE: i32 = 4;

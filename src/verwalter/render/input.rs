@@ -164,8 +164,9 @@ fn find_template_dir(
     let template = variables.get("template").and_then(Value::as_str);
     match template.and_then(|template| normalize_relative(Path::new(template))) {
         Some(relative_dir) => {
-            // A configuration that removes a role may also remove its template. Deploying a configuration
-            // keeps the replaced templates in `.templates.former`.
+            // A new configuration that removes a role may also remove the role's templates, which are needed
+            // to render the removal. A configuration deployment therefore keeps the replaced templates in
+            // `.templates.former`.
             let [current, former] =
                 ["templates", ".templates.former"].map(|dir| config.join(dir).join(&relative_dir));
             let is_template_removed = is_removal && !current.exists() && former.is_dir();
@@ -190,8 +191,8 @@ fn parse_timeout(parsed: &ParsedArgs<RenderOption>) -> Result<Duration, RoleRend
     }
 }
 
-/// Adds the `removed` variable. For a removed role, also empties every list and object except
-/// `full_schedule`.
+/// Sets the template variable `removed` to `is_removal`. If the role is being removed, also empties every
+/// variable that is a list or an object, except `full_schedule`.
 fn finalize_variables(mut variables: Map<String, Value>, is_removal: bool) -> Map<String, Value> {
     if is_removal {
         for (_, value) in variables.iter_mut().filter(|(name, _)| *name != "full_schedule") {

@@ -99,8 +99,8 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
     .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?;
     let logs = match input.dry_run {
         true => Ok(DeploymentLogs::stdout()),
-        // The daemon passes `--report`. Its log directory existed at startup, so a missing directory is not
-        // fatal here.
+        // `--report` means that the daemon started this render. The daemon has checked the log directory at
+        // its startup, so a directory that has disappeared since then must not prevent the render.
         false if parsed.has(RenderOption::Report) => {
             Ok(DeploymentLogs::open(&input.log_dir).unwrap_or_else(|e| {
                 run::warn_log_unwritable(&e);
@@ -139,7 +139,8 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
     session.write_templates(&jobs)?;
     session.run(&jobs)?;
     if parsed.has(RenderOption::Report) && !input.dry_run {
-        // The role is applied; without the report, later changes of its files go unnoticed.
+        // The role is already applied, so a failure to print the report is not fatal. The daemon just cannot
+        // detect later changes to the role's files.
         report::print(session.written_files).unwrap_or_else(|e| {
             print_stderr(&format!(
                 "warning: cannot print the report: {e}; the role was applied, but later changes to its \

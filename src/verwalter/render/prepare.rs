@@ -129,7 +129,8 @@ fn build_job(
     })
 }
 
-/// Splits rendered templates in advance, so that a `!SplitText` error is reported before anything is changed.
+/// Tries the `!SplitText` commands in `step` on the rendered templates without writing any files. An error is
+/// thereby reported before anything on the node is changed.
 fn validate_split_steps(step: &RenderStep, texts: &[RenderedTemplate]) -> Result<(), String> {
     match step {
         RenderStep::Split {

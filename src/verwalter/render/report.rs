@@ -48,8 +48,8 @@ impl WrittenFile {
     }
 }
 
-/// Prints the current state of each file once, as JSON. The files are read here because later commands may
-/// have changed or removed them.
+/// Prints the digest and mode of the `written` files as JSON, with one entry per file. The files are read
+/// only now, because a later command may have changed or removed a file after it was written.
 pub fn print(mut written: Vec<WrittenFile>) -> io::Result<()> {
     written.sort_by(|a, b| (&a.path, !a.correct_drift).cmp(&(&b.path, !b.correct_drift)));
     written.dedup_by(|a, b| a.path == b.path);

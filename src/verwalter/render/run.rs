@@ -32,7 +32,8 @@ pub struct RoleRenderSession<'a> {
     pub failure_output: String,
     /// The target files that have been written so far.
     pub written_files: Vec<WrittenFile>,
-    /// The digests of the `!Condition` directories before the first command of the current render file.
+    /// The digest of each directory that a `!Condition` checks for changes. The digests are taken before the
+    /// first command of the current render file runs.
     pub initial_digests: BTreeMap<String, Option<String>>,
     /// Whether the current command is inside a `!Condition`.
     pub is_in_condition: bool,
@@ -156,7 +157,8 @@ impl RoleRenderSession<'_> {
         let text = fs::read_to_string(src).map_err(|e| format!("{src}: {e}"))?;
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
         if sections.is_empty() && !self.input.is_removal {
-            // A file without sections is more often a mistake than a request to remove all files.
+            // Do not treat a file without sections as a request to remove all destination files. Such a file
+            // is more often a mistake.
             self.log_line("No sections found; the existing files are left unchanged");
             return Ok(());
         }
@@ -200,9 +202,11 @@ impl RoleRenderSession<'_> {
         result
     }
 
-    /// Returns the comma-separated daemons that lithos should not start after a boot until they are released.
-    /// A `lithos_switch` inside a `!Condition` gets an empty list, because it may not run after the boot to
-    /// release them.
+    /// Returns the comma-separated names of the role's `once` daemons, for `lithos_switch`. After a reboot,
+    /// lithos does not start these daemons until `lithos_switch` runs again.
+    ///
+    /// Returns an empty list inside a `!Condition`. A conditional `lithos_switch` may not run after the
+    /// reboot, and the daemons would then never start.
     fn once_daemons(&self) -> String {
         let daemons = self
             .input

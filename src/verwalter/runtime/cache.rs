@@ -21,8 +21,9 @@ pub const REMOVAL_DELAY_MS: u64 = 30_000;
 pub struct RuntimeMetadataCache {
     /// The metadata as nested objects, keyed by path component.
     pub tree: Map<String, Value>,
-    /// The directories that contain files, by slash-separated key path. For a missing directory, the value is
-    /// the time of its disappearance in milliseconds since the Unix epoch.
+    /// The directories that contain metadata files, indexed by their slash-separated path in the metadata
+    /// tree. The value is `None` while a directory exists. Once it is missing, the value is the time of its
+    /// disappearance in milliseconds since the Unix epoch.
     dirs: BTreeMap<String, Option<u64>>,
 }
 
@@ -57,7 +58,8 @@ impl RuntimeMetadataCache {
         }
     }
 
-    /// Marks the unreadable directory at `keys` and its previously known subdirectories as present.
+    /// Marks the unreadable directory at the path `keys` as present, so that it does not count as removed.
+    /// Does the same for its subdirectories that `previous` lists.
     pub(super) fn mark_subtree_present(&mut self, previous: &RuntimeMetadataCache, keys: &[String]) {
         let dir = keys.join("/");
         let descendants = previous.dirs.keys().filter(|name| is_within(name, &dir));
@@ -78,7 +80,8 @@ impl RuntimeMetadataCache {
                 continue;
             }
             handled.push(dir);
-            // The clock may have been set back.
+            // Ignore a time of disappearance that lies in the future, because the clock may have been set
+            // back.
             let since = since.filter(|since| *since <= now).unwrap_or(now);
             if now - since >= REMOVAL_DELAY_MS {
                 continue;

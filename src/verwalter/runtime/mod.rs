@@ -43,8 +43,8 @@ pub struct RuntimeMetadataScan {
     pub problems: Vec<String>,
     /// One warning for each file that was parsed, but possibly not as its author intended.
     pub warnings: Vec<String>,
-    /// The key paths of unreadable files that have no cached value on this node, so that their content is
-    /// unknown.
+    /// The files that are unreadable and have no cached value on this node, so their content is unknown. Each
+    /// file is given as its path of keys in the metadata tree.
     pub unread: Vec<Vec<String>>,
 }
 
@@ -151,8 +151,9 @@ impl RuntimeMetadataScan {
         let value = previous.get(keys);
         match value {
             Some(value) => cache::insert(&mut self.cache.tree, keys, value.clone()),
-            // A new file in a known directory does not affect any role yet. Files of a version are an
-            // exception, because the version may have been added while this node was down.
+            // An unreadable file without a cached value in a known directory is new, so no role depends on it
+            // yet. This does not hold for the files of an application version, because the version may have
+            // been added while this node was down.
             None if previous.has_parent_dir(keys) && !keys.iter().any(|key| is_version(key)) => {}
             None => self.unread.push(keys.to_vec()),
         }

@@ -26,12 +26,13 @@ pub struct OverLimitMetadataFiles<'a> {
 #[derive(Default)]
 struct ApplicationMetadataFiles<'a> {
     size: u64,
-    /// Tuples of (is new, modification time, path, size). Previously read files sort first, then older files.
+    /// The application's files, as tuples of (is new, modification time, path, size). Files that an earlier
+    /// scan has read sort before new files. Within each group, older files sort first.
     files: BTreeSet<(bool, i64, &'a Path, u64)>,
 }
 
-/// Selects the files to skip. The size budget is allocated to applications from the smallest to the largest,
-/// and to the oldest files of each application first.
+/// Selects the metadata files to skip so that the rest fit within `MAX_TOTAL_BYTES`. Smaller applications get
+/// their share of the limit first. Within an application, older files take priority.
 pub fn find_over_limit_files<'a>(
     root: &ConfinedRoot,
     paths: &[&'a Path],

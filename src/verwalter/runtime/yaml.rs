@@ -13,7 +13,8 @@ use yaml_rust2::scanner::{Marker, TScalarStyle};
 use crate::config::guard::{MAX_DEPTH, MAX_NODES};
 use crate::verwalter::schedule::canonical;
 
-/// The number of string bytes that count as one value towards `MAX_NODES`.
+/// The number of bytes in a string that count as one additional value towards `MAX_NODES`, the limit on the
+/// number of values in a document.
 const BYTES_PER_NODE: usize = 64;
 
 /// Parses YAML and discards the warning. Used for tests and fuzzing.
@@ -54,7 +55,8 @@ fn format_with_position(at: &Marker, message: &str) -> String {
 /// A YAML sequence or mapping whose end has not been parsed yet.
 struct OpenYamlCollection {
     anchor: usize,
-    /// The total weight of the values inside this collection, counted towards `MAX_NODES`.
+    /// The combined weight of the values inside this collection. A value's weight is the amount that it
+    /// counts towards the document size limit, `MAX_NODES`.
     weight: usize,
     items: YamlCollectionItems,
 }
@@ -68,9 +70,11 @@ enum YamlCollectionItems {
 #[derive(Default)]
 struct YamlToJsonBuilder {
     open: Vec<OpenYamlCollection>,
-    /// The anchored values and their weights, by anchor ID.
+    /// The values that have a YAML anchor, by anchor ID. Each value is paired with the amount that it counts
+    /// towards the document size limit.
     anchors: HashMap<usize, (Value, usize)>,
-    /// The weight of all values parsed so far, with aliases expanded.
+    /// The amount that all values parsed so far count towards the document size limit. An alias counts as
+    /// much as the value that it refers to.
     total_weight: usize,
     /// The key that was just parsed, if the mapping already contains it.
     duplicate_key: Option<String>,
@@ -94,7 +98,7 @@ impl YamlToJsonBuilder {
                 let anchored = self.anchors.get(&anchor);
                 let (_, weight) = anchored
                     .ok_or("the alias refers to a value that contains it; remove the circular reference")?;
-                // Check the limit before copying the anchored value.
+                // Check the document size limit before copying the value that the alias refers to.
                 self.add_weight(*weight)?;
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
                 self.push_value(value, weight)
@@ -142,7 +146,8 @@ impl YamlToJsonBuilder {
             YamlCollectionItems::List(items) => Value::Array(items),
             YamlCollectionItems::Mapping(items, _) => Value::Object(items),
         };
-        // The items of the collection have already been counted.
+        // The items of the collection already count towards the size limit, so add only 1 for the collection
+        // itself.
         self.add_weight(1)?;
         self.store_anchor(&value, open.weight + 1, open.anchor);
         self.push_value(value, open.weight + 1)

@@ -81,8 +81,8 @@ pub fn names(storage: &Path) -> Vec<String> {
     names
 }
 
-/// Returns the path of a backup, which is a gzipped schedule envelope. Returns `None` if `name` is not a
-/// valid backup name.
+/// Returns the path of the backup `name`. The file contains a gzipped schedule with its timestamp, hash and
+/// origin. Returns `None` if `name` is not a valid backup name.
 pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
     let valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     valid.then(|| directory(storage).join(format!("{name}{BACKUP_SUFFIX}")))

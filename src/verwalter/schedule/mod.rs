@@ -14,7 +14,8 @@ use serde_json::{Map, Value};
 
 use crate::cluster::MachineId;
 
-/// The maximum size of a serialized schedule, including its envelope.
+/// The maximum size of a serialized schedule, including the JSON envelope that holds its timestamp, hash and
+/// origin.
 pub const MAX_SCHEDULE_BYTES: usize = 10 << 20;
 /// The maximum number of JSON values in a schedule. Each value takes about 50 bytes of memory, regardless of
 /// its serialized size.
@@ -66,8 +67,8 @@ impl Schedule {
         }
     }
 
-    /// Parses a schedule envelope with any JSON formatting, and verifies that the data matches the declared
-    /// hash.
+    /// Parses a serialized schedule with its timestamp, hash and origin, and verifies that the data matches
+    /// the hash. The JSON does not have to be in canonical form.
     ///
     /// Fails if the input exceeds `MAX_SCHEDULE_BYTES` or `MAX_SCHEDULE_VALUES`, is nested deeper than 128
     /// levels, is malformed or has the wrong hash. The error is one line and does not name the source.
@@ -125,8 +126,8 @@ impl Schedule {
     }
 }
 
-/// Returns an upper bound on the number of values in a JSON document, without parsing it. The first value of
-/// an array or object follows an opening bracket, and every other value follows a comma.
+/// Returns an upper bound on the number of values in a JSON document, without parsing it. Counting opening
+/// brackets and commas is enough, because every value in an array or object follows one of them.
 pub fn count_json_values(text: &[u8]) -> usize {
     let (mut count, mut in_string, mut is_escaped) = (0, false, false);
     for byte in text {

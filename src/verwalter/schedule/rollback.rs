@@ -9,17 +9,21 @@ use super::rollout::{self, RolloutState};
 /// The schedule key of the daemons that must never run twice: `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE_KEY: &str = "once";
 
-/// The key of the daemons that are pinned to the nodes with their data: `{"ROLE/DAEMON": {at, idle}}`.
+/// The schedule key of the daemons that must stay on the nodes that hold their persistent data:
+/// `{"ROLE/DAEMON": {at, idle}}`.
 const PINNED_KEY: &str = "pinned";
-/// The key of the finished rollouts that a crash loop can still roll back.
+/// The schedule key of the rollouts that have finished but are still monitored. Such a rollout is rolled back
+/// if its instances enter a crash loop.
 const WATCHED_KEY: &str = "watched";
 /// The schedule key of the nodes that operators have drained.
 const DRAINED_KEY: &str = "drained";
 
-/// Returns the data of the `earlier` schedule, adjusted to replace the `active` schedule.
+/// Returns the data of the `earlier` schedule, adjusted so that it can replace the `active` schedule in a
+/// rollback.
 ///
-/// For each role whose version changes, the active version is marked as `failed`. Schedulers that use the
-/// toolbox retry a failed version only at an operator's request.
+/// If the rollback changes the version of a role, the version in the active schedule is marked as `failed`.
+/// Otherwise the scheduler would roll that version out again. Schedulers that use the toolbox retry a failed
+/// version only at an operator's request.
 pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
     for (role, restored) in RolloutState::all(earlier) {
@@ -43,7 +47,11 @@ pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) 
     data
 }
 
-/// Ends the rollout in `restored` at its starting version, and marks the version that `current` was moving to as failed.
+/// Returns the rollout state of a role after an earlier schedule is restored. `restored` is the role's state
+/// in that earlier schedule, and `current` is its state in the active schedule.
+///
+/// In the result, no rollout is in progress and the role stays at `restored.from`. If `current` targets a
+/// different version, that version is marked as failed.
 fn abort_rollout(restored: RolloutState, current: RolloutState) -> RolloutState {
     let failed = if current.to != restored.from && !current.to.is_empty() {
         Some(current.to)
@@ -66,10 +74,12 @@ fn keep_active_value(data: &mut Map<String, Value>, active: &Map<String, Value>,
     }
 }
 
-/// Keeps `once` daemons only on the nodes where the active schedule runs them. The scheduler moves such a
-/// daemon after it has exited there.
+/// Edits the restored schedule `data` so that `once` daemons, which must never run twice, stay only on the
+/// nodes where the `active` schedule runs them. The scheduler moves such a daemon later, after it has exited
+/// on its current node.
 ///
-/// Pinned daemons are treated the same way, because their earlier nodes do not have the current data.
+/// Daemons with persistent data (pinned daemons) are treated the same way, because their earlier nodes do not
+/// have the current data.
 fn prevent_duplicate_instances(data: &mut Map<String, Value>, active: &Map<String, Value>) {
     let tables = [data.get(ONCE_KEY), active.get(ONCE_KEY), active.get(PINNED_KEY)]
         .into_iter()

@@ -34,14 +34,15 @@ pub struct RolloutState {
     /// The reason why `failed` was rolled back. For display only.
     #[serde(rename = "why", skip_serializing_if = "Option::is_none")]
     pub failure_reason: Option<String>,
-    /// Nodes that became unreachable after receiving the `failed` version. That version is retried once when
-    /// they are all up again.
+    /// Nodes that became unreachable after they received the version that was then rolled back. That version
+    /// is retried once, when all of these nodes are up again.
     #[serde(rename = "missing", skip_serializing_if = "Option::is_none")]
     pub unreachable_nodes: Option<Vec<String>>,
     /// The reason why the rollout is not advancing. For display only.
     #[serde(rename = "waits", skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
-    /// The nodes that have received version `to`, each with its error count from before the update.
+    /// The nodes that have received the new version, each with the number of errors that it had before the
+    /// update.
     #[serde(
         rename = "done",
         deserialize_with = "by_node",
@@ -65,25 +66,28 @@ pub struct RolloutState {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub ready_since: MapByNodeName<Number>,
-    /// For each failing updated node, the time since which it has been unreachable or has had more errors
-    /// than before.
+    /// The updated nodes that are failing, each with the time at which the failure began. A node is failing
+    /// if it is unreachable or has more errors than before the update.
     #[serde(
         rename = "failing",
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub failing_since: MapByNodeName<Number>,
-    /// Nodes that still run the version of a superseded rollout.
+    /// Nodes that still run the version of an earlier rollout, which a newer rollout replaced before it
+    /// finished.
     #[serde(
         rename = "between",
         deserialize_with = "by_node",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub superseded_nodes: MapByNodeName<SupersededVersion>,
-    /// True if this rollout is the automatic retry after `unreachable_nodes` came up again.
+    /// True if this rollout is the automatic retry of a version that was rolled back because nodes became
+    /// unreachable.
     #[serde(rename = "again", skip_serializing_if = "std::ops::Not::not")]
     pub is_retry: bool,
-    /// The name of the leader, if the leader has no runtime metadata for version `to`.
+    /// The name of the leader, set only if the leader has no runtime metadata for the version that is being
+    /// rolled out.
     #[serde(rename = "lacking", skip_serializing_if = "Option::is_none")]
     pub leader_without_version: Option<String>,
     /// Fields of a newer release or of a custom scheduler.

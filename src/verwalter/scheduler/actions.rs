@@ -1,8 +1,9 @@
 //! Queues operator actions for the scheduler, and isolates the actions that make it fail.
 //!
-//! Normally a run receives all pending actions. If that run fails, the next run receives none. If that run
-//! also fails, the scheduler itself is broken, and all actions wait until it is fixed. Otherwise each action
-//! is tried alone, oldest first, and an action that fails again is rejected.
+//! Normally a scheduler run receives all pending actions. If that run fails, the next run receives no
+//! actions. If the run without actions also fails, the scheduler itself is broken, and all actions wait until
+//! it is fixed. Otherwise each action is tried alone, oldest first, and an action that fails again is
+//! rejected.
 //!
 //! A bad action therefore cannot block scheduling. Actions that fail only in combination, for example because
 //! the second depends on the result of the first, succeed one after the other.
@@ -103,8 +104,10 @@ impl SchedulerActionQueue {
         self.advance_mode()
     }
 
-    /// Records that a run with `batch` failed. Returns the action that was rejected, if any, and whether
-    /// another run should follow immediately. If not, the scheduler itself is broken.
+    /// Records that a scheduler run with the actions in `batch` failed.
+    ///
+    /// Returns the action that was rejected as a result, if any, and whether another run should follow
+    /// immediately. The flag is false if the scheduler itself is broken.
     pub fn record_failure(
         &mut self,
         batch: &BTreeMap<u64, Value>,

@@ -30,7 +30,8 @@ pub enum WorkerMessageKind {
     Result = 6,
     /// A request to preview the changes that a run would make. The payload is the JSON input.
     Preview = 7,
-    /// The key paths of metadata that has never been read on this node, as JSON.
+    /// A JSON list of the metadata files that this node has never been able to read. Each file is given as
+    /// its path of keys in the metadata tree.
     Unread = 8,
 }
 

@@ -44,7 +44,8 @@ pub struct SchedulerInput {
     pub parents: Vec<Rc<Schedule>>,
     /// All other known nodes, including unreachable ones.
     pub peers: Vec<SchedulerInputPeer>,
-    /// The number of peer addresses that this node was given, if no peer has ever responded.
+    /// The number of addresses that this node was configured to join, as long as no peer has ever responded.
+    /// Otherwise 0.
     pub unanswered: usize,
     /// Metrics by peer, or an empty object if there are none.
     pub metrics: Value,
@@ -61,7 +62,8 @@ pub struct SchedulerInput {
     pub instances: Option<Value>,
     /// The health of each role on this node.
     pub role_health: RoleHealth,
-    /// The order, authority and volumes of deployed releases.
+    /// Metadata of the deployed releases: their deployment order, whether an owner key signed them, and their
+    /// persistent volumes.
     pub deployments: DeploymentMetadata,
 }
 
@@ -178,8 +180,10 @@ impl SchedulerInput {
         text
     }
 
-    /// Merges the deployed versions into the JSON text of the runtime metadata. Any input fields that follow
-    /// the metadata in `runtime` are preserved.
+    /// Adds the deployed versions to the runtime metadata, and returns the resulting JSON text.
+    ///
+    /// `runtime` starts with the metadata as a JSON object. Further fields of the scheduler input may follow
+    /// that object, and they are preserved.
     fn with_versions<'a>(&self, runtime: &'a str) -> Cow<'a, str> {
         let mut values = serde_json::Deserializer::from_str(runtime).into_iter::<Map<String, Value>>();
         let (false, Some(Ok(mut tree))) = (self.versions.is_empty(), values.next()) else {

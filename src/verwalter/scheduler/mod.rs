@@ -80,8 +80,9 @@ pub use self::input::{SchedulerInput, SchedulerInputPeer};
 pub use self::one_shot::OneShotWorker;
 pub use self::worker::SchedulerLimits;
 
-/// Extra time before the worker process is killed, in addition to `BUSY_NODE_SLOWDOWN` times its time limit.
-/// Normally the interpreter reaches its CPU time limit first and reports the current source line.
+/// Grace period before an unresponsive worker process is killed. The wall-clock timeout is this period plus
+/// the CPU time limit multiplied by `BUSY_NODE_SLOWDOWN`. Normally the interpreter reaches its CPU time limit
+/// first and reports the current source line.
 const KILL_GRACE_MS: u64 = 1_000;
 /// The assumed ratio of wall-clock time to CPU time on a busy node.
 const BUSY_NODE_SLOWDOWN: u64 = 3;
@@ -139,7 +140,7 @@ pub struct SchedulerRunner {
     poller: EpollPoller,
     token: u64,
     is_leader: bool,
-    /// True if the current files have been loaded or are being loaded.
+    /// True if a worker has started or finished loading the current version of the scheduler's files.
     load_started: bool,
     watch: Option<InotifyWatcher>,
     timing: SchedulerTimers,
@@ -205,8 +206,8 @@ impl SchedulerRunner {
         }
     }
 
-    /// Stops scheduling on this node. Kills the worker and discards the input and all actions. Afterwards,
-    /// the runner only checks that the files load.
+    /// Stops scheduling on this node. Kills the worker process, and discards the last input and all actions.
+    /// Afterwards, the runner no longer runs the scheduler, and only checks that its files can be loaded.
     ///
     /// Returns the IDs of the actions that were pending.
     pub fn step_down(&mut self) -> Vec<u64> {
@@ -252,7 +253,8 @@ impl SchedulerRunner {
                 .contains_key(&DaemonErrorSubject::SchedulerLoad)
     }
 
-    /// Returns true if the files have changed and the errors and the schedule do not reflect the change yet.
+    /// Returns true if the scheduler's files have changed, and the reported errors and the schedule are still
+    /// based on the old files.
     pub fn is_reloading(&self) -> bool {
         !self.load_started
             || self.timing.has_unread_changes()
@@ -260,7 +262,8 @@ impl SchedulerRunner {
             || self.awaits_first_run
     }
 
-    /// Returns true while a run is in progress. The result of that run is based on the input from its start.
+    /// Returns true while a scheduler run is in progress. That run does not see input that has changed since
+    /// it started.
     pub fn is_running(&self) -> bool {
         self.run.is_some()
     }
@@ -270,8 +273,11 @@ impl SchedulerRunner {
         &self.actions
     }
 
-    /// Returns the errors for the status report: `scheduler_load` for the code, `scheduler` for the last run,
-    /// and `runtime` with one line per metadata file.
+    /// Returns the scheduler's current errors by subject, for the status report:
+    ///
+    /// * `scheduler_load` if the scheduler script or module cannot be loaded.
+    /// * `scheduler` if the last run failed.
+    /// * `runtime` if metadata files cannot be read, with one line per file.
     pub fn errors(&self) -> impl Iterator<Item = (DaemonErrorSubject, &str)> {
         self.status
             .errors
@@ -294,9 +300,11 @@ impl SchedulerRunner {
         self.status.stats
     }
 
-    /// Returns the monotonic time in milliseconds since which this leader has not produced a schedule, or
-    /// `None` after a successful run. After a few minutes of failure, another node may have more success as
-    /// the leader.
+    /// Returns the monotonic time in milliseconds since which this leader has been failing to produce a
+    /// schedule. Returns `None` if the last run succeeded.
+    ///
+    /// If the failure lasts a few minutes, this node should resign, because the scheduler may work on another
+    /// node.
     pub fn failing_since(&self) -> Option<u64> {
         self.status.failing_since
     }
@@ -417,7 +425,8 @@ impl SchedulerRunner {
                     .set_error(DaemonErrorSubject::Runtime, Some(frame.text));
             }
             WorkerMessageKind::Runtime => self.status.runtime = frame.text,
-            // Append an extra field to the scheduler input, directly after the runtime metadata.
+            // The list of unreadable metadata files becomes an extra field of the scheduler input. Append it
+            // to the JSON text of the runtime metadata.
             WorkerMessageKind::Unread => {
                 let runtime = &mut self.status.runtime;
                 runtime.extend([",\"", worker::unread::UNREAD_FIELD, "\":", &frame.text]);
@@ -426,8 +435,8 @@ impl SchedulerRunner {
                 self.loading = None;
                 self.status
                     .set_error(DaemonErrorSubject::SchedulerLoad, Some(frame.text));
-                // If the old code is still loaded, run it with the new metadata. Otherwise, wait for the
-                // files to change.
+                // The new scheduler code cannot be loaded. If the old code is still loaded, run it with the
+                // new metadata. Otherwise, wait for the files to change.
                 match self.loaded {
                     Some(_) => self.timing.request_run(now),
                     None => self.timing.clear_run_request(),
@@ -461,8 +470,9 @@ impl SchedulerRunner {
 
     /// Handles a load failure that may be transient.
     fn handle_load_failure(&mut self, now: u64, error: String) {
-        // Schedule a retry. The files did not cause the failure, so they will not change, and a follower has
-        // no runs that would trigger a reload.
+        // Schedule another attempt to load the scheduler, because nothing else would trigger one. The files
+        // did not cause the failure, so they will not change. A follower also has no scheduler runs that
+        // would trigger a reload.
         self.timing.schedule_reload_retry(now);
         self.loading = None;
         self.status

@@ -31,7 +31,8 @@ impl OneShotWorker {
         (kind, request): (WorkerMessageKind, &str),
         now: u64,
     ) -> io::Result<OneShotWorker> {
-        // The worker requires an inotify descriptor, but exits too soon for file changes to matter.
+        // The worker expects an inotify descriptor. Give it one that is never read, because this worker exits
+        // too soon for file changes to matter.
         let watch = InotifyWatcher::new()?;
         let mut process = SchedulerWorkerProcess::start(command, watch.as_fd(), poller, token)?;
         process.send(kind, request)?;

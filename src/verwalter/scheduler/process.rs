@@ -16,9 +16,9 @@ use crate::verwalter::runtime::cache;
 
 /// The number of bytes requested per read from the worker.
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// A glibc tunable that makes math results identical on all CPUs of an architecture. With fused multiply-add,
-/// some `math` functions differ in the last digit. The value lists the feature names of both glibc 2.33 and
-/// older versions.
+/// The value of `GLIBC_TUNABLES` that makes math results identical on all CPUs of an architecture. It
+/// disables fused multiply-add, which changes the last digit of some `math` results. The value lists each CPU
+/// feature under its name in glibc 2.33 and its name in older versions.
 const DETERMINISTIC_MATH_TUNABLES: &str =
     "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2,-FMA_Usable,-FMA4_Usable,-AVX2_Usable";
 

@@ -20,8 +20,8 @@ const LIMITS: SchedulerLimits = SchedulerLimits {
     time: Duration::from_millis(1000),
 };
 
-/// The entry point of the worker process in tests. Other tests re-execute the test binary with this function
-/// as the only selected test.
+/// The entry point of the scheduler worker process in tests. Other tests start a worker by running the test
+/// binary again, with this function selected as the only test.
 #[test]
 #[ignore = "it is the process of other tests"]
 fn process() {
@@ -381,7 +381,8 @@ fn rejects_failing_action_and_completes_the_others() {
     daemon.run_until(|scheduler, _| scheduler.actions().pending().count() == 0);
     assert_eq!(daemon.error("scheduler"), "");
 
-    // This action catches the interpreter's timeout error, so the worker has to be killed.
+    // For the action `loop`, the Lua code catches the interpreter's timeout error and keeps running, so the
+    // daemon has to kill the worker.
     register(&mut daemon, "loop", 10);
     register(&mut daemon, "fine", 11);
     let event = daemon.run_until(|_, event| matches!(event, Some(SchedulerEvent::ActionRejected(_))));
@@ -440,7 +441,8 @@ fn equal_states_give_equal_schedules_in_every_process() {
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }
 
-/// With fused multiply-add, the result would end in `789e28`.
+/// Checks that the worker computes `math.exp` without fused multiply-add. With that CPU feature, the result
+/// would end in `789e28`.
 #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
 #[test]
 fn math_functions_do_not_depend_on_cpu_features() {

@@ -1,31 +1,33 @@
 //! Decides when to run the scheduler and when to reload its files. All times are milliseconds on a monotonic
 //! clock.
 //!
-//! An event that affects the scheduler input triggers a run immediately. Otherwise, while the schedule stays
-//! the same, the interval doubles from `MIN_IDLE_INTERVAL_MS` to `MAX_INTERVAL_MS`. A scheduler that waits
-//! for a point in time, such as the next step of a rollout, is therefore late by at most the time that it has
-//! already waited.
+//! An event that affects the scheduler input triggers a run immediately. Without such events, the interval
+//! between runs doubles from `MIN_IDLE_INTERVAL_MS` to `MAX_INTERVAL_MS` as long as the schedule stays the
+//! same. A scheduler may be waiting for a point in time, such as the next step of a rollout. With this
+//! backoff, it runs late by at most the time that it has already waited.
 
 use crate::verwalter::runtime::cache::REMOVAL_DELAY_MS;
 
-/// The interval after a run that changed the schedule.
+/// The interval until the next scheduler run, after a run that changed the schedule.
 pub const MIN_IDLE_INTERVAL_MS: u64 = 5_000;
 /// The maximum interval between two runs.
 pub const MAX_INTERVAL_MS: u64 = 60_000;
 /// The minimum interval between two runs, regardless of the trigger.
 pub const MIN_RUN_GAP_MS: u64 = 200;
-/// The minimum interval before a run that node reports trigger. All nodes report after each new schedule, so
-/// their reports are batched.
+/// The minimum time between a scheduler run and the next run that a node's status report triggers. All nodes
+/// send a report after each new schedule, so one run should cover many reports.
 pub const REPORT_BATCH_INTERVAL_MS: u64 = 1_000;
-/// The initial delay after a failure that no action caused. The delay doubles with each further failure.
+/// The delay before the scheduler is retried after a failure that was not caused by an operator action. The
+/// delay doubles with each further failure.
 pub const INITIAL_RETRY_DELAY_MS: u64 = 1_000;
 /// The time without further file changes after which the files are reloaded.
 pub const RELOAD_DEBOUNCE_MS: u64 = 200;
 /// The maximum delay between the first file change and the reload.
 pub const MAX_RELOAD_DELAY_MS: u64 = 3_000;
 
-/// The interval between reloads while some files are unreadable. No inotify event reports that access was
-/// restored or a disk was repaired. The interval is also long enough for missing files to count as removed.
+/// The interval between reloads of the scheduler's files while some of them are unreadable. Polling is
+/// needed, because no inotify event reports that access was restored or a disk was repaired. The interval
+/// exceeds `REMOVAL_DELAY_MS`, so files that are still missing at the next reload count as removed.
 pub const RELOAD_RETRY_INTERVAL_MS: u64 = REMOVAL_DELAY_MS + 1_000;
 
 /// The deadlines for the next scheduler run and the next reload of the scheduler's files.

@@ -59,7 +59,8 @@ impl RandomScenarioRules<'_> {
                 if let Err(error) = self.apply_and_check(&mut world, &events[events.len() - 1..], run) {
                     let deadline = millis() + SHRINK_TIMEOUT_MS;
                     let (events, error) = shrink(events, error, &mut |events| {
-                        // After the deadline, all remaining events are treated as necessary.
+                        // Once the time limit for shrinking has passed, stop testing and keep all remaining
+                        // events in the scenario.
                         let in_time = millis() < deadline;
                         if in_time {
                             self.apply_and_check(&mut start.clone(), events, run).err()
@@ -156,8 +157,9 @@ fn random_node_subset(world: &SimulatedCluster, random: &mut SeededRng) -> Vec<S
     nodes.map(|node| node.name.clone()).collect()
 }
 
-/// Removes the events that the failure does not need, first in halves and finally one at a time. `fails`
-/// returns the error of a scenario, or `None` if it passes.
+/// Shrinks a failing scenario by removing the events that are not needed to reproduce the failure. Tries to
+/// remove large groups of events first, and single events last. `fails` runs a scenario and returns its
+/// error, or `None` if it passes.
 fn shrink<T: Clone>(
     mut events: Vec<T>,
     mut error: String,

@@ -26,8 +26,8 @@ pub struct RandomScenarioParams {
     pub count: u64,
     /// The seed of the first scenario. Each further scenario uses the next number.
     pub seed: Option<u64>,
-    /// The maximum number of nodes that are stopped or partitioned at a time. `None` allows as many as
-    /// possible without losing quorum.
+    /// The maximum number of nodes that are stopped or cut off at the same time. With `None`, the maximum is
+    /// the largest number that still leaves the cluster a quorum.
     pub max_down: Option<usize>,
 }
 
@@ -55,13 +55,15 @@ pub enum SimulatorStatement {
     Expect(InstanceCountCondition),
     /// Asserts that a condition holds after every following statement.
     Always(InstanceCountCondition),
-    /// Asserts that a condition never holds from here on, not even temporarily. With this statement,
-    /// simulated nodes take time to stop instances.
+    /// Asserts that a condition is never true from this statement on, not even temporarily. Once a script has
+    /// this statement, simulated nodes no longer stop instances instantly, so that temporary overlaps can be
+    /// detected.
     Never(InstanceCountCondition),
     /// Applies an event and runs the scheduler only once. The script continues even if some nodes have not
     /// received the new schedule.
     Quick(Box<SimulatorStatement>),
-    /// Allows an event in random scenarios. A `split` without names partitions random nodes.
+    /// Adds the given event to the events that random scenarios may generate. A `split` event without node
+    /// names cuts off a random set of nodes.
     Perhaps(Box<SimulatorStatement>),
     /// Runs random scenarios, each starting from the current state.
     Random(RandomScenarioParams),

@@ -168,8 +168,8 @@ fn reports_non_convergence_and_invalid_node_names() {
     assert_eq!(duplicate_error, "duplicate node name \"m2\"");
 }
 
-/// The test scheduler has a bug: it drops the second instance if an action arrives while a node is
-/// unreachable.
+/// Uses a scheduler with a deliberate bug, which random scenarios must find. The scheduler drops the second
+/// instance if an action arrives while a node is unreachable.
 #[test]
 fn failing_random_scenario_is_found_shrunk_and_reproducible() {
     let world = cluster("a b c d");

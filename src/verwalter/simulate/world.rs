@@ -26,7 +26,7 @@ const START_TIME_MS: u64 = 1_893_456_000_000;
 /// The interval between scheduler runs while the schedule changes. It doubles after each run without a
 /// change.
 const MIN_RUN_INTERVAL_MS: u64 = 5000;
-/// The simulated duration of a `quick` statement.
+/// The simulated time that passes during a `quick` script statement, which runs the scheduler only once.
 const QUICK_STEP_MS: u64 = 1000;
 /// The maximum interval between scheduler runs.
 const MAX_RUN_INTERVAL_MS: u64 = 60_000;
@@ -80,8 +80,8 @@ pub struct SimulatedCluster {
     pub nodes: Vec<SimulatedNode>,
     /// True if partitions without a quorum also schedule.
     allow_minority: bool,
-    /// Conditions that must never hold, not even temporarily. If there are any, nodes take time to stop
-    /// instances.
+    /// The conditions of the script's `never` statements, which must not be true even temporarily. If there
+    /// are any, simulated nodes do not stop instances instantly.
     forbidden_conditions: Vec<InstanceCountCondition>,
     now: u64,
     /// The runtime metadata, including additions made by the script.
@@ -277,13 +277,14 @@ impl SimulatedCluster {
                 .sum::<usize>()
     }
 
-    /// Returns true if transient states are checked, and not only the converged result.
+    /// Returns true if the script has `never` conditions. The simulator then checks every intermediate state,
+    /// and not only the state after the schedule has stopped changing.
     pub fn checks_transient_states(&self) -> bool {
         !self.forbidden_conditions.is_empty()
     }
 
-    /// Runs the scheduler once in each partition. In odd seconds, the result reaches only the leader and the
-    /// node after it.
+    /// Runs the scheduler once in each network partition. If the simulated time in seconds is odd, the new
+    /// schedule reaches only the leader and the next node, which simulates an incomplete delivery.
     fn run_once(&mut self, run: &mut RunSchedulerFn<'_>) -> Result<(), String> {
         let is_partial_delivery = self.now / QUICK_STEP_MS % 2 == 1;
         for partition in self.partitions() {
@@ -304,8 +305,8 @@ impl SimulatedCluster {
         let end = self.now.saturating_add(min_duration_ms);
         let (mut interval, mut last) = (MIN_RUN_INTERVAL_MS, None);
         for _ in 0..MAX_CONVERGENCE_RUNS.saturating_add(min_duration_ms / MIN_RUN_INTERVAL_MS) {
-            // Run again while nodes are still stopping instances, because the scheduler has not seen them
-            // finish.
+            // Run the scheduler again while nodes are still stopping instances, because its last input did
+            // not show those instances as stopped.
             let mut is_changed = self.checks_transient_states() && self.has_unsettled_nodes();
             for partition in self.partitions() {
                 if let Some(change) = self.schedule_partition(partition, false, run)? {
@@ -388,10 +389,11 @@ impl SimulatedCluster {
         Ok((!is_same).then_some((before, schedule)))
     }
 
-    /// Removes and returns the leader of `partition`, or `None` if the partition cannot have one.
+    /// Determines the leader of `partition`, removes it from the list of current leaders and returns it.
+    /// Returns `None` if the partition cannot have a leader.
     ///
-    /// A leader stays in office as long as it can. Otherwise the first running node is elected. When
-    /// partitions merge, a leader with a quorum wins, and then the most recently elected one.
+    /// An existing leader is kept if possible. Otherwise the first running node is elected. When partitions
+    /// merge, a leader with a quorum wins. Among equals, the most recently elected leader wins.
     fn take_leader(&mut self, partition: usize) -> Option<SimulatedLeader> {
         let leaders = std::mem::take(&mut self.leaders);
         let node_of = |leader: &SimulatedLeader| &self.nodes[leader.node_index];
@@ -474,8 +476,8 @@ impl SimulatedCluster {
 }
 
 impl SimulatedNode {
-    /// Makes `schedule` the node's active schedule. The node counts as having stopped its old instances when
-    /// it receives the same schedule again.
+    /// Makes `schedule` the node's active schedule. Instances of earlier schedules count as still running
+    /// until the node receives the same schedule a second time.
     fn adopt(&mut self, schedule: &Rc<Schedule>) {
         let before = self.schedule.replace(Rc::clone(schedule));
         let is_same = before

@@ -1,5 +1,5 @@
-//! Parses Trimmer expressions into a syntax tree. Only brackets add nesting, which keeps the tree shallow
-//! even for long operator chains.
+//! Parses the expressions of Trimmer templates into a syntax tree. A chain of operators becomes one flat
+//! node, and only brackets add nesting. The tree therefore stays shallow even for a long expression.
 
 use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerError};
 use super::value::TemplateValue;
@@ -10,7 +10,8 @@ const MAX_DEPTH: usize = 40;
 const RESERVED: [&str; 13] = [
     "for", "in", "endfor", "skip", "if", "elif", "else", "endif", "let", "syntax", "validate", "and", "or",
 ];
-/// The `not` keyword. It is also reserved, but unlike the others it can start an operand.
+/// The `not` keyword. It cannot be used as a name, but unlike the other reserved words it can appear at the
+/// start of an operand.
 const NOT: &str = "not";
 
 /// A binary operator in a Trimmer expression.

@@ -6,8 +6,8 @@ use serde::Serialize;
 
 use super::string_methods::MAX_PAD_WIDTH;
 
-/// The keyword names of a filter's arguments. Each entry lists the Jinja and Tera names of one argument,
-/// separated by a space.
+/// The names by which a template can pass a filter's arguments as keywords, with one entry per argument. An
+/// entry lists the argument's names in Jinja and in Tera, separated by a space.
 type FilterArgumentNames = &'static [&'static str];
 
 /// Registers the filters in `environment`.
@@ -58,8 +58,8 @@ fn invalid_operation(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message)
 }
 
-/// Converts keyword arguments to positional arguments, which follow the filtered value. minijinja would
-/// otherwise pass them as one extra object argument.
+/// Converts the keyword arguments of a filter call to positional arguments, which come after the value being
+/// filtered. minijinja would otherwise pass all keyword arguments to the filter as one extra object.
 fn resolve_keyword_args(
     filter: &str,
     names: FilterArgumentNames,
@@ -113,8 +113,10 @@ fn json_encode(value: &Value, pretty: Option<bool>) -> Result<String, Error> {
     to_json(value, (pretty == Some(true)).then_some(2))
 }
 
-/// Truncates a string. Jinja counts the `end` marker towards the length, keeps strings that are only slightly
-/// too long, and cuts at a word boundary. Tera does none of these.
+/// Implements the `truncate` filter, which shortens a string and appends the `end` marker.
+///
+/// In a Jinja template, the marker counts towards the length, a string that is only slightly too long is
+/// kept, and the cut is made at a word boundary. In a Tera template, none of these rules apply.
 fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<String, Error> {
     let (length, cuts_words, end, leeway): (Option<usize>, Option<bool>, Option<&str>, Option<usize>) =
         from_args(&rest)?;
@@ -146,7 +148,8 @@ fn center(value: &Value, width: Option<usize>) -> Result<String, Error> {
         )));
     }
     let padding = width.saturating_sub(text.chars().count());
-    // Place an odd padding space on the same side as Python's `str.center` does.
+    // If the number of padding spaces is odd, put the extra space on the same side as Python's `str.center`
+    // does.
     let left = padding / 2 + (padding & width & 1);
     Ok([" ".repeat(left), text, " ".repeat(padding - left)].concat())
 }

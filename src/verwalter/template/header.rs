@@ -119,7 +119,8 @@ fn parse_whitespace_mode(offset: usize, value: &str) -> Result<WhitespaceMode, T
 
 /// Compiles `pattern` with anchors, so that every alternative has to match the whole string.
 fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerError> {
-    // Compile the bare pattern first, because the anchoring group could hide unbalanced parentheses.
+    // First compile the pattern on its own. Once it is wrapped in `^(?:…)$`, a pattern with unbalanced
+    // parentheses could compile by accident.
     let compiled = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     compiled.or_else(|e| {
         let message = e.to_string();

@@ -34,7 +34,8 @@ fn strip(nodes: &mut [TemplateNode], surplus: usize) -> Result<(), TrimmerError>
     Ok(())
 }
 
-/// Returns the smallest indentation in `body` beyond `indent`, in bytes. Empty lines are ignored.
+/// Returns the number of bytes by which the least indented line in `body` is indented beyond `indent`. Empty
+/// lines are ignored.
 fn min_extra_indent(body: &[TemplateNode], indent: usize) -> Result<usize, TrimmerError> {
     let mut min_extra = None;
     for node in body {

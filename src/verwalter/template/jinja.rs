@@ -196,7 +196,8 @@ mod tests {
         jinja.render(name).unwrap()
     }
 
-    /// The second column of `jinja.tsv` is the output of jinja2 3.1, encoded as JSON.
+    /// Evaluates each expression in `jinja.tsv` and compares the result with the file's second column. That
+    /// column holds the output of jinja2 3.1, encoded as JSON.
     #[test]
     fn expressions_match_jinja2_output() {
         for line in include_str!("jinja.tsv").lines() {

@@ -94,8 +94,8 @@ struct TemplateParser<'a> {
     header: TemplateHeader,
     /// The nodes parsed so far in the innermost open block.
     nodes: Vec<TemplateNode>,
-    /// The stack of unclosed blocks, innermost last. Each block is paired with the sibling nodes that precede
-    /// it.
+    /// The stack of blocks whose end has not been parsed yet, innermost last. Each block is paired with the
+    /// nodes that precede it in its parent block.
     open_blocks: Vec<(TemplateBlock, Vec<TemplateNode>)>,
     /// True if the previous line ended with the line continuation marker `##`.
     is_continuation: bool,

@@ -10,7 +10,8 @@ use super::parser::WhitespaceControl;
 #[derive(Debug, Default)]
 pub struct TemplateWriter {
     text: String,
-    /// Template whitespace that follows `text` and has not been written yet.
+    /// Whitespace from the template that comes after the output written so far. It is held back because a
+    /// following `-` or `+` marker may still change it.
     pending_whitespace: String,
     /// The whitespace control marker that precedes `pending_whitespace`.
     trim: WhitespaceControl,

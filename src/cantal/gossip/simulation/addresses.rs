@@ -154,7 +154,8 @@ fn sites_use_public_addresses_between_them_and_private_ones_within() {
 #[test]
 fn a_node_that_had_moved_to_the_public_network_returns_after_an_upgrade() {
     let mut cluster = DualHomedCluster::new(&[0; 3]);
-    // Version 0.10 has moved node 1 to the public network. Nodes 1 and 2 have no --join option for each other.
+    // Simulate the state that version 0.10 leaves after it has moved node 1 to the public network. Nodes 1
+    // and 2 have no `--join` option for each other.
     let saved = [
         [public(1), private(2)],
         [public(0), public(2)],

@@ -78,8 +78,9 @@ fn malformed_packet_gets_no_response_and_changes_nothing() {
         hex("9bffffffffffffffff"),
         hex("5bffffffffffffffff"),
         [&valid[..], &[0]].concat(),
-        // The cases are: an unknown type, no `me` key, null `friends`, a string as the time, and machine IDs
-        // that have an odd length, are empty, are not hexadecimal or have 4000 bytes.
+        // The malformed packets have an unknown type, no `me` key, null as `friends`, or a string as the
+        // time. Others have a machine ID that has an odd length, is empty, is not hexadecimal or is 4000
+        // bytes long.
         replaced("64 50696e67", "64 50756e67"),
         replaced("62 6d65 a5", "62 6d66 a5"),
         replaced("67 667269656e6473 80", "67 667269656e6473 f6"),

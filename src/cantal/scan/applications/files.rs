@@ -158,9 +158,9 @@ impl ApplicationMetricFiles {
         true
     }
 
-    /// Records the final counter values after the application has exited or its files were replaced. Workers
-    /// that are replaced every few seconds do much of their work after their last scan. Gauges are not
-    /// recorded, because they end with the process.
+    /// Records the final counter values after the application has exited or its files were replaced.
+    /// Otherwise, much of the work of short-lived workers would be lost, because it happens after their last
+    /// scan. Gauges are not recorded, because they are meaningless once the process has exited.
     pub fn record_final_values(&self, buffer: &mut Vec<u8>, history: &mut MetricHistory) {
         if !self.is_recorded || self.is_copy {
             return;
@@ -181,8 +181,9 @@ impl ApplicationMetricFiles {
             let series = history.get(&key.pairs().collect::<Vec<_>>());
             matches!(value, MetricValue::Counter(count) if series.is_some_and(|series| *count > series.last().0))
         };
-        // If no counter grew, leave this scan's sample to the newer files. For example, a script may replace
-        // its files on every change.
+        // Record the old files' values only if a counter has grown. A series takes one sample per scan, and
+        // otherwise that sample should come from the replacement files. For example, a script may replace its
+        // files on every change.
         if counts.iter().any(has_grown) {
             for (key, value) in counts {
                 history.record_cached(&mut CachedSeriesIndex::default(), || key.clone(), value);
@@ -190,8 +191,8 @@ impl ApplicationMetricFiles {
         }
     }
 
-    /// Returns `true` if the files were created since the last scan, or so shortly before it that the scan
-    /// missed them.
+    /// Returns `true` if the metric files were created after the last scan, or so shortly before the last
+    /// scan that it missed them.
     fn are_new(&self, history: &MetricHistory) -> bool {
         let mut times = history.times();
         let scan_interval = times
@@ -216,9 +217,11 @@ impl ApplicationMetricFiles {
     }
 }
 
-/// Returns the time at which the counters started: the modification time of the `.meta` file. For a new
-/// process, the creation time of the `.values` file is used if it is earlier, because the process may
-/// continue the counters of its predecessor.
+/// Returns the time at which the counters started from zero. This is normally the modification time of the
+/// `.meta` file.
+///
+/// If `is_first` is set, the process had no metric files before and may continue the counters of its
+/// predecessor. The creation time of the `.values` file is then used if it is earlier.
 fn counter_start_time(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
     let meta_modified = meta.metadata().ok()?.modified().ok()?;
     let values_created = values.metadata().and_then(|metadata| metadata.created()).ok();
@@ -255,8 +258,8 @@ fn first_skip_warning(
 pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<SeriesKey> {
     let labels: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
-    // For compatibility with versions that did not measure user cgroups, their processes get no `cgroup`
-    // label.
+    // Processes in the cgroups of user sessions and user services get no `cgroup` label. This keeps their
+    // series keys compatible with earlier versions, which did not measure those cgroups.
     let group = process
         .cgroup
         .as_ref()

@@ -15,8 +15,8 @@ const MILLIONTHS: AttributeConversion = DivideBy(1e6);
 const DISK_READ_INTERVAL_SCANS: u64 = 30;
 /// Disk models whose sensors are never read. Azure's disks are slow for several seconds after each read.
 const EXCLUDED_DISK_MODELS: [&str; 1] = ["Microsoft NVMe Direct Disk"];
-/// GPU drivers, whose sensors are not read while the device is suspended. Other chips, such as small I2C
-/// sensors, are read regardless, because they suspend between any two reads.
+/// The names of GPU drivers. The sensors of a GPU are not read while the GPU is suspended. Other chips, such
+/// as small I2C sensors, are read even when suspended, because they suspend between any two reads.
 const GPU_DRIVERS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
 /// The hwmon sensor files: sensor type prefix, file name suffix, metric name and conversion.
@@ -39,8 +39,8 @@ const SENSOR_ATTRIBUTES: [(&str, &str, &str, AttributeConversion); 11] = [
     ("power", "average", "sensor.power_average", MILLIONTHS),
 ];
 
-/// Detects whether a device is in a power-saving state. Reading its temperature would wake it or keep it
-/// awake.
+/// Detects whether a device is in a power-saving state. Reading the temperature of a sleeping device would
+/// wake it or keep it awake.
 #[derive(Debug, Clone)]
 pub enum DeviceSleepDetector {
     /// A rotational disk: the path of its `stat` file, and the sector counts (read and written) at the last
@@ -153,8 +153,8 @@ impl SysfsInventory {
         }
     }
 
-    /// Registers all hwmon chips. Their names are made unique, because several chips may belong to one
-    /// device, or share a name and have no device.
+    /// Registers all hwmon sensor chips and gives each a unique name. Names can collide if several chips
+    /// belong to one device, or if chips without a device share a name.
     pub fn add_chips(&mut self, class: &Path) {
         let mut chip_dirs = list_entries(class, "hwmon");
         chip_dirs.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));

@@ -29,8 +29,9 @@ impl SysfsInventory {
         self.add_static_value(value, &non_empty_labels(pairs));
     }
 
-    /// Marks the physical disks and interfaces, whose metrics add up to the totals of the node. Devices
-    /// layered on top of them, such as RAID arrays, bridges and tunnels, would count the same bytes again.
+    /// Marks the physical disks and network interfaces, so that their metrics can be added up to the totals
+    /// of the node. Devices that are layered on top of them, such as RAID arrays, bridges and tunnels, are
+    /// not marked, because they would count the same bytes again.
     pub fn mark_physical_devices(&mut self, sys: &Path) {
         let is_virtual =
             |dir: &Path| fs::read_link(dir).is_ok_and(|to| to.iter().any(|part| part == "virtual"));

@@ -1,9 +1,9 @@
 //! Accounts for the CPU time of short-lived processes, such as compilers and scripts, that exit before a scan
 //! can measure it.
 //!
-//! The kernel adds the CPU time of an exited process to its parent's child time. Any increase beyond the time
-//! that the children had used at the last scan was missed by the scans. The reported names belong to exited
-//! processes that a scan saw running.
+//! When a process exits, the kernel adds its CPU time to the child time of its parent. The scans have already
+//! measured part of that time. The rest of the increase is the time that the scans missed. The reported
+//! process names belong to exited processes that at least one scan saw running.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -31,8 +31,9 @@ pub struct ExitedProcessUsage<'a> {
 pub struct ExitedCpuTracker {
     /// Unmeasured CPU time of the current scan so far, in clock ticks.
     ticks: i64,
-    /// Negative balance carried over from the previous scan. A child can exit after its parent was read but
-    /// before it is read itself.
+    /// A negative amount of unmeasured CPU time that is carried over from the previous scan. It arises when a
+    /// child exits after the scan has read the parent but before the scan reads the child. The parent's child
+    /// time then increases only in the next scan.
     carried_ticks: i64,
     /// Time of the last scan, in milliseconds since boot.
     last_scan_time: Option<u64>,
@@ -46,13 +47,14 @@ pub fn children_cpu_ticks(process: &ProcessSnapshot) -> i64 {
 }
 
 impl ExitedCpuTracker {
-    /// Accounts for a process that was read again. `before` is its previous `children_cpu_ticks`.
+    /// Adds the increase in the child CPU time of `process` since its previous read. `before` is the value of
+    /// `children_cpu_ticks` at that read.
     pub fn process_updated(&mut self, process: &ProcessSnapshot, before: i64) {
         self.ticks += children_cpu_ticks(process) - before;
     }
 
-    /// Accounts for a process that was read for the first time. Processes older than the last scan are
-    /// ignored, because it is unknown when their children ran.
+    /// Adds the child CPU time of a process that was read for the first time. A process that started before
+    /// the last scan is ignored, because it is unknown when its children ran.
     pub fn process_added(&mut self, process: &ProcessSnapshot) {
         if self.last_scan_time.is_some_and(|at| process.start_time >= at) {
             self.process_updated(process, 0);
@@ -71,8 +73,8 @@ impl ExitedCpuTracker {
     /// Computes the usage at the end of a scan. `now` is in milliseconds since boot.
     pub fn finish_scan(&mut self, now: u64, ticks_per_second: u64) {
         let ticks = std::mem::take(&mut self.ticks);
-        // Carry a deficit over only once, because the time of children that are never reaped does not reach
-        // the parent.
+        // Carry a negative balance over to the next scan only. It may never be settled, because the CPU time
+        // of a child that is never reaped does not reach the parent.
         let missed = ticks + std::mem::replace(&mut self.carried_ticks, ticks.min(0));
         let elapsed = now.saturating_sub(self.last_scan_time.replace(now).unwrap_or(0));
         let millis = u64::try_from(missed).unwrap_or(0).saturating_mul(1000) / ticks_per_second.max(1);

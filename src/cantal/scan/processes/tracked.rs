@@ -9,8 +9,8 @@ use crate::sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcReader, ProcessStat,
 };
 
-/// A process that was active in `.0` consecutive checks is assumed to stay active. It is checked again every
-/// `.1` scans.
+/// Limits how often a busy process is checked for being asleep. After the process was active in `.0`
+/// consecutive checks, it is assumed to stay active, and the checks resume only every `.1` scans.
 const ACTIVE_CHECK_SCANS: (u64, u64) = (3, 32);
 
 /// A process that the agent monitors, with its open `/proc/PID` files and its polling state.
@@ -40,7 +40,7 @@ pub struct TrackedProcess {
     pub(super) is_unchanged: bool,
     /// Whether the rarely changing details are reread in this scan.
     pub(super) refresh_details: bool,
-    /// Whether the process has run since its command line was last requested, so that the command line may
+    /// Whether the process has run since its command line was last requested. If so, the command line may
     /// have changed.
     pub(super) has_run: bool,
     /// Whether a request to the helper process is outstanding.
@@ -153,11 +153,11 @@ impl TrackedProcess {
         Some(())
     }
 
-    /// Subtracts the I/O of exited children. The kernel adds it to the parent, which would make shells and
-    /// supervisors look like heavy writers.
+    /// Subtracts the I/O of exited children from this process's I/O counters. The kernel adds that I/O to the
+    /// parent, which would make shells and supervisors look like heavy writers.
     ///
-    /// A parent that does not reap its children inherits nothing, so at most the observed increase is
-    /// subtracted.
+    /// A parent that does not reap its children inherits none of their I/O, so the subtraction is limited to
+    /// the observed increase of the parent's counters.
     pub(super) fn subtract_children_io(&mut self) {
         let reported = [&mut self.process.read_bytes, &mut self.process.write_bytes];
         for ((reported, total), children_io) in reported

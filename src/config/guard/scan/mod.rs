@@ -257,7 +257,8 @@ impl<'a> YamlScanner<'a> {
         Ok(())
     }
 
-    /// Records a token that ends at `end`, when the whitespace after it has already been skipped.
+    /// Records a token that ends at `end` rather than at the current position. Use this when the reader has
+    /// already skipped the whitespace after the token.
     fn push_until(
         &mut self,
         kind: YamlTokenKind,

@@ -35,8 +35,9 @@ impl<'a> YamlScanner<'a> {
 
     /// Scans a token that starts with a dot on an unindented line. `...` ends the document.
     ///
-    /// Otherwise, quire consumes the next two characters without checking them, so the scalar must be
-    /// replaced if either of them could end it.
+    /// Any other such token is a plain scalar. quire consumes the two characters after the dot without
+    /// checking them. If either character could end the scalar, the scalar must be replaced before quire
+    /// parses it.
     pub(super) fn dot(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
         let rest = self.reader.rest();
         if rest.starts_with("...") && (rest.len() == 3 || super::is_blank(rest.chars().nth(3))) {
@@ -203,7 +204,7 @@ impl<'a> YamlScanner<'a> {
         let value = scalar.value(folded, header.chomp);
         let end = self.reader.position.offset + (first.len() + 1).min(rest.len()) + scalar.length;
         // If the input ends in spaces without a newline, quire counts one extra line. Keep this quirk,
-        // because existing version hashes depend on it.
+        // because the version hashes of existing containers depend on it.
         let ends_in_spaces =
             scalar.next_indent.is_none() && scalar.lines.last().is_some_and(|line| line.ends_with(' '));
         let min_indent = self.indent_levels.last().copied().unwrap_or(0) + usize::from(!start.line_start);

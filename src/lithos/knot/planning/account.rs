@@ -36,8 +36,8 @@ impl ContainerUserAccount {
             let home = home_dir(line);
             return ContainerUserAccount { home, passwd: None };
         }
-        // The copy is world-readable, so the original must be too. The copy must also not hide a file from a
-        // volume.
+        // Replace `/etc/passwd` with an extended copy only if the original is world-readable, because the
+        // copy is world-readable too. The copy must also not hide a file that a volume provides.
         let metadata = etc.and_then(|etc| etc.lstat("passwd").ok());
         let is_world_readable = metadata
             .is_some_and(|metadata| metadata.kind() == FileKind::File && metadata.permissions() & 0o4 != 0);

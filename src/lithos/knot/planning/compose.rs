@@ -62,7 +62,7 @@ const MASKED_PATHS: [&str; 14] = [
 /// use the same path, because each has a private `/dev/shm`.
 const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
-/// The default `DEFAULT_SEARCH_PATH`, which matches other container engines.
+/// The default value of `PATH`, which matches other container engines.
 const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The conventional ID of the `tty` group.
@@ -192,8 +192,9 @@ fn process(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials, bridged: boo
     }
 }
 
-/// Returns the environment variables and the names of the variables that receive the PID. Later sources
-/// override earlier ones.
+/// Returns the environment variables of the container's process, and the names of the variables that are set
+/// to its PID. The container file overrides the defaults, and `LITHOS_NAME` and `LITHOS_CONFIG` override the
+/// container file.
 fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<String>) {
     let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
     let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());

@@ -129,7 +129,8 @@ fn generate_hosts(
     lines.extend(facts.resolver_files.public_hostname_entry.clone());
     let additional = &sandbox.additional_hosts;
     lines.extend(additional.iter().map(|(name, ip)| format!("{ip} {name}")));
-    // The container's own entry alone does not justify replacing the image's file.
+    // Add the container's own hosts entry only if the file has other content. That entry alone does not
+    // justify replacing the image's `/etc/hosts`.
     if !content.is_empty() || !lines.is_empty() {
         lines.extend(self_entry);
     }

@@ -21,7 +21,7 @@ pub struct HostAndImageFacts {
     pub zone: Option<ContainerTimeZone>,
     /// Whether the image's `/etc/localtime` is a regular file. Checked only if `zone` is set.
     pub has_localtime: bool,
-    /// `TERM_VARIABLE` of the process that starts the container.
+    /// The value of `TERM` in the process that starts the container.
     pub term: Option<String>,
     /// The container user's entry in the image's `/etc/passwd`.
     pub account: ContainerUserAccount,

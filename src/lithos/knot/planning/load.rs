@@ -102,15 +102,15 @@ impl LoadedContainerConfig {
             facts: &facts,
         })?;
         if self.instance.kind == ProcessKind::Command {
-            // Commands have no liveness check, because their caller monitors them. In a container file for
-            // both kinds, `health` applies only to the daemon.
+            // One-off commands have no liveness check, because their caller monitors them. If a container
+            // file can run as either a command or a daemon, `health` applies only to the daemon.
             spec.supervision.health = None;
         }
         Ok(spec)
     }
 
-    /// Returns `true` for a daemon started by `lithos_tree`, and `false` for commands and manually started
-    /// containers, for which a user is waiting.
+    /// Returns `true` for a daemon that `lithos_tree` started. Returns `false` for one-off commands and
+    /// manually started containers, where a user is waiting for the result.
     pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
         channel.is_some() && self.instance.kind == ProcessKind::Daemon
     }
@@ -151,8 +151,8 @@ impl LoadedContainerConfig {
         if self.container.resolv_conf.copy_from_host {
             let mut file = read(&self.sandbox.resolv_conf)?;
             if self.sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
-                // Use the upstream servers of systemd-resolved. If that file is unreadable, keep the
-                // sandbox's `resolv-conf`.
+                // The systemd-resolved stub is unreachable from a bridged network, so use its upstream
+                // servers. If the file that lists them is unreadable, keep the sandbox's `resolv-conf`.
                 file.0 =
                     read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
             }

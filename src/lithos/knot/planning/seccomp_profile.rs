@@ -115,8 +115,8 @@ const OLDER: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const OLDER: &[i64] = &[libc::SYS_newfstatat, libc::SYS_renameat];
 
-/// Rules that block certain arguments of allowed system calls, or return a specific error that programs can
-/// handle.
+/// Exceptions to the system call allowlist. Each rule either blocks certain arguments of an allowed call, or
+/// makes a call fail with a specific error that programs can handle.
 const EXCEPTIONS: &[SeccompRule] = &[
     SeccompRule::deny_if(libc::SYS_clone, SyscallArgCondition::any_bits(0, NEW_NAMESPACES)),
     // seccomp cannot inspect the arguments of `clone3`. On `ENOSYS`, the C library falls back to `clone`.
@@ -134,8 +134,9 @@ const EXCEPTIONS: &[SeccompRule] = &[
     SeccompRule::deny_if(libc::SYS_ioctl, TTY_INJECTION_IOCTLS[1]),
 ];
 
-/// Returns a rule that blocks one of the three ranges of socket families outside unix, inet, inet6, netlink
-/// and packet. Packet sockets need a capability that no container has.
+/// Returns a rule that blocks one range of socket families for the system call `call`. `range_index` selects
+/// one of three ranges, which together cover the families other than unix, inet, inet6, netlink and packet.
+/// Packet sockets need no rule, because they require a capability that no container has.
 ///
 /// The blocked families either autoload modules for rare protocols (ax25, rds, tipc, rxrpc), reach outside
 /// the container (vsock), or expose kernel interfaces (alg).

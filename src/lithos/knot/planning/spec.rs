@@ -52,7 +52,8 @@ pub struct ContainerSpec {
 /// A file that lithos generates for a container, such as `/etc/hosts`. It is owned by root and read-only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GeneratedContainerFile {
-    /// File name of a copy in the state directory, for images that symlink to it.
+    /// The file name under which a copy is written to the state directory. An image can point a symlink at
+    /// that copy.
     pub name: &'static str,
     /// The path in the image to mount the file on. If `None`, only the copy in the state directory is
     /// written.
@@ -86,8 +87,8 @@ pub struct VolumeDirectorySpec {
 pub struct DiskIoLimit {
     /// Trusted base path on the host.
     pub beneath: PathBuf,
-    /// Path relative to `beneath`, which symlinks cannot escape. `None` means `beneath` itself, which may be
-    /// a block device.
+    /// Path relative to `beneath`. Symlinks in this path cannot escape `beneath`. `None` means `beneath`
+    /// itself, which may be a block device.
     pub path: Option<PathBuf>,
     /// Maximum bytes and operations per second.
     pub rates: IoRateLimits,
@@ -145,11 +146,12 @@ pub struct ContainerProcessSpec {
     pub workdir: PathBuf,
     /// Soft limit for `RLIMIT_NOFILE`.
     pub open_files: u64,
-    /// Hard limit for `RLIMIT_NOFILE`. The part above the soft limit is best effort.
+    /// Hard limit for `RLIMIT_NOFILE`. The container still starts if this limit cannot be reached, provided
+    /// that the soft limit can.
     pub open_files_hard_limit: u64,
     /// Soft and hard `RLIMIT_CORE` in bytes. 0 disables core dumps, and `None` keeps the inherited limit.
     pub core: Option<u64>,
-    /// The capabilities that the process has as root, or as ambient capabilities.
+    /// The capabilities of the process. A non-root process gets them only if `ambient` is set.
     pub capabilities: CapabilitySet,
     /// Whether a non-root process receives `capabilities` as ambient capabilities.
     pub ambient: bool,
@@ -208,7 +210,7 @@ pub struct ProcessSupervisionSpec {
     pub kill_timeout: Duration,
     /// Whether a failed process is restarted in the same container.
     pub restart_in_place: bool,
-    /// Minimum interval between two in-place starts.
+    /// Minimum interval between two starts of the process in the same container.
     pub restart_timeout: Duration,
     /// Exit codes that do not count as failures.
     pub normal_exit_codes: BTreeSet<u8>,

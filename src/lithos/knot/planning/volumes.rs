@@ -67,8 +67,9 @@ pub fn plan_volume(
         LithosVolumeConfig::Persistent(v) => (persistent(s, ids, v, directories), writable),
         LithosVolumeConfig::Statedir(v) => (state_directory(s, ids, v, directories), writable),
         LithosVolumeConfig::Tmpfs(v) => {
-            // A root container may run processes as several users. For compatibility, they can still delete
-            // each other's files.
+            // Do not set the sticky bit if the container runs as root. Such a container may run processes as
+            // several users, and for compatibility these users must still be able to delete each other's
+            // files.
             let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
             let default_owner = tmpfs_owner(ids);
             return Ok(MountOp::Tmpfs {

@@ -28,8 +28,8 @@ const FLAGS: MountFlags = MountFlags::READ_ONLY
 
 /// Creates the container's cgroup and applies its limits. Returns `None` if cgroups are disabled.
 ///
-/// With `has_tree`, this short-lived process joins the cgroup v1 hierarchies, so that the container inherits
-/// them.
+/// `has_tree` is true if `lithos_tree` or `lithos_cmd` started this process. This short-lived process then
+/// joins the cgroup v1 hierarchies itself, so that the container inherits them.
 pub fn create(
     loaded: &LoadedContainerConfig,
     spec: &ContainerSpec,
@@ -38,7 +38,8 @@ pub fn create(
 ) -> Result<Option<ContainerCgroup>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
     let by_tree = has_tree && loaded.instance.kind == ProcessKind::Daemon;
-    // A `lithos_knot` started by `lithos_tree` is already in that process's cgroup.
+    // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
+    // this process's own cgroup.
     let detected = match by_tree {
         true => detect(&loaded.master, None),
         false => find_tree_cgroups(&loaded.master),
@@ -65,8 +66,8 @@ pub fn create(
     Ok(Some(scope))
 }
 
-/// Locates the cgroups of this host's `lithos_tree`, whether or not it is running, for a process that it did
-/// not start. Returns `None` if cgroups are disabled.
+/// Locates the cgroups that `lithos_tree` uses on this host, whether or not `lithos_tree` is running. This
+/// function is for processes that `lithos_tree` did not start. Returns `None` if cgroups are disabled.
 ///
 /// This function modifies nothing. See `CgroupManager::detect` for the possible errors.
 pub fn find_tree_cgroups(master: &MasterConfig) -> io::Result<Option<CgroupManager>> {

@@ -20,7 +20,7 @@ use crate::lithos::log::umask;
 use crate::sys::inheritance::{raise_limits_to_init, reset_personality, reset_scheduling, RlimitResource};
 use crate::sys::proc::running_name;
 
-/// See proc_pid_oom_score_adj(5).
+/// The file that holds this process's OOM score adjustment. See `proc_pid_oom_score_adj(5)`.
 const OOM_SCORE_ADJ_PATH: &str = "/proc/self/oom_score_adj";
 /// The default timer slack, by which the kernel may delay a wakeup. See PR_SET_TIMERSLACK(2const).
 const DEFAULT_TIMER_SLACK_NS: u64 = 50_000;

@@ -10,12 +10,13 @@ use crate::sys::process::{self, ForkOptions, ForkOutcome, NamespaceFlags};
 /// ready to handle them.
 const STOP_SIGNALS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 
-/// Forks the init process. With `has_tree` it becomes a child of this process's parent, and otherwise of this
+/// Forks the container's init process. `has_tree` is true if `lithos_tree` or `lithos_cmd` started this
+/// process. The init process then becomes a child of that program. Otherwise it becomes a child of this
 /// process.
 ///
-/// With `has_tree`, it is created directly in its cgroup, because moving a process between cgroups stalls
-/// every fork on the host. If clone3(2) cannot do that, this process, which exits soon, joins the cgroup
-/// first.
+/// With `has_tree`, the init process is created directly in its cgroup, because moving a process between
+/// cgroups stalls every fork on the host. If clone3(2) cannot do that, this process joins the cgroup before
+/// it forks, and exits soon afterwards.
 pub fn fork(
     namespaces: NamespaceFlags,
     has_tree: bool,

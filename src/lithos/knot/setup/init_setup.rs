@@ -52,8 +52,9 @@ impl ContainerInitSetup {
     }
 
     fn set_up(&mut self, root: PreparedMountPlan<'_>) -> io::Result<SignalReceiver> {
-        // Leave the session keyring. Possessing a key is enough to read it, and a sandbox may disable the
-        // seccomp filter. Errors are ignored, because some kernels have no keyrings.
+        // Leave the inherited session keyring, because any process that has the keyring can read its keys.
+        // The seccomp filter is not enough, because a sandbox may disable it. Errors are ignored, because
+        // some kernels have no keyrings.
         let _ = keyring::join_new_session_keyring();
         // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
         unshare(NamespaceFlags::CGROUP)?;
@@ -80,14 +81,15 @@ impl ContainerInitSetup {
         }
         self.close_unused_fds()?;
         self.drop_privileges()?;
-        // This must follow the ID change, which can make the process dumpable. See `fs.suid_dumpable` in
-        // proc(5).
+        // Make the process non-dumpable only after changing its user and group IDs, because that change can
+        // make it dumpable again. See `fs.suid_dumpable` in proc(5).
         set_non_dumpable()?;
         if std::env::var_os(message::DIE_WITH_TREE).is_some() {
-            // This must follow the ID change, which clears the parent-death signal. See
-            // PR_SET_PDEATHSIG(2const).
+            // Set the parent-death signal only after changing the user and group IDs, because that change
+            // clears it. See `PR_SET_PDEATHSIG(2const)`.
             nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
-            // No signal is sent if the parent has already exited.
+            // The kernel sends no parent-death signal if the parent has already exited, so check for that
+            // case explicitly.
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
                 return Err(io::Error::other(

@@ -67,8 +67,9 @@ fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
     io::Error::other(reason)
 }
 
-/// Like [`start`], but safe while other processes of the same user are running. Those could suspend the child
-/// before `execve`, so the child is killed after `EXEC_TIMEOUT`.
+/// Starts the service like [`start`], but can be used while other processes of the same user are running.
+/// Such a process could suspend the child before `execve`, so the child is killed if it has not reached
+/// `execve` after `EXEC_TIMEOUT`.
 pub fn start_with_timeout(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
@@ -179,8 +180,8 @@ fn prepare(
     error_fd: Option<BorrowedFd<'_>>,
 ) -> Result<(), ServiceStartFailure> {
     if !descriptors.terminal {
-        // Start a new session. kill(2) on the own process group ignores namespaces, and would otherwise reach
-        // `lithos_tree` and all its containers.
+        // Start a new session. A kill(2) that targets the caller's own process group ignores namespaces.
+        // Without a new session, the service could signal `lithos_tree` and all its containers that way.
         nix::unistd::setsid().map_err(|e| {
             step(
                 "cannot create a session for the container's process (setsid; check for a seccomp filter or \
@@ -199,8 +200,8 @@ fn prepare(
     )))?;
     capability::restrict_to(process.capabilities, process.ambient)
         .map_err(step("cannot drop capabilities"))?;
-    // The ID change may have made this process dumpable, which would expose the memory that it shares with
-    // init.
+    // Changing the user and group IDs may have made this process dumpable. That would expose the memory that
+    // it shares with the container's init process.
     set_non_dumpable().map_err(step(
         "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
     ))?;

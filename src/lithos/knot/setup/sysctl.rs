@@ -63,10 +63,11 @@ impl ContainerKernelSettings {
 /// Size of the range from which the service's PID is chosen. `pid_max` is assumed to be larger.
 const PID_RANGE: u64 = 30_000;
 
-/// Varies the PID of the next process in this PID namespace from one container start to the next.
+/// Makes the next process in this PID namespace get a different PID on each container start.
 ///
-/// A killed service may leave its PID file on a volume. If the service always had PID 2, its successor would
-/// mistake itself for a running instance. With a read-only procfs, the PID remains 2.
+/// A killed service may leave its PID file on a volume. If the service always had PID 2, the restarted
+/// service would find its own PID in that file and conclude that another instance is running. If procfs is
+/// read-only, the PID remains 2.
 pub fn randomize_next_pid() {
     // The PID does not need to be unpredictable.
     let number = monotonic::micros() % PID_RANGE + 2;

@@ -15,7 +15,8 @@ use crate::sys::tty;
 /// File system type of anonymous pipes. See statfs(2).
 const PIPEFS_MAGIC: FsType = FsType(0x5049_5045);
 
-/// Returns whether the process inherits the caller's stdout and stderr, respectively.
+/// Returns two flags: whether the process inherits the caller's stdout, and whether it inherits the caller's
+/// stderr.
 ///
 /// An interactive process inherits both. Any other process inherits only the streams that the caller
 /// redirected to a file or pipe. The remaining output goes to `log`, and a user at a terminal gets a notice

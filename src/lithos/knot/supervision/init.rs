@@ -45,24 +45,27 @@ pub struct ContainerInitProcess {
     pub report: ContainerLogger,
     /// The pipes that carry the service's output to the output log.
     pub relay: Option<ServiceOutputRelay>,
-    /// Whether the service inherits the caller's stdout and stderr, respectively.
+    /// Two flags, for stdout and then stderr. Each is `true` if the service inherits that stream from the
+    /// caller.
     pub inherits_output: [bool; 2],
     /// Listening sockets and their descriptor numbers in the service.
     pub sockets: Vec<(OwnedFd, i32)>,
     /// The container's exit record.
     pub record: ExitRecordWriter,
-    /// The start channel to `lithos_tree` or `lithos_cmd`, while it is open.
+    /// The socket on which this process reports the container's status to `lithos_tree` or `lithos_cmd` (the
+    /// start channel). `None` once it is closed.
     pub channel: Option<FdPassingSocket>,
     /// Receives reopened log files from `lithos_tree`.
     pub log_receiver: Option<LogFileReceiver>,
     /// Tracks OOM kills in the container's cgroup.
     pub oom_monitor: Option<OomKillMonitor>,
-    /// Whether other child processes remained after the most recent reaping.
+    /// Whether init still had child processes after it last reaped the exited ones.
     pub has_other_processes: bool,
 }
 
-/// Delay before unused memory is released after a start or after output. Other containers may be starting at
-/// the same time, or this one may exit soon anyway.
+/// Time that init waits before it releases unused memory, after the service has started or written output.
+/// Releasing memory at once would compete with other starting containers, and is wasted if this container
+/// exits soon.
 const MEMORY_TRIM_DELAY: Duration = Duration::from_secs(1);
 
 /// A function that starts the service process.
@@ -83,11 +86,13 @@ impl ContainerInitProcess {
         }
     }
 
-    /// Records and reports the result of the readiness check.
+    /// Writes the result of the readiness check to the exit record and sends it on the start channel (the
+    /// socket to `lithos_tree` or `lithos_cmd`).
     ///
-    /// A daemon without in-place restarts then closes the start channel, so that `lithos_tree` holds no
-    /// descriptor per running container. Its exit status goes to the exit record. A command keeps the
-    /// channel, because its caller waits for the exit status.
+    /// If the service is a daemon without in-place restarts, the channel is then closed, so that
+    /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status later
+    /// goes to the exit record. For a one-off command the channel stays open, because the caller waits for
+    /// the exit status.
     fn report_readiness(&mut self, is_ready: bool) {
         self.record.set_ready(is_ready);
         self.send_message(&StartChannelMessage::Ready(is_ready));
@@ -220,7 +225,8 @@ impl ContainerInitProcess {
                         self.record.set_stop_deadline(at.saturating_duration_since(now));
                     }
                 } else if event == HealthCheckEvent::Ready(true) && proc::is_exiting(child.pid) {
-                    // The process has crashed since it became ready. Its exit is handled next.
+                    // The service became ready but has crashed since. Do not report it as ready, because its
+                    // exit is handled next.
                 } else if self.handle_health_event(event) {
                     actions.extend(main.on_unhealthy(now));
                 }
@@ -290,10 +296,12 @@ impl ContainerInitProcess {
         relay.is_some_and(|relay| relay.drain(&mut self.report))
     }
 
-    /// Reaps exited processes and passes the main process's exit to the state machine `main`.
+    /// Reaps exited child processes. If the main process is among them, passes its exit to the state machine
+    /// `main` and returns the resulting actions.
     ///
-    /// Processes can exit faster than they are reaped, so the batch is limited to keep stop requests
-    /// responsive. `has_unreaped` is set if more may be waiting.
+    /// Processes can exit faster than they are reaped. One call therefore reaps at most `MAX_REAPS_PER_POLL`
+    /// of them, so that stop requests are still handled promptly. Sets `has_unreaped` if more processes may
+    /// be waiting.
     fn reap(
         &mut self,
         main: &mut MainProcessLifecycle,
@@ -377,7 +385,8 @@ impl ContainerInitProcess {
         Ok(None)
     }
 
-    /// Logs a hint if the service daemonized, because that otherwise looks like an exit without a cause.
+    /// Logs a hint if the service has forked itself into the background. Without the hint, the main process
+    /// would seem to exit for no reason.
     fn warn_if_daemonized(&self, outcome: &message::ContainerExitStatus) {
         let is_daemon = self.daemon && !self.supervision.restart_in_place && !outcome.stop;
         if is_daemon && self.has_other_processes && outcome.code == Some(0) {

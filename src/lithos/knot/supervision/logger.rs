@@ -53,7 +53,7 @@ impl ContainerLogger {
         self.output.as_ref().map(AsFd::as_fd)
     }
 
-    /// Returns the descriptors that must stay open.
+    /// Returns the logger's file descriptors, which the caller must keep open.
     pub fn fds(&self) -> Vec<BorrowedFd<'_>> {
         self.journal.fds().chain(self.output()).collect()
     }
@@ -71,8 +71,8 @@ impl ContainerLogger {
         }
     }
 
-    /// Stops connection attempts to syslog before the root is switched, because the socket path would then
-    /// resolve inside the container.
+    /// Stops further attempts to connect to syslog. Call this before switching to the container's root
+    /// directory, because the syslog socket path would then resolve inside the container.
     pub fn leave_root(&mut self) {
         self.journal.leave_host_root();
     }
@@ -99,7 +99,7 @@ impl ContainerLogger {
         self.log(level, &text);
     }
 
-    /// Logs that the process did not exit within `after` of receiving `signal`.
+    /// Logs that the process received `signal` but did not exit within the timeout `after`.
     pub fn log_stop_timeout(&self, signal: i32, after: Duration, uptime: Duration) {
         let (name, uptime) = (&self.formatter.name, uptime.as_secs());
         let signal = signal_name(signal);
@@ -124,7 +124,10 @@ impl ContainerLogger {
         self.formatter.format != OutputLogFormat::Plain
     }
 
-    /// Formats and writes the lines that `bytes` completes. With the plain format, writes `bytes` unchanged.
+    /// Writes a chunk of the service's output to the output log.
+    ///
+    /// With the plain format, `bytes` is written unchanged. Otherwise `lines` buffers the chunk, and each
+    /// complete line is formatted and written.
     pub fn relay(&mut self, lines: &mut OutputLineSplitter, bytes: &[u8]) {
         if !self.formats_lines() {
             return self.write(bytes);

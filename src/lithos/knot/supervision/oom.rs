@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use crate::sys::cgroup::OomCounter;
 use crate::sys::poll::PollCondition;
 
-/// Delay between an OOM notification and reading the kill counter. If the main process was killed, its exit
-/// is handled first.
+/// Delay between an OOM notification and reading the cgroup's OOM kill counter. If the victim was the main
+/// process, the delay lets init handle that exit first.
 const CHECK_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between checks, because a cgroup at its memory limit generates notifications
 /// continuously.
@@ -20,7 +20,7 @@ pub struct OomKillMonitor {
     counter: OomCounter,
     /// The kill count when the current main process started.
     kills_at_start: u64,
-    /// The kill count up to which kills have been reported.
+    /// The value of the cgroup's OOM kill counter when kills were last reported.
     reported_kills: u64,
     /// Time of the next check, or `None` while waiting for a notification.
     due: Option<Instant>,
@@ -46,7 +46,7 @@ impl OomKillMonitor {
         self.kills_at_start
     }
 
-    /// Returns the descriptors that must stay open.
+    /// Returns the monitor's file descriptors, which the caller must keep open.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.counter.fds()
     }
@@ -66,13 +66,14 @@ impl OomKillMonitor {
         self.due.get_or_insert(now + CHECK_DELAY);
     }
 
-    /// Returns a log message about unreported kills, if a check is due and finds any.
+    /// Reads the OOM kill counter if a check is due. Returns a log message if there are kills that have not
+    /// been reported yet.
     pub fn poll(&mut self, now: Instant) -> Option<String> {
         self.due.take_if(|due| *due <= now)?;
         let kills = self.counter.read();
         let new_kills = kills.saturating_sub(std::mem::replace(&mut self.reported_kills, kills));
-        // Throttle even after a notification without kills, because the next notification may already be
-        // pending.
+        // Keep checking periodically even if a notification turned out to have no kills, because the next
+        // notification may already be pending.
         self.is_throttled = new_kills > 0 || !self.is_throttled;
         self.due = self.is_throttled.then(|| now + CHECK_INTERVAL);
         let processes = match new_kills {

@@ -9,8 +9,9 @@ use std::time::Duration;
 use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerState};
 use crate::sys::monotonic;
 
-/// Writes a container's exit record. Write errors are ignored, so on a full disk the record stays empty, as
-/// it does with older releases.
+/// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
+///
+/// Write errors are ignored. On a full disk the record stays empty, like the records of older releases.
 #[derive(Debug)]
 pub struct ExitRecordWriter {
     /// The record file, or `None` if `lithos_knot` was started manually.
@@ -32,7 +33,8 @@ impl ExitRecordWriter {
         self.file.as_ref().map(AsFd::as_fd)
     }
 
-    /// Stores the baseline that lets `lithos_tree` detect an OOM kill of the init process itself.
+    /// Records the number of OOM kills in the cgroup before the current process started. `lithos_tree`
+    /// compares the cgroup's counter with this number to detect an OOM kill of the init process itself.
     pub fn set_earlier_oom_kills(&mut self, kills: u64) {
         if kills > 0 {
             self.state.earlier_oom_kills = Some(kills);
@@ -64,8 +66,8 @@ impl ExitRecordWriter {
         self.write(&text);
     }
 
-    /// Replaces the record's contents. The file is overwritten before it is truncated, because `lithos_tree`
-    /// treats an empty record as coming from an older release.
+    /// Replaces the record's contents with `text`. The file is overwritten first and truncated afterwards, so
+    /// it is never empty. `lithos_tree` would attribute an empty record to an older release.
     fn write(&self, text: &str) {
         if let Some(file) = &self.file {
             let _ = file.write_all_at(text.as_bytes(), 0);

@@ -8,10 +8,10 @@
 //! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
 //! | `AwaitingRestart` | exit with code 0 | – | – | restart |
 //!
-//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. A
-//! wrapper such as `sh -c` or `npm start` exits without waiting for the server. The remaining processes then
-//! get the stop signal and the rest of `kill-timeout`. The exit of the main process takes effect when the
-//! last of them has exited.
+//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. If
+//! the main process is a wrapper such as `sh -c` or `npm start`, it exits without waiting for the server. The
+//! remaining processes then receive the stop signal and may use the rest of `kill-timeout`. The state machine
+//! handles the exit of the main process only after all of them have exited.
 
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,8 @@ pub struct MainProcessLifecycle {
     stop_requested_at: Instant,
     /// Whether the process must not be restarted after it exits.
     is_last_run: bool,
-    /// Exit status and OOM flag of the main process while the remaining processes are stopping.
+    /// The exit status and OOM flag of a main process that has already exited. They are stored here until the
+    /// container's other processes have stopped.
     deferred_exit: Option<(ChildWaitStatus, bool)>,
 }
 
@@ -104,8 +105,8 @@ impl MainProcessLifecycle {
         !matches!(self.state, ProcessLifecycleState::AwaitingRestart(_)) && self.deferred_exit.is_none()
     }
 
-    /// Extends the stop deadline to at least `extension` from `now`, up to `MAX_REQUESTED_TIMEOUT` after the
-    /// stop signal.
+    /// Gives a stopping process at least `extension` more time to exit, counted from `now`. The deadline is
+    /// never extended beyond `MAX_REQUESTED_TIMEOUT` after the stop signal.
     ///
     /// Returns the new deadline, or `None` if the process is not stopping.
     pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
@@ -161,7 +162,7 @@ impl MainProcessLifecycle {
         self.started = now;
     }
 
-    /// Like `on_exit`, but for when other processes are still running in the container.
+    /// Handles the exit of the main process while other processes are still running in the container.
     pub fn on_exit_with_remaining(
         &mut self,
         status: ChildWaitStatus,
@@ -189,7 +190,8 @@ impl MainProcessLifecycle {
             .collect()
     }
 
-    /// Completes a deferred exit, if there is one, once no other process needs to be waited for.
+    /// Handles the exit of the container's last remaining process. If the main process exited earlier and its
+    /// exit was deferred, that exit is handled now.
     pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
         match self.deferred_exit.take() {
             Some((status, oom)) => self.on_exit(status, oom, now),
@@ -261,8 +263,8 @@ impl MainProcessLifecycle {
         }
     }
 
-    /// Returns `true` if an exit that lithos did not request counts as a success. Death by SIGTERM does,
-    /// because it implies a deliberate action by an operator.
+    /// Returns `true` if `status` counts as a success for a process that lithos did not ask to stop.
+    /// Termination by SIGTERM is a success, because it implies a deliberate action by an operator.
     fn is_normal(&self, status: ChildWaitStatus) -> bool {
         match status {
             ChildWaitStatus::Signaled(signal) => signal == libc::SIGTERM,

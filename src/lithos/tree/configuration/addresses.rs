@@ -12,16 +12,17 @@ use crate::lithos::tree::lifecycle::{
 
 /// Marks entries as invalid until no IP address is assigned twice. Returns one message per invalidated entry.
 ///
-/// An instance that already has the address in `active_entries` keeps it, so that a new entry cannot take
-/// over the address of a running container. Otherwise the first entry in name order wins.
+/// If one of the conflicting instances already has the address in `active_entries`, it keeps the address. A
+/// new entry therefore cannot take over the address of a running container. If no instance has the address
+/// yet, the first entry in name order gets it.
 pub fn resolve_conflicts(
     readings: &mut SandboxReadResults,
     active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
     loop {
-        // Repeat the check, because an invalidated entry falls back to its previous addresses, which can
-        // cause new conflicts.
+        // Check again until no conflict remains. An invalidated entry falls back to the addresses of its
+        // previous configuration, which can cause new conflicts.
         let broken = find_conflicts(readings, active_entries);
         let ConfigReadResult::Good(sandboxes) = &mut *readings else {
             return problems;
@@ -121,8 +122,10 @@ mod tests {
         }
     }
 
-    /// Resolves conflicts in the sandbox `app` and returns the newly invalidated entries. `before` is the
-    /// active configuration. `None` in `now` is an entry that is already invalid.
+    /// Resolves IP address conflicts in the sandbox `app` and returns the newly invalidated entries.
+    ///
+    /// `now` is the new configuration and `before` is the active one. An entry of `now` whose address list is
+    /// `None` is already invalid.
     fn invalidated_entries(now: &[(&str, Option<&[u8]>)], before: &[(&str, &[u8])]) -> Vec<String> {
         let read = |(name, last_octets): &(&str, Option<&[u8]>)| {
             let reading = match last_octets {
@@ -195,7 +198,8 @@ mod tests {
             invalidated_entries(&now, &[("a", &[2]), ("b", &[1])]),
             ["app/a", "app/c"]
         );
-        // The other addresses requested by an invalidated entry remain free.
+        // `b` is invalidated because `a` has address 1. `b` then does not reserve address 2 either, so `c`
+        // can use it.
         let now = [("a", Some(&[1][..])), ("b", Some(&[2, 1])), ("c", Some(&[2]))];
         assert_eq!(invalidated_entries(&now, &[]), ["app/b"]);
     }

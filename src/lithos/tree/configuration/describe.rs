@@ -35,8 +35,8 @@ pub fn describe_instance(
             max: backoff.max,
             jitter: backoff.jitter,
         }),
-        // Wait even without a readiness check: the instance becomes ready when its process runs, not when its
-        // container is created.
+        // Always wait for `lithos_knot` to report readiness, even without a readiness check. The instance is
+        // ready when its process runs, not when its container is created.
         reports_readiness: true,
         lacks_readiness_check: is_lithos_port || !has_reliable_readiness_check(container),
         ports: host_sockets(sandbox, container, &effective),
@@ -51,8 +51,8 @@ pub fn describe_instance(
 
 /// Returns whether the container has a readiness check that reflects the current process.
 ///
-/// A readiness file may be left over from an earlier process unless it is in a volume that is deleted with
-/// the container.
+/// A check that looks for a readiness file is reliable only if the file is in a volume that is deleted with
+/// the container. Anywhere else, the file may be left over from an earlier process.
 fn has_reliable_readiness_check(container: &LithosContainerConfig) -> bool {
     let Some(ready) = &container.ready else {
         return false;

@@ -18,8 +18,8 @@ fn path(runtime: &Path) -> PathBuf {
 
 /// Saves the state machine's active configuration.
 ///
-/// Without this file, the next `lithos_tree` leaves containers untouched if their configuration is
-/// unreadable.
+/// The next `lithos_tree` uses the saved copy for configuration files that it cannot read. Without the copy,
+/// it leaves the affected containers untouched.
 pub fn write(runtime: &Path, lifecycle: &LifecycleStateMachine) -> io::Result<()> {
     last_good::write(&path(runtime), &lifecycle.last_good())
 }
@@ -29,8 +29,8 @@ pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredProcessEntry>>
     Ok(last_good::read(&path(runtime))?.unwrap_or_default())
 }
 
-/// Extends `rules` with the previous log rotation rules of the sandboxes that could not be read, and saves
-/// the result in `RUNTIME/last-good/rotation.json`.
+/// Adds the previously saved log rotation rules to `rules` for each sandbox that could not be read. Saves the
+/// result in `RUNTIME/last-good/rotation.json`.
 ///
 /// Returns the merged rules, and an error message if saving failed.
 pub fn merge_rotation_rules(

@@ -21,8 +21,8 @@ use crate::daemon::worker::{self, ForkedWorker};
 use crate::lithos::config::MasterConfig;
 use crate::sys::monotonic;
 
-/// The maximum time that the helper process may go without reporting progress. `lithos_switch` waits twice as
-/// long.
+/// The maximum time that the configuration-loading helper process may go without reporting progress.
+/// `lithos_switch` waits twice this long for a reload.
 const READ_STALL_TIMEOUT_MS: u64 = 5000;
 
 /// The inputs for loading the supervisor's configuration.
@@ -113,8 +113,9 @@ impl BackgroundConfigLoader {
                 });
                 None
             }
-            // If no process can be forked, read in this process. The new configuration may be meant to reduce
-            // the number of processes.
+            // If the helper cannot be forked, read the configuration in this process. The reload must work
+            // even at the process limit, because the new configuration may be meant to reduce the number of
+            // processes.
             Err(_) => Some((read(&mut |_| {}), started_at)),
         }
     }

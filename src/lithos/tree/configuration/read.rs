@@ -30,7 +30,8 @@ use crate::lithos::{history, image, policy};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::FileIdentity;
 
-/// The error text for files whose read never completes. It follows the file's name in a message.
+/// The error text for a configuration file whose read operation hangs. In a message, this text follows the
+/// file's name.
 pub const READ_STALLED_MESSAGE: &str =
     "cannot be read: its file system is not responding, or the process that reads it crashed";
 
@@ -44,7 +45,8 @@ pub struct LoadedNodeConfig {
     /// Log messages about settings that are accepted but may be unintended.
     #[serde(rename = "remarks")]
     pub warnings: Vec<String>,
-    /// The name and new deployment history line of each sandbox whose processes file could be read.
+    /// One pair for each sandbox whose processes file could be read: the sandbox name and the line to add to
+    /// its deployment history.
     pub history: Vec<(String, String)>,
     /// The number of sandbox files.
     pub sandboxes: usize,
@@ -71,8 +73,9 @@ impl LoadedNodeConfig {
         }
     }
 
-    /// Returns the fingerprints of the files from which the container `name` (`SANDBOX/PROCESS.N`) would
-    /// start now. Returns `None` if its entry could not be read.
+    /// Returns the fingerprints of the configuration files that the container `name` (`SANDBOX/PROCESS.N`)
+    /// would use if it started now. `master` is the fingerprint of the master file. Returns `None` if the
+    /// container's entry could not be read.
     pub fn origin(&self, name: &str, master: u64) -> Option<ContainerConfigFingerprints> {
         let (container, sandbox) = *self.origins.get(split_name(name)?.0)?;
         Some(ContainerConfigFingerprints {
@@ -87,7 +90,8 @@ impl LoadedNodeConfig {
 /// Paths that override the processes files of some sandboxes, keyed by sandbox name.
 pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 
-/// Reads all sandboxes of a master file. In case of a conflict, `active_entries` keep their IP addresses.
+/// Reads all sandboxes of a master file. If two entries request the same IP address, an entry that already
+/// has it in `active_entries` keeps it.
 pub fn read(
     master: &MasterConfig,
     master_path: &Path,

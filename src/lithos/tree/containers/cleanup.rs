@@ -1,5 +1,5 @@
-//! Removes the state directories and cgroups of containers, both after each exit and for all orphans when
-//! `lithos_tree` starts.
+//! Removes the state directories and cgroups of containers. This happens after a container exits, and for all
+//! leftovers of dead containers when `lithos_tree` starts.
 //!
 //! This module never follows symlinks and never removes resources of a running container.
 
@@ -76,7 +76,8 @@ impl ContainerCleaner {
             }
             done => done?,
         }
-        // This fails harmlessly while the sandbox has other instances.
+        // Remove the sandbox's directory if it is now empty. This fails harmlessly while the sandbox has
+        // other instances.
         let _ = std::fs::remove_dir(self.state.join(sandbox));
         Ok(())
     }
@@ -106,19 +107,19 @@ impl ContainerCleaner {
         self.removers.len() < before
     }
 
-    /// Removes the cgroup of a container that was killed as a whole, unless the cgroup still contains
-    /// processes.
+    /// Removes the cgroup of a container whose processes were all killed at once, so that the cgroup is not
+    /// reused. A cgroup that still contains processes is not removed.
     ///
-    /// The container may have been killed with `cgroup.kill`. Some kernels immediately kill any process that
-    /// is later cloned into such a cgroup.
+    /// The container may have been killed through `cgroup.kill`. Some kernels immediately kill any process
+    /// that is later cloned into such a cgroup.
     pub fn discard_cgroup(&self, name: &str) {
         let _ = self.remove_cgroup(name);
     }
 
     /// Removes a container's cgroup, waiting briefly for it to become empty.
     ///
-    /// If `lithos_knot` was killed during setup, the cgroup may still contain an init process that is exiting
-    /// and was never reported.
+    /// If `lithos_knot` was killed during setup, it may not have reported the container's init process to the
+    /// supervisor. That process may still be in the cgroup while it exits.
     fn remove_cgroup_when_empty(&self, name: &str) -> io::Result<()> {
         let removed = self.remove_cgroup(name);
         if !matches!(&removed, Err(e) if e.kind() == io::ErrorKind::ResourceBusy) {
@@ -154,8 +155,8 @@ impl ContainerCleaner {
         scope.iter().for_each(ContainerCgroup::thaw);
     }
 
-    /// Returns the PID of another `lithos_tree` that uses the same cgroup with a different runtime directory.
-    /// Empty cgroups may then belong to containers that the other supervisor is starting.
+    /// Returns the PID of another `lithos_tree` that uses the same cgroup as this one but a different runtime
+    /// directory. If there is one, empty cgroups may belong to containers that it is starting.
     fn other_tree(&self) -> Option<i32> {
         let own_pid = std::process::id() as i32;
         let members = self.cgroups.as_ref()?.supervisor_pids().into_iter();

@@ -23,8 +23,8 @@ pub struct ContainerHandle {
     pub(super) init_pid: Option<i32>,
     /// Whether the init process is a child of this supervisor, which then receives its exit status.
     is_child: bool,
-    /// A pidfd for the init process. A child needs none, because its PID cannot be reused until the
-    /// supervisor reaps it.
+    /// A pidfd for the init process. None is needed if init is a child of the supervisor, because a child's
+    /// PID cannot be reused until the supervisor reaps it.
     pidfd: Option<OwnedFd>,
     /// The channel for messages from `lithos_knot`. `None` once the other end is closed.
     channel: Option<FdPassingSocket>,
@@ -60,7 +60,7 @@ impl ContainerHandle {
         }
     }
 
-    /// Restores a handle that the previous program passed across `exec`.
+    /// Restores a handle that `lithos_tree` saved before it re-executed itself.
     pub fn inherited(handover: HandoverContainer) -> ContainerHandle {
         ContainerHandle {
             setup_process: handover.outer.map(|pid| ChildProcess {
@@ -76,8 +76,8 @@ impl ContainerHandle {
         }
     }
 
-    /// Sets whether the handle's descriptors survive `exec`, and returns the handle's description for the new
-    /// program.
+    /// Sets whether the handle's descriptors stay open when `lithos_tree` re-executes itself. Returns the
+    /// data from which the new program restores the handle.
     pub fn prepare_handover(&self, inheritable: bool) -> HandoverContainer {
         let channel = self.channel.as_ref();
         HandoverContainer {
@@ -108,8 +108,8 @@ impl ContainerHandle {
         }
     }
 
-    /// Returns whether no process remains that could finish the container's setup. This state arises only in
-    /// a handover from an older `lithos_tree`.
+    /// Returns whether the container's setup can never finish, because it has no setup process, init process
+    /// or message channel. Only a handle inherited from an older `lithos_tree` can be in this state.
     pub fn is_lost(&self) -> bool {
         self.channel.is_none() && self.setup_process.is_none() && self.init_pid.is_none()
     }
@@ -203,8 +203,8 @@ pub fn container_exit(
     }
 }
 
-/// Determines the exit cause from the main process's outcome or, if there is none, from the wait status of
-/// `lithos_knot`.
+/// Determines why a container exited. Uses the reported `outcome` of the main process if there is one, and
+/// otherwise the wait `status` of `lithos_knot`.
 fn exit_cause(outcome: Option<&ContainerExitStatus>, status: Option<ChildWaitStatus>) -> InstanceExitCause {
     let signal =
         |number: i32| u8::try_from(number).map_or(InstanceExitCause::Unknown, InstanceExitCause::Signal);

@@ -155,8 +155,9 @@ impl ContainerManager {
 
     /// Logs that `instance` must wait for another container to exit.
     ///
-    /// If both are in the same sandbox, also copies the shared listening sockets from the other container.
-    /// They may have been opened by a supervisor that has since died.
+    /// If both containers are in the same sandbox, this also duplicates the listening sockets that `instance`
+    /// needs from the other container. This supervisor may not have those sockets, because an earlier
+    /// supervisor may have opened them.
     pub fn defer_start(
         &mut self,
         instance: &DesiredInstance,
@@ -230,7 +231,8 @@ impl ContainerManager {
         }
         let written = || ContainerExitStatus::parse(&self.records.exit_text(name)?).map(Box::new);
         let mut outcome = live.outcome.or_else(written);
-        // An outcome with `restarts` set describes an in-place process restart, not the container's exit.
+        // If `restarts` is set, `outcome` describes an earlier restart of the process inside the container.
+        // It does not describe this exit of the container.
         if outcome.as_ref().is_none_or(|outcome| outcome.restarts) {
             if self.was_oom_killed(name, status) {
                 outcome = Some(Box::new(ContainerExitStatus::INIT_OOM_KILLED));
@@ -448,8 +450,8 @@ impl ContainerManager {
         self.cleaner.handle_remover_exit(pid)
     }
 
-    /// Sets whether the containers' descriptors and the listening sockets survive `exec`, and returns their
-    /// description for the new program.
+    /// Sets whether the containers' descriptors and the listening sockets stay open when `lithos_tree`
+    /// re-executes itself. Returns the data from which the new program restores them.
     pub fn prepare_handover(
         &self,
         inheritable: bool,
@@ -459,7 +461,7 @@ impl ContainerManager {
         (handles.collect(), self.sockets.prepare_handover(inheritable))
     }
 
-    /// Takes over the containers and sockets that the previous program passed across `exec`.
+    /// Takes over the containers and sockets that `lithos_tree` saved before it re-executed itself.
     ///
     /// Returns the name and init PID of each container without a record. Records can be missing because they
     /// were deleted or because `runtime-dir` has changed.

@@ -49,7 +49,8 @@ pub struct ContainerRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartThrottleState {
-    /// The number of consecutive rapid exits before this start.
+    /// The number of consecutive times that the container exited soon after starting, before its current
+    /// start.
     #[serde(rename = "ends")]
     pub rapid_exits: u32,
 }

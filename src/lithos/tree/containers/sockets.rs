@@ -104,7 +104,7 @@ impl ListenSocketPool {
         self.open.retain(|key, _| needed.contains(key));
     }
 
-    /// Takes over the sockets that the previous program passed across `exec`.
+    /// Takes over the sockets that `lithos_tree` kept open when it re-executed itself.
     pub fn inherit(&mut self, passed: Vec<(ListenSocketKey, i32)>) {
         let passed = passed.into_iter();
         self.open
@@ -118,8 +118,9 @@ impl ListenSocketPool {
             .collect()
     }
 
-    /// Copies the missing sockets of `instance` from the `lithos_knot` process `pid` and its children.
-    /// Sockets that cannot be copied are opened later, when needed.
+    /// Recovers the listening sockets of `instance` that this pool does not have, by duplicating them from
+    /// the `lithos_knot` process `pid` and its children. Sockets that cannot be duplicated are opened later,
+    /// when needed.
     pub fn recover(&mut self, instance: &DesiredInstance, pid: i32) {
         let missing: Vec<ListenSocketKey> = keys(instance)
             .map(|(key, _)| key)
@@ -239,7 +240,8 @@ mod tests {
         let mut sockets = ListenSocketPool::default();
         let mine = instance("app/web.0", port);
         sockets.recover(&mine, std::process::id() as i32);
-        // Some test environments forbid `pidfd_getfd`. The socket then stays missing, as documented.
+        // Some test environments forbid `pidfd_getfd`. The socket cannot be recovered there, so the check is
+        // skipped.
         if let Some((fd, _)) = sockets.fds_for(&mine).first() {
             assert_eq!(listen::listening_address(*fd), listener.local_addr().ok());
         }

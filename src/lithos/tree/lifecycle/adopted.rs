@@ -24,7 +24,8 @@ pub struct DiscoveredContainer {
     pub image: Option<FileIdentity>,
     /// The start time in monotonic milliseconds. An unknown start time is treated as the time of adoption.
     pub started: Option<u64>,
-    /// The number of consecutive rapid exits before this start.
+    /// The number of consecutive times that the container exited soon after starting, before its current
+    /// start.
     pub rapid_exits: u32,
     /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
@@ -34,7 +35,8 @@ pub struct DiscoveredContainer {
 }
 
 impl LifecycleStateMachine {
-    /// Restores the saved last good configuration for entries whose configuration is still unknown.
+    /// Applies the saved configuration `last_good` to each entry whose configuration has not been read
+    /// successfully yet.
     pub fn restore(&mut self, last_good: BTreeMap<String, DesiredProcessEntry>) {
         for (key, entry) in last_good {
             let group = self.groups.entry(key).or_insert_with(InstanceGroup::unknown);

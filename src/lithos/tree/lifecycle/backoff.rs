@@ -2,8 +2,8 @@
 
 use super::desired::DesiredInstance;
 
-/// Returns the delay from the last start to the next start, in milliseconds. `rapid_exits` is the number of
-/// consecutive rapid exits and is at least 1.
+/// Returns the delay from a container's last start to its next start, in milliseconds. `rapid_exits` is the
+/// number of consecutive times that the container exited soon after starting, and is at least 1.
 pub fn delay(instance: &DesiredInstance, rapid_exits: u32, random: &mut u64) -> u64 {
     let base = instance.restart_timeout;
     let Some(backoff) = &instance.backoff else {

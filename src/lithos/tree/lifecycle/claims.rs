@@ -1,8 +1,9 @@
 //! Prevents two entries from using the same persistent host directory or bridge IP address at the same time,
 //! unless the configuration assigns the resource to both.
 //!
-//! A container that newly needs such a resource waits until the outgoing user has exited. For example, a
-//! database that is writing its final checkpoint must not share its files with its successor.
+//! If a new container needs a resource that an exiting container still uses, the new container waits for that
+//! exit. For example, a database that is writing its final checkpoint must not share its files with its
+//! successor.
 //!
 //! | current user of the resource | will exit | new container |
 //! |---|---|---|
@@ -99,15 +100,18 @@ pub struct BlockingContainer {
     pub resource: String,
 }
 
-/// Returns the resources that an outgoing container holds and that its successor will not use.
+/// Returns the resources that the container in `slot` will release when it exits, excluding those that its
+/// replacement will use again.
 ///
-/// Returns `None` if the container blocks no start, and `Some(Err(()))` if its resources are unknown.
+/// Returns `None` if the container cannot block another container's start, for example because it keeps
+/// running. Returns `Some(Err(()))` if its resources are unknown.
 fn claims_to_be_released(
     group: &InstanceGroup,
     index: u32,
     slot: &InstanceSlot,
 ) -> Option<Result<ResourceClaims, ()>> {
-    // Return early for the common case of no claims, because every start checks all other containers.
+    // Return early in the common case that the container uses no persistent directory or IP address. This
+    // function runs for all other containers on every start.
     let has_any = slot
         .claims
         .as_ref()
@@ -117,7 +121,8 @@ fn claims_to_be_released(
     }
     let next = group.entry().and_then(|entry| entry.instance(index));
     let will_exit = match group.desired {
-        // A previous supervisor may have asked the container to stop before dying.
+        // Assume that a container with an unknown configuration will exit too. A previous supervisor may have
+        // asked it to stop and then died.
         DesiredEntryState::Unknown | DesiredEntryState::Removed => true,
         DesiredEntryState::Is(_) => next.is_none_or(|next| !slot.matches(next)),
     };
@@ -154,8 +159,8 @@ pub fn find_blocker(
     others.find_map(|(other, group, (index, slot))| {
         let resource = match claims_to_be_released(group, *index, slot)? {
             Ok(held) => needed.describe_conflict(&held)?,
-            // An older version started this container, and its configuration has not been read since, so its
-            // claims are unknown.
+            // The other container's directories and IP address are unknown. An older lithos version started
+            // it, and its configuration has not been read since.
             Err(()) if sandbox(other) == sandbox(key) => {
                 "the same sandbox and may share a directory or address".into()
             }
@@ -190,8 +195,9 @@ impl LifecycleStateMachine {
 
     /// Breaks deadlocks between rolling updates by stopping the blocking containers immediately.
     ///
-    /// Two entries deadlock if each one's new instance needs a resource that an old instance of the other
-    /// entry holds until its own replacement is ready.
+    /// In a rolling update, an old instance keeps its directories and IP address until its replacement is
+    /// ready. Two entries deadlock if the new instance of each one needs a resource that the old instance of
+    /// the other still holds.
     pub(super) fn break_deadlocks(&mut self) -> Vec<SupervisorAction> {
         let waits = self.slots().filter_map(|(key, _, slot)| {
             let (other, index) = split_name(&slot.blocked_by.as_ref()?.name)?;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-/// The counters of one `SANDBOX/PROCESS` entry. They survive reloads for as long as the entry is configured.
+/// The metric counters of one `SANDBOX/PROCESS` entry. They keep their values across reloads for as long as
+/// the entry is configured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerCounters {

@@ -32,8 +32,8 @@ pub struct DesiredInstance {
     #[serde(default)]
     #[serde(rename = "waits")]
     pub reports_readiness: bool,
-    /// Whether the instance lacks a reliable readiness check, so that only its uptime shows that it works. A
-    /// readiness file that an earlier process may have left is not reliable.
+    /// Whether the instance has no reliable readiness check. If it has none, only its uptime shows that it
+    /// works. A check is not reliable if it looks for a file that an earlier process may have left behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "silent")]
     pub lacks_readiness_check: bool,
@@ -61,7 +61,8 @@ pub struct OutputLogFile {
     pub format: OutputLogFormat,
 }
 
-/// The minimum probation period, which applies even if `restart-timeout` is shorter.
+/// The lower bound of the probation period, during which a new instance must keep running before a rolling
+/// update counts it as available. The period is normally `restart-timeout`.
 const MIN_PROBATION_MS: u64 = 1000;
 
 impl DesiredInstance {
@@ -85,7 +86,7 @@ impl DesiredInstance {
     }
 
     /// Returns how many milliseconds the instance must run before a rolling update counts it as available.
-    /// `rapid_exits` is its number of consecutive rapid exits.
+    /// `rapid_exits` is the number of consecutive times that it exited soon after starting.
     pub fn probation(&self, rapid_exits: u32) -> u64 {
         match self.lacks_readiness_check || rapid_exits > 0 {
             true => self.restart_timeout.max(MIN_PROBATION_MS),
@@ -94,7 +95,7 @@ impl DesiredInstance {
     }
 }
 
-/// The settings for a restart delay that doubles with each consecutive rapid exit.
+/// The settings for a restart delay that doubles each time the container exits again soon after starting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartBackoffPolicy {
     /// The maximum delay in milliseconds. A container that runs for longer than this resets the backoff.
@@ -146,9 +147,11 @@ pub struct DesiredProcessEntry {
 /// The result of reading one part of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigReadResult<T> {
-    /// The part is valid. Items that it does not contain have been removed.
+    /// This part of the configuration is valid. Any sandbox or entry that it no longer lists has been removed
+    /// from the configuration.
     Good(T),
-    /// The part is unreadable or invalid, so its last good version stays active.
+    /// This part of the configuration is unreadable or invalid, for the given reason. Its last good version
+    /// stays active.
     Broken(String),
 }
 

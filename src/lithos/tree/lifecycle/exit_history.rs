@@ -11,13 +11,14 @@ use crate::metrics::instance::{
     MAX_REPORTED_RESTARTS,
 };
 
-/// The minimum uptime for exit code 0 to count as a completed run if `normal-exit-codes` does not list it.
+/// The time that a process must run before exit code 0 counts as a successfully completed run. Applies only
+/// if `normal-exit-codes` does not list 0.
 ///
 /// A server that prints its usage or forks into the background also exits with 0, but does so immediately.
 const MIN_UNDECLARED_RUN_TIME_MS: u64 = 1000;
 
-/// A summary of the container exits that lithos did not request. Completed runs of a worker do not count as
-/// restarts.
+/// A summary of the container exits that lithos did not request. If a batch worker finishes its work and
+/// exits normally, its next start does not count as a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExitHistory {
@@ -32,7 +33,9 @@ pub struct ExitHistory {
     /// Whether the container failed to become ready within its readiness timeout.
     #[serde(rename = "late")]
     pub readiness_timed_out: bool,
-    /// Set while the instance is a worker whose last run completed normally. Such a worker counts as ready between runs.
+    /// The time since which a batch worker has counted as ready, in milliseconds of the monotonic clock. A
+    /// worker that exits normally after each batch stays ready between its runs. `None` unless the last run
+    /// completed normally.
     #[serde(skip_serializing_if = "Option::is_none")]
     worker_ready_since: Option<u64>,
 }
@@ -55,8 +58,8 @@ impl ExitHistory {
         };
     }
 
-    /// Clears the healthy-worker state before a configuration change, so that the next run must pass its
-    /// readiness check.
+    /// Forgets that the instance has completed runs as a batch worker. Called on a configuration change, so
+    /// that the next run must pass its readiness check.
     pub fn forget_completed_runs(&mut self) {
         self.worker_ready_since = None;
     }
@@ -79,15 +82,17 @@ impl InstanceSlot {
         is_normal && self.is_serving()
     }
 
-    /// Records an exit after which the same configuration starts again. `completed` is the result of
-    /// `completes_run` before the state changed.
+    /// Records an exit after which the container restarts with the same configuration. `completed` is `true`
+    /// if the process finished its work normally. The caller must get it from `completes_run` before changing
+    /// the slot's state.
     pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: u64) {
         if !completed {
             return self.history.record_restart(cause, now);
         }
         let started = self.started.unwrap_or(now);
         self.history.worker_ready_since.get_or_insert(started);
-        // The cause of a failure stays visible for as long as the failure is counted.
+        // Do not overwrite the cause of an earlier failure while the restart count still includes that
+        // failure.
         if self.history.restarts == 0 {
             self.history.cause = Some(cause);
         }

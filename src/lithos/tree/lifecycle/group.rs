@@ -50,8 +50,8 @@ impl InstanceGroup {
         }
     }
 
-    /// Returns the time until which a ready container must keep running before a rolling update counts it as
-    /// available, or `None` if no probation applies.
+    /// Returns the time at which the ready container `index` starts to count as available in a rolling
+    /// update. Until then it is on probation, which began at `since`. Returns `None` if no probation applies.
     ///
     /// The probation protects against a new version that crashes right after it starts.
     pub fn probation_end(&self, index: u32, since: u64) -> Option<u64> {
@@ -61,8 +61,9 @@ impl InstanceGroup {
         (entry.max_unavailable.is_some() && probation > 0).then(|| since.saturating_add(probation))
     }
 
-    /// Sets the entry's configuration. A changed instance skips its pending restart delay. An unchanged
-    /// instance is retried without its backoff.
+    /// Sets the entry's configuration and shortens pending restart delays. A waiting instance starts
+    /// immediately if its configuration has changed. Otherwise it waits only for `restart-timeout`, without
+    /// the backoff.
     pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: u64) {
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
@@ -87,8 +88,9 @@ impl InstanceGroup {
         self.infer_missing_claims();
     }
 
-    /// Fills in the unknown claims of containers that an older version started, if they match the current
-    /// configuration.
+    /// Fills in the persistent directories and IP address of containers that an older lithos version started
+    /// without recording them. The values are copied from the current configuration, if the container matches
+    /// it.
     pub fn infer_missing_claims(&mut self) {
         let DesiredEntryState::Is(entry) = &self.desired else {
             return;
@@ -155,8 +157,8 @@ impl InstanceGroup {
         self.start_due(key, others, now, actions);
     }
 
-    /// Stops the containers whose index matches `should_retire`. Matching slots without a container are
-    /// dropped, and the resources kept for their restart are cleaned up.
+    /// Stops each container whose index is selected by `should_retire`. If a selected slot has no running
+    /// container, removes the slot and cleans up the resources that were kept for its restart.
     pub fn retire(
         &mut self,
         should_retire: impl Fn(u32) -> bool,

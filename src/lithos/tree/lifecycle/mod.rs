@@ -105,7 +105,7 @@ pub struct LiveContainerInfo<'a> {
     pub json: &'a str,
     /// The time of the last start, in milliseconds of the monotonic clock.
     pub started: Option<u64>,
-    /// The number of consecutive rapid exits before the last start.
+    /// The number of consecutive times that the container exited soon after starting, before its last start.
     pub rapid_exits: u32,
     /// The persistent directories and IP address that the container uses, if known.
     pub claims: Option<&'a ResourceClaims>,
@@ -217,8 +217,8 @@ impl LifecycleStateMachine {
         let exited = self.apply_event(key, index, event, now);
         let mut actions = self.reconcile(key, now);
         if started && self.slot(key, index).is_some_and(InstanceSlot::is_stopping) {
-            // The first stop request went to the setup process, so the container itself may not have received
-            // it.
+            // Repeat the stop request now that the container has started. The first request went to the setup
+            // process, so the container itself may not have received it.
             actions.push(SupervisorAction::Stop(name.to_string()));
         }
         if exited {
@@ -352,8 +352,8 @@ impl LifecycleStateMachine {
 
     /// Returns the instances whose listening sockets must stay open.
     ///
-    /// These are the configured instances that are alive, plus those blocked by another container, which may
-    /// be using the same sockets.
+    /// These are the configured instances that are starting or running, and the instances that wait for
+    /// another container to exit. That other container may be using the same sockets.
     pub fn socket_users(&self) -> impl Iterator<Item = &DesiredInstance> {
         self.groups.values().filter(|_| !self.stopping).flat_map(|group| {
             let is_used = |slot: &InstanceSlot| slot.json().is_some() || slot.blocked_by.is_some();

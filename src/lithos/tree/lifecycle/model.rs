@@ -35,9 +35,10 @@ struct SimulatedContainer {
     hangs: bool,
     /// The time of the first stop request.
     stop_requested_at: Option<u64>,
-    /// Whether the current supervisor process has sent a stop request.
+    /// Whether the stop request came from the current supervisor process, and not only from one that has
+    /// since crashed.
     stopped_by_current_supervisor: bool,
-    /// The claims stored in the container's record.
+    /// The persistent directories and IP address that the container's record lists.
     claims: Option<ResourceClaims>,
 }
 
@@ -70,7 +71,8 @@ struct LifecycleSimulation {
 
 const SANDBOXES: [&str; 2] = ["blue", "green"];
 const ENTRIES: [&str; 2] = ["web", "job.x"];
-/// The persistent directories that the versions use in turn. The last one is inside the first.
+/// The persistent directories of the simulated entries. Successive versions of an entry cycle through this
+/// list. The last directory is inside the first.
 const DIRECTORIES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
 /// The time allowed for a container to stop.
 const KILL_TIMEOUT_MS: u64 = 3000;
@@ -216,11 +218,10 @@ impl LifecycleSimulation {
         self.release_hung_containers();
     }
 
-    /// Schedules the exit of containers that a crashed supervisor asked to stop but that the new supervisor
-    /// is not stopping.
+    /// Lets hung containers exit if only a crashed supervisor asked them to stop.
     ///
-    /// The new supervisor leaves containers with an unknown configuration alone, so they would otherwise hang
-    /// forever.
+    /// The new supervisor does not stop or kill a container whose configuration is unknown. Without this
+    /// step, such a container would hang forever.
     fn release_hung_containers(&mut self) {
         let Some(tree) = &self.tree else { return };
         for knot in self
@@ -314,8 +315,8 @@ impl LifecycleSimulation {
         self.containers.insert(self.next_pid, knot);
     }
 
-    /// Asserts that any running container of another entry that shares a directory with `instance` is still
-    /// configured to use that directory.
+    /// Asserts that `instance` does not start in a directory that another entry is giving up. A running
+    /// container of another entry may share the directory only if that entry is still configured to use it.
     fn assert_no_directory_conflict(&mut self, instance: &DesiredInstance) {
         if self.crashed.remove(&instance.name).as_ref() == Some(&instance.json) {
             return;

@@ -9,8 +9,8 @@ use super::{LifecycleStateMachine, SupervisorAction};
 pub const KILL_GRACE_PERIOD_MS: u64 = 5000;
 
 impl LifecycleStateMachine {
-    /// Returns new stop actions for stopping containers that have no kill deadline. Such containers either
-    /// survived SIGKILL or were asked to stop by an older version.
+    /// Returns another stop action for each container that is already stopping but has no kill deadline. Such
+    /// a container either survived SIGKILL or was asked to stop by an older `lithos_tree`.
     pub(super) fn repeat_stop_requests(&self) -> Vec<SupervisorAction> {
         let lacks_deadline = |slot: &InstanceSlot| slot.is_stopping() && slot.kill_at.is_none();
         let all = self.slots().filter(|(_, _, slot)| lacks_deadline(slot));

@@ -50,8 +50,8 @@ fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &InstanceSlot) -> 
     !slot.is_stopping() && slot.json().is_some() && !is_current
 }
 
-/// Returns whether surge instances should run. They start when a regular instance is outdated and stay until
-/// all regular instances are available.
+/// Returns whether a rolling update needs its extra (surge) instances to run. They start when a regular
+/// instance is outdated, and they run until all regular instances are available.
 fn needs_surge_instances(
     entry: &DesiredProcessEntry,
     slots: &BTreeMap<u32, InstanceSlot>,

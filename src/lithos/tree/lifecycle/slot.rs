@@ -16,7 +16,8 @@ pub struct InstanceSlot {
     /// The time of the last start, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub started: Option<u64>,
-    /// The number of consecutive rapid exits, which determines the restart backoff.
+    /// The number of consecutive times that the container exited soon after starting. It determines the
+    /// restart backoff.
     #[serde(default)]
     #[serde(rename = "ends")]
     pub rapid_exits: u32,
@@ -31,11 +32,12 @@ pub struct InstanceSlot {
     /// The identity of the running container's image, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<FileIdentity>,
-    /// The directories and IP address that the container uses, or used before a pending restart. `None` if
-    /// unknown.
+    /// The persistent directories and IP address that the container uses. While the container waits for a
+    /// restart, these are the ones from its last run. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ResourceClaims>,
-    /// The container that must exit before this instance, whose start is due, can start.
+    /// Set if this instance is due to start but must wait for another container to exit. Identifies that
+    /// container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "behind")]
     pub blocked_by: Option<BlockingContainer>,
@@ -111,8 +113,8 @@ impl InstanceSlot {
         }
     }
 
-    /// Returns whether the instance counts as available in a rolling update: it is serving and past its
-    /// probation, or it is a healthy worker.
+    /// Returns whether a rolling update counts the instance as available. The instance must either be serving
+    /// and have run for its probation period, or be a batch worker whose last run completed normally.
     pub fn is_available(&self) -> bool {
         self.probation_end.is_none() && self.is_serving() || self.is_healthy_worker()
     }
@@ -143,7 +145,8 @@ impl InstanceSlot {
     /// Moves the slot to the running state. The container is ready immediately unless `reports_readiness` is
     /// set.
     ///
-    /// Clears the kill deadline, because a stop request sent during setup must be repeated.
+    /// Also clears the kill deadline. If a stop was requested during setup, the request must be sent again
+    /// and gets a new deadline.
     pub fn mark_running(&mut self, pid: i32, reports_readiness: bool) {
         self.kill_at = None;
         if let InstanceSlotState::Starting { json, stop } = &mut self.state {
@@ -205,8 +208,8 @@ impl InstanceSlot {
         to_restart.is_some()
     }
 
-    /// Shortens a pending backoff to `restart-timeout`, because the operator may have fixed the cause before a reload. The backoff
-    /// continues if the next start fails too.
+    /// Shortens the pending restart delay to `restart-timeout`. Called on a reload, because the operator may
+    /// have fixed the cause of the failures. The backoff continues if the next start fails too.
     pub fn skip_backoff(&mut self, instance: &DesiredInstance) {
         if let (InstanceSlotState::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
             let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY_MS);

@@ -350,8 +350,8 @@ fn max_unavailable_limits_batch_size() {
     );
 }
 
-/// Each action completes immediately, but the actions of one batch are all issued before any of them
-/// completes.
+/// In this test, each start or stop completes without delay. However, all actions of one batch are issued
+/// before the first of them completes.
 #[test]
 fn rollout_keeps_minimum_availability_while_scaling() {
     let rolling = |json: &str, count: u32, surge: u32, missing: usize| DesiredProcessEntry {

@@ -55,7 +55,8 @@ pub struct NodeSupervisor {
     journal: DaemonLogger,
     /// The source of incoming signals.
     signals: SignalReceiver,
-    /// Whether free memory should be released once the containers started by the last reload are ready.
+    /// Whether the supervisor still has to return unused memory to the system after the last reload. It does
+    /// so once the containers that the reload started are ready.
     memory_release_pending: bool,
     /// Whether the shutdown is complete.
     finished: bool,
@@ -159,7 +160,8 @@ impl NodeSupervisor {
             names.push(name);
             poll_events.push(poll_event);
         }
-        // This descriptor only wakes the loop. The logs are checked after every iteration.
+        // This descriptor needs no wakeup event of its own. It only interrupts the wait, and the logs are
+        // checked after every loop iteration.
         fds.extend(self.logs.fd());
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
@@ -379,7 +381,8 @@ impl NodeSupervisor {
                      permissions in runtime-dir"
             ));
         }
-        // `lithos_switch --wait` reads the instance states as soon as it sees the report.
+        // Publish the metrics before the reload report. `lithos_switch --wait` reads the instance states from
+        // the metrics as soon as it sees the report.
         self.publish_metrics();
         self.write_reload_report(&report::from_read_results(&read.readings, begun));
         self.execute_actions(actions);
@@ -467,7 +470,7 @@ impl NodeSupervisor {
         })
     }
 
-    /// Returns the memory used for loading the configuration to the system once all containers have started.
+    /// Releases the memory that was needed for loading the configuration, once all containers have started.
     fn release_memory_when_idle(&mut self) {
         let is_quiet = || {
             self.config_loader.is_idle() && self.containers.is_setup_finished() && self.lifecycle.is_settled()

@@ -90,8 +90,8 @@ pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalSta
     })?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
     let missing = ensure_prerequisites(&loaded.master, state.is_some())?;
-    // Use the environment variable to distinguish a reload from a first start, because the handover state may
-    // be unreadable.
+    // Detect a reload by the environment variable and not by the state that the previous program passed on,
+    // because that state may be unreadable.
     let is_first = std::env::var_os(handover::STATE_FD).is_none();
     let metrics = loaded.master.runtime_dir.join("metrics");
     let metrics = metric_files::resolve_base_path(&program, &metrics, is_first);
@@ -143,8 +143,8 @@ pub fn check(parsed: &ParsedArgs<TreeOption>) -> Result<(), FatalStartupError> {
 
 /// Creates the required directories and checks that `devfs-dir` and `lithos_knot` exist.
 ///
-/// A reload cannot be undone, so after a reload failures are returned as messages for the log. The missing
-/// item may reappear before it is needed.
+/// If `reloaded` is set, problems are returned as log messages and are not fatal, because a reload cannot be
+/// undone. A missing directory or program may also reappear before it is needed.
 fn ensure_prerequisites(master: &MasterConfig, reloaded: bool) -> Result<Vec<String>, FatalStartupError> {
     if !master.devfs_dir.is_dir() && !reloaded {
         let dir = master.devfs_dir.display();

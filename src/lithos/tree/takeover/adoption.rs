@@ -27,9 +27,9 @@ pub const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a killed setup process to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Number of consecutive `/proc` scans that must return the same result. A scan can miss a process that is
-/// just being forked, and container startup has two such processes: `lithos_knot` and the container's init
-/// process.
+/// Number of consecutive `/proc` scans that must return the same result before the result is trusted. A scan
+/// can miss a process that is just being forked. Starting a container forks twice: once for `lithos_knot` and
+/// once for the container's init process.
 const REQUIRED_MATCHING_SCANS: u32 = 3;
 
 /// Maximum interval between two scans while a container is being set up.
@@ -46,7 +46,8 @@ pub struct AdoptedContainer {
     pub is_child: bool,
     /// Whether the container has a record on disk.
     pub has_record: bool,
-    /// The origin of the container according to its record.
+    /// The fingerprints of the configuration files from which the container was started, according to its
+    /// record.
     pub origin: Option<ContainerConfigFingerprints>,
 }
 
@@ -336,8 +337,8 @@ mod tests {
     fn finds_container_whose_setup_finished_during_scan() {
         let later = Instant::now() + SETUP_TIMEOUT;
         let old = knot(5, KnotProcessRole::Init);
-        // `lithos_knot` was listed but exited before it was read, and the container started after the
-        // listing.
+        // Simulate scans that miss a starting container: its `lithos_knot` exits before the scan reads it,
+        // and its init process appears only after the scan has listed `/proc`.
         let mut scans = vec![vec![old.clone()]; 2];
         scans.extend(vec![vec![old.clone(), knot(9, KnotProcessRole::Init)]; 3]);
         let mut scans = scans.into_iter();

@@ -37,7 +37,8 @@ pub struct TreeHandoverState {
     /// File descriptor that reports writes to the log files.
     #[serde(default)]
     pub log_watch: Option<i32>,
-    /// Standby containers. Only older versions write this field.
+    /// Standby containers, which waited to replace a running container of the same name. Only older
+    /// `lithos_tree` versions write this field.
     #[serde(default, skip_serializing)]
     pub standbys: BTreeMap<String, LegacyStandby>,
 }
@@ -56,7 +57,8 @@ pub struct HandoverContainer {
     pub is_child: bool,
     /// File descriptor number of the container's pidfd.
     pub pidfd: Option<i32>,
-    /// File descriptor number of the start channel.
+    /// File descriptor number of the socket on which `lithos_knot` reports the progress of the container's
+    /// start.
     pub channel: Option<i32>,
     /// Whether the container has yet to report its readiness in its record.
     #[serde(rename = "awaited")]

@@ -20,14 +20,15 @@ pub struct KnotProcess {
 /// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KnotProcessRole {
-    /// The process is setting up a container and is still in our PID namespace, or it is a standby of an
-    /// older `lithos_tree`.
+    /// The process is setting up a container and is still in the PID namespace of `lithos_tree`. Standby
+    /// containers left by an older `lithos_tree` also get this role.
     Setup,
-    /// The process is PID 1 of a direct child of our PID namespace.
+    /// The process is a container's init: PID 1 of a PID namespace directly below that of `lithos_tree`.
     Init,
 }
 
-/// Identifies `pid` as a `lithos_knot` that runs `program` with the master config `master`.
+/// Returns the details of process `pid` if it is a `lithos_knot` that runs the executable `program` with the
+/// master config `master`.
 ///
 /// A process that runs `program` but has no `lithos_knot` command line yet is returned with an empty name.
 pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProcess> {

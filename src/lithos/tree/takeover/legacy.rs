@@ -63,8 +63,10 @@ pub fn is_fork_server(line: &[u8], master: &Path) -> bool {
     options && words.next() == Some(master.as_os_str().as_bytes())
 }
 
-/// Renames a container's files from `NAME~` to `NAME`. This is needed if a standby had just been activated
-/// when its `lithos_tree` died.
+/// Renames a container's state directory and exit record from `NAME~` to `NAME`.
+///
+/// Older versions prepared a replacement container (a standby) under the name `NAME~`. Its files keep that
+/// name if `lithos_tree` died just after activating the standby.
 pub fn rename_standby_files(state: &Path, records: &Path, name: &str) -> io::Result<()> {
     for (dir, suffix) in [(state, ""), (records, ".exit")] {
         let (from, to) = (

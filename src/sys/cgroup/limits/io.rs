@@ -70,8 +70,8 @@ impl DeviceIoLimit {
     }
 }
 
-/// Returns settings that clear the cgroup's existing I/O limits that are not in `configured`. `read` returns
-/// the contents of a control file.
+/// Returns the control file writes that remove leftover I/O limits from a cgroup. A limit is left over if the
+/// cgroup has it but `configured` does not. The `read` callback returns the contents of a control file.
 pub(super) fn stale_limit_resets(
     configured: &[DeviceIoLimit],
     version: CgroupVersion,

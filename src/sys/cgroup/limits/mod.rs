@@ -117,8 +117,8 @@ impl CgroupLimits {
         self.memory.filter(|bytes| *bytes < i64::MAX as u64)
     }
 
-    /// Returns the swap limit. It defaults to 0 if memory is limited, because the excess would otherwise just
-    /// move to swap.
+    /// Returns the swap limit in bytes. If only memory is limited, the swap limit is 0, because memory beyond
+    /// the limit would otherwise move to swap.
     fn swap_limit(&self) -> Option<u64> {
         self.memory_swap.or(self.memory_limit().map(|_| 0))
     }

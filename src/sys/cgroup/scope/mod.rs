@@ -42,8 +42,8 @@ impl ContainerCgroup {
         for hierarchy in hierarchies {
             match ScopeDirectory::create(hierarchy, &name) {
                 Ok(part) => directories.push(part),
-                // On a hybrid host, a v2 hierarchy without controllers only helps with killing and waiting,
-                // so it is optional.
+                // Ignore a failure in a v2 hierarchy without controllers. On a hybrid host, that hierarchy
+                // only helps with killing the container and waiting for its exit.
                 Err(_)
                     if hierarchy.version == CgroupVersion::V2
                         && !directories.is_empty()
@@ -136,12 +136,14 @@ impl ContainerCgroup {
         parts.filter_map(|part| Some((part.version, part.mount_name.as_deref()?, part.dir.as_fd())))
     }
 
-    /// Returns the v2 cgroup directory, if there is one, for use with `CLONE_INTO_CGROUP` of clone3(2). The
-    /// child then starts inside the cgroup, and other forks on the host are not blocked as they are by
-    /// `add_process`. The child inherits its v1 cgroups from its parent (see `join_v1`).
+    /// Returns the container's v2 cgroup directory, if there is one, for use with `CLONE_INTO_CGROUP` of
+    /// clone3(2).
     ///
-    /// A cgroup namespace created by the same clone3 call is rooted at the *parent's* cgroup, so unshare the
-    /// namespace afterwards instead.
+    /// The child then starts inside the cgroup. Unlike `add_process`, this does not block other forks on the
+    /// host. The child inherits its v1 cgroups from its parent (see `join_v1`).
+    ///
+    /// Do not create a cgroup namespace in the same clone3 call, because its root would be the *parent's*
+    /// cgroup. Unshare the namespace afterwards instead.
     pub fn clone_into_fd(&self) -> Option<BorrowedFd<'_>> {
         let part = self
             .directories
@@ -150,8 +152,9 @@ impl ContainerCgroup {
         Some(part.dir.as_fd())
     }
 
-    /// Moves this single-threaded process into the container's v1 cgroups, which its future children inherit.
-    /// This is cheaper than `add_process`, and is meant to be followed by a clone into `clone_into_fd`.
+    /// Moves this single-threaded process into the container's v1 cgroups, so that its future children
+    /// inherit them. This is cheaper than `add_process`. The caller then clones the child directly into the
+    /// v2 cgroup, using `clone_into_fd`.
     pub fn join_v1(&self) -> io::Result<()> {
         let matches_version = |part: &&ScopeDirectory| part.version == CgroupVersion::V1;
         self.directories

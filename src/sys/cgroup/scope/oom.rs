@@ -16,8 +16,8 @@ use crate::sys::process::check_errno;
 #[derive(Debug)]
 pub struct OomCounter {
     file: File,
-    /// On cgroup v1, whose control file cannot be polled, an eventfd that becomes readable on an OOM
-    /// condition, shortly before the kill.
+    /// An eventfd that becomes readable when the cgroup runs out of memory, shortly before the kill. Used
+    /// only on cgroup v1, where the control file cannot be polled.
     eventfd: Option<OwnedFd>,
 }
 

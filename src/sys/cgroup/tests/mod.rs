@@ -94,8 +94,9 @@ fn v2_alone_provides_default_controllers() {
     let cgroups = fake.detect(&[]).unwrap();
     assert!(cgroups.missing_controllers().is_empty());
     cgroups.enter().unwrap();
-    // The kernel accumulates the controllers. In a plain file each write overwrites the start of the previous
-    // one, so `+pids` over `+memory` leaves `+pidsry`.
+    // A real `cgroup.subtree_control` accumulates the controllers that are written to it. The fake one is a
+    // plain file, in which each write overwrites the start of the previous one. Writing `+pids` after
+    // `+memory` therefore leaves `+pidsry`.
     assert_eq!(fake.read("unified/cgroup.subtree_control"), "+pidsry");
     assert_eq!(
         fake.read("unified/lithos.slice/cgroup.subtree_control"),
@@ -168,8 +169,8 @@ fn uses_root_when_cgroup_has_other_processes() {
     assert_eq!(fake.read("unified/lithos.slice/supervisor/cgroup.procs"), "0");
 }
 
-/// With only `Delegate=yes`, a new `lithos_tree` could not start in the unit's cgroup while containers run
-/// below it.
+/// In a systemd unit that sets only `Delegate=yes`, the slice must be created outside the unit. Otherwise
+/// systemd could not start a new `lithos_tree` in the unit's cgroup while containers run below it.
 #[test]
 fn leaves_systemd_unit_without_subgroup() {
     let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/init.scope");

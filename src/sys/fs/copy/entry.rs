@@ -103,8 +103,9 @@ impl<'a> EntryCopier<'a> {
         Ok(())
     }
 
-    /// Creates a hard link to the source file if the options request it, or to an earlier copy of the same
-    /// file. Returns `false` if the file has to be copied instead.
+    /// Tries to create the destination as a hard link. The link refers to the source file if the options
+    /// request hard links, or to an earlier copy of the same file. Returns `false` if the file has to be
+    /// copied instead.
     fn try_hard_link(
         &mut self,
         from: DirFdAndName<'_>,

@@ -82,8 +82,9 @@ pub struct TreeCopyOptions {
     pub uid: Option<u32>,
     /// Group of all copies. `None` preserves the source's group.
     pub gid: Option<u32>,
-    /// Whether to count ownership errors instead of failing, as needed in a user namespace with few mapped
-    /// IDs. An affected file loses its setuid and setgid bits, because they were meant for a different user.
+    /// Whether a failure to set a copy's owner is only counted and does not abort the copy. This is needed in
+    /// a user namespace with few mapped IDs. The affected file loses its setuid and setgid bits, because they
+    /// were meant for a different user.
     pub ignore_chown_errors: bool,
     /// Whether directories that already exist in the destination also receive the source's attributes.
     pub overwrite_dir_attributes: bool,
@@ -120,8 +121,8 @@ pub struct TreeCopyStats {
     pub skipped_xattrs: u64,
 }
 
-/// Copies `source`, resolved inside `from`, to `target`, resolved inside `to`. A file or symlink is copied as
-/// `target`, and a directory is merged into `target`.
+/// Copies the path `source` in the root `from` to the path `target` in the root `to`. A file or symlink is
+/// copied as `target`, and a directory is merged into `target`.
 ///
 /// The parent of `target` must exist. Existing directories keep their owner, mode and timestamps unless
 /// `options` overrides this. A symlink to a directory inside `to` counts as a directory. Other existing

@@ -199,7 +199,8 @@ fn rejects_copying_tree_into_itself() {
             "{target}"
         );
     }
-    // A newly created target is not traversed, because the source was listed first.
+    // Copying a directory into a new subdirectory of itself works. The source is listed before the target is
+    // created, so the copy does not descend into the target.
     copy_tree(&a, "d/e", &a, "d/e/fresh", &TreeCopyOptions::default()).unwrap();
     assert!(a.lstat("d/e/fresh/copy").is_ok());
 }

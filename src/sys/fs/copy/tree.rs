@@ -28,8 +28,8 @@ pub struct TreeCopier<'a> {
     /// The corresponding destination directories that have been created or opened so far.
     destination: DirStack,
     levels: Vec<CopyFrame>,
-    /// Device and inode of the destination root. Finding it in the source means that the tree is being copied
-    /// into itself.
+    /// Device and inode of the destination root. If the traversal finds this directory in the source, the
+    /// tree is being copied into itself.
     destination_id: Option<(u64, u64)>,
 }
 

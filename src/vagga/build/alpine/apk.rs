@@ -73,8 +73,8 @@ impl ApkPackageFile {
         package::pkginfo_value(&self.pkginfo, key)
     }
 
-    /// Verifies that the whole file matches the index entry `package`. A signature is optional, but any
-    /// signature by one of `keys` must be valid.
+    /// Verifies that the whole package file matches its index entry `package`. The file need not be signed.
+    /// If it has a signature from one of `keys`, that signature must be valid.
     pub fn verify(&self, package: &ApkIndexPackage, keys: &ApkKeyring) -> io::Result<()> {
         if !package.checksum.matches(&self.control) {
             return Err(invalid_data(

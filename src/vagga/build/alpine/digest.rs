@@ -5,8 +5,8 @@ use ring::digest::{self, Algorithm, Context};
 use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use rustc_serialize::hex::ToHex;
 
-/// The apk format requires SHA-1 for packages and files. SHA-1 is not collision resistant, so it does not
-/// protect against a malicious packager.
+/// The SHA-1 algorithm, which the apk format requires for the checksums of packages and files. SHA-1 is not
+/// collision resistant, so it does not protect against a malicious packager.
 static SHA1: &Algorithm = &digest::SHA1_FOR_LEGACY_USE_ONLY;
 
 /// An apk checksum that identifies a file, or a package by its control section.

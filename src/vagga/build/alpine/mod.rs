@@ -1,9 +1,9 @@
 //! Installs Alpine Linux packages with Alpine's own `apk`, which the `program` module runs in the build's
 //! root filesystem.
 //!
-//! vagga downloads and verifies all input to `apk` itself, in the same way for every release. `repository`
-//! and `sources` determine the URLs, `cache` downloads the files, and `keys`, `index` and `apk` verify them.
-//! Build steps use the interface in `system`.
+//! vagga itself downloads and verifies all input to `apk`, in the same way for every release. The
+//! `repository` and `sources` modules determine the URLs, and the `cache` module downloads the files. The
+//! `keys`, `index` and `apk` modules verify them. Build steps use the interface in the `system` module.
 
 pub mod apk;
 mod bundled_keys;

@@ -42,7 +42,8 @@ pub struct PlannedApkInstall {
 }
 
 impl StaticApkTool {
-    /// Unpacks `apk-tools-static` from `apk` and mounts the package cache directory `packages`.
+    /// Unpacks the `apk-tools-static` package file `apk` into the build's root filesystem, and mounts the
+    /// package cache directory `packages` there.
     pub fn unpack(
         b: &mut ImageBuilder,
         apk: &ApkPackageFile,
@@ -142,12 +143,14 @@ impl StaticApkTool {
     }
 }
 
-/// Returns the local directory for architecture `arch` of the repository with the given `index`.
+/// Returns the local directory from which `apk` reads a repository's packages for the architecture `arch`.
+/// `index` is the repository's position among those loaded in this build.
 pub fn repository_dir(index: usize, arch: &str) -> String {
     format!("{APK_RUN_DIR}/{index}/{arch}")
 }
 
-/// Writes the repository list for `apk`, given the index and optional tag of each repository.
+/// Writes the list of local repositories that `apk` reads during the build. Each item of `repositories` is a
+/// repository's position among those loaded in this build, and its optional tag.
 pub fn write_repository_list<'a>(
     root: &ConfinedRoot,
     repositories: impl Iterator<Item = (usize, Option<&'a str>)>,

@@ -8,8 +8,8 @@ use super::package::ApkIndexPackage;
 const DEFAULT_MIRROR: &str = "https://dl-cdn.alpinelinux.org/alpine/";
 /// The Alpine release used for containers that need Alpine but do not specify a version.
 pub const DEFAULT_VERSION: &str = "v3.23";
-/// Maximum length of a variable value or URL after expansion. Without a limit, the length could double on
-/// every line.
+/// Maximum length of a variable value or URL in an apk repository file, after variable expansion. Without a
+/// limit, each line of the file could double a variable's length.
 const MAX_URL_BYTES: usize = 4096;
 /// Alpine branches that are not numbered releases.
 const ROLLING_BRANCHES: [&str; 2] = ["edge", "latest-stable"];

@@ -51,8 +51,9 @@ pub struct AlpineSystem {
     apk_tool: Option<StaticApkTool>,
 }
 
-/// The state of an `AlpineSystem` that is stored with a cached layer. Keys are omitted because they are in
-/// the image, and indexes are loaded again.
+/// The part of an `AlpineSystem` that is saved with a cached layer, so that a later build can resume from
+/// that layer. The keys are not saved because they are in the image. The package indexes are loaded again on
+/// resume.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SavedAlpineState {
     version: String,
@@ -78,11 +79,13 @@ pub fn bootstrap(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> 
         Some(system) => system.install_base_system(b),
         None => Ok(()),
     })?;
-    // The base system has installed its own name resolution files, so write the host's versions again.
+    // Installing the base system has overwritten the name resolution files, such as `/etc/resolv.conf`. Copy
+    // the host's versions in again.
     b.refresh_resolver()
 }
 
-/// Activates Alpine for a derived container, whose root filesystem already contains the base system.
+/// Makes Alpine the active distribution without installing it. This is for a container that is derived from
+/// another one, so its root filesystem already contains the base system.
 pub fn replay(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
     let mut system = AlpineSystem::new(version)?;
     system.prepare(b)?;
@@ -142,7 +145,8 @@ impl AlpineSystem {
             self.add_keys(b, &[b.project.root.join(path)])?;
         }
         if !b.root.exists(APK_CACHE_DIR) {
-            // If the directory stayed in the image, apk would start caching packages in it.
+            // Remove the cache directory at the end of the build. If it stayed in the image, apk would start
+            // caching packages in it.
             b.state.remove.insert(APK_CACHE_DIR.into());
         }
         b.mount_cache(Path::new(APK_CACHE_DIR), Path::new("alpine-cache"))?;

@@ -129,8 +129,8 @@ fn load_suite_release(
     Ok(Some(release))
 }
 
-/// Downloads `InRelease`. If it does not exist (Ubuntu 14.04, unsigned archives), downloads `DebianReleaseFile` and
-/// appends the signature from `Release.gpg`, if any.
+/// Downloads a suite's `InRelease` file. If it does not exist (Ubuntu 14.04, unsigned archives), downloads
+/// `Release` and appends the signature from `Release.gpg`, if any.
 fn fetch_release(store: &mut DebianDownloadCache<'_>, url: &str) -> Result<PathBuf, MirrorFetchError> {
     match store.fetch_uncached(&format!("{url}/InRelease"), "InRelease") {
         Err(MirrorFetchError::NotFound(_)) => {}

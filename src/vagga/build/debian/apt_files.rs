@@ -19,8 +19,10 @@ pub const DPKG_SPEEDUP: &str = "force-unsafe-io\n";
 pub const NO_RECOMMENDS: &str = "APT::Install-Recommends \"0\";\nAPT::Install-Suggests \"0\";\n";
 
 /// A shell command that stops the `makedev` package (Ubuntu 14.04 and 16.04) from creating device nodes,
-/// which is not permitted in a container. `makedev` skips `/dev` if `/dev/.devfsd` exists. Since Linux 5.8,
-/// unprivileged users may create a device node with number 0:0.
+/// which is not permitted in a container.
+///
+/// The command creates the device node `/dev/.devfsd`, because `makedev` skips `/dev` if that node exists. It
+/// has the device number 0:0, which unprivileged users may create since Linux 5.8.
 pub const DISABLE_MAKEDEV_COMMAND: &str = "[ -e /dev/.devfsd ] || mknod /dev/.devfsd c 0 0 2>/dev/null || :";
 
 /// Path of the build-time apt configuration, which is on an in-memory filesystem.
@@ -31,8 +33,8 @@ const CA_BUNDLE: &str = "/run/vagga/ca-certificates.crt";
 
 /// Generates the build-time apt configuration that `APT_CONFIG` points to.
 ///
-/// `has_host_certificates` indicates that the host's CA bundle is available. `proxies` are the proxies of the
-/// host's apt that no environment variable overrides.
+/// `has_host_certificates` indicates that the host's CA bundle is available. `proxies` come from the host's
+/// apt configuration, and exclude any proxy that an environment variable overrides.
 pub fn build_conf(has_host_certificates: bool, skip_locking: bool, proxies: &FallbackProxies) -> String {
     let mut text = String::from(
         "APT::Sandbox::User \"root\";\n\

@@ -80,7 +80,8 @@ impl DebianBootstrapSpec {
         )
     }
 
-    /// Returns the properties in which this release differs from current releases.
+    /// Returns the properties of this release that affect bootstrapping, such as its apt version and `/usr`
+    /// layout.
     pub fn quirks(&self) -> &'static DebianReleaseQuirks {
         release_quirks::quirks(self.family, &self.codename)
     }
@@ -124,7 +125,8 @@ pub fn adopt(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), 
     prepare(b)
 }
 
-/// Returns the archives of the first mirror, without checking that the mirror has the release.
+/// Returns the release's suites on the first candidate mirror, without checking that the mirror has the
+/// release.
 pub(super) fn archives(b: &ImageBuilder, release: &DebianBootstrapSpec) -> Vec<AptSuiteLocation> {
     let mirrors = release.mirrors(b);
     let first = mirrors.first();
@@ -349,16 +351,18 @@ pub(super) fn distribution_source(
         url: archive.site.url.clone(),
         suite: archive.suite.clone(),
         components: release.components.clone(),
-        // Otherwise apt would reject an expired release file that the bootstrap accepted.
+        // The bootstrap accepts an expired release file from a frozen or trusted archive. Make apt accept it
+        // too.
         frozen: archive.site.frozen || release.trusted,
         ..AptSourceEntry::default()
     }
 }
 
-/// Returns the `signed-by` keyring for the distribution's archives. This is the project's keyring, which is
-/// copied into the image, or else the keyring from the distribution's package.
+/// Returns the keyring path for the `signed-by` option of the distribution's apt sources. If the project has
+/// its own keyring, that keyring is copied into the image and used. Otherwise the path is that of the
+/// distribution's keyring package.
 ///
-/// Returns `None` if apt should use all trusted keys, as versions without `signed-by` support do.
+/// Returns `None` if apt should use all trusted keys. Versions of apt without `signed-by` support always do.
 fn keyring_in_image(
     b: &mut ImageBuilder,
     release: &DebianBootstrapSpec,

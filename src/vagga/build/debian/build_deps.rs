@@ -41,8 +41,8 @@ impl AptSystem {
         Ok(names)
     }
 
-    /// Drops the layers that contain build dependencies from the image, then uninstalls any build
-    /// dependencies that remain.
+    /// Removes the build-only packages from the image. First drops the layers that contain them, and then
+    /// uninstalls any that remain.
     ///
     /// By default, apt keeps packages that another package recommends or suggests. For example, apt itself
     /// suggests `dpkg-dev`, which pulls in the compiler. This function disables that rule, but protects the

@@ -18,8 +18,8 @@ pub struct DebianFeaturePackages {
 const LAST_PYTHON2_RELEASES: (&str, &str) = ("buster", "eoan");
 
 /// Packages that had other names in old releases. Each entry has the current name, the old names, and the
-/// last Debian and Ubuntu releases that used them. The list of old names is empty if the package was part of
-/// another one.
+/// last Debian and Ubuntu releases that used the old names. An empty list of old names means that the
+/// package's files were part of another package.
 const RENAMED_PACKAGES: [(&str, &[&str], (&str, &str)); 7] = [
     ("nodejs", &["nodejs", "nodejs-legacy"], ("stretch", "zesty")),
     ("libnode-dev", &["nodejs-dev"], ("stretch", "cosmic")),

@@ -1,7 +1,8 @@
 //! Identifies the distribution's official archive among the host's apt sources.
 //!
-//! Third-party repositories often use the same layout (`…/debian`, component `main`). The URL alone is
-//! therefore used only if there is no stronger evidence, and never if the host runs another distribution.
+//! Third-party repositories often have the same URL layout as the official archive (`…/debian`, component
+//! `main`). A source is therefore chosen by its URL alone only if there is no stronger evidence, such as
+//! official signing keys. That never happens if the host runs another distribution.
 
 use std::path::Path;
 

@@ -127,7 +127,7 @@ fn distribute_packages(choices: &[SelectedDebianPackage], workers: usize) -> Vec
     let mut queues: Vec<(u64, Vec<usize>)> = vec![(0, Vec::new()); workers];
     for index in by_size {
         if let Some((load, queue)) = queues.iter_mut().min_by_key(|(load, _)| *load) {
-            // Add a fixed overhead for each package, regardless of its size.
+            // Estimate the work for a package as its size plus a fixed overhead.
             *load += size(&index) + 20_000;
             queue.push(index);
         }
@@ -290,9 +290,9 @@ const CREATE_USERS_SCRIPT: &str = "for name in passwd group; do\n\
 /// Generates the shell script that completes the installation inside the container. The script runs each
 /// package's `preinst` in the order of `unpacked`, then has dpkg configure all packages.
 ///
-/// Unlike with dpkg, the files are already unpacked when `preinst` runs. This does not matter for a first
-/// installation, where such scripts only check for older versions, create users and register diversions for
-/// files installed later.
+/// dpkg runs `preinst` before unpacking a package, but here the files are already unpacked. This does not
+/// matter for a first installation. In that case `preinst` scripts only check for older versions, create
+/// users, and register diversions for files that are installed later.
 pub fn configure_script(choices: &[SelectedDebianPackage], unpacked: &[UnpackedDebPackage]) -> String {
     let mut script = String::from(
         "set -e\n\
@@ -313,7 +313,8 @@ pub fn configure_script(choices: &[SelectedDebianPackage], unpacked: &[UnpackedD
                 choice.name, choice.arch, package.info_name
             ));
         }
-        // Before 2020, `base-passwd` created the users that other packages need only when it was configured.
+        // Create the system users now, because the `preinst` scripts of other packages need them. Before
+        // 2020, `base-passwd` did not create them until it was configured.
         if choice.name == "base-passwd" {
             script.push_str(CREATE_USERS_SCRIPT);
         }

@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn bundled_keyrings_contain_official_keys() {
         let has = |family, key| matches(&fingerprints(bundled(family)), key);
-        // Debian Stable Release Key (13/trixie).
+        // The fingerprint of the Debian Stable Release Key (13/trixie).
         assert!(has(
             AptDistroFamily::Debian,
             "41587F7DB8C774BCCF131416762F67A0B2C39DE4"

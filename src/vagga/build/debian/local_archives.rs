@@ -9,7 +9,8 @@ use crate::sys::path::ConfinedRoot;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::failure::VaggaError;
 
-/// Mounts every host directory that the image's apt sources refer to, if `may_mount` permits it.
+/// Mounts the host directories that the image's apt sources refer to with `file:` URLs. Only directories that
+/// `may_mount` permits are mounted.
 pub fn mount_all(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let image_sources = sources::read(&b.root);
     let mut dirs: Vec<&Path> = image_sources.iter().filter_map(|s| local_path(&s.url)).collect();
@@ -34,8 +35,9 @@ pub fn mount_all(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     Ok(())
 }
 
-/// Returns whether `dir` may be mounted. Programs in the container can read everything that is mounted, so
-/// `dir` must be inside the project, or be an archive listed in the settings or in the host's apt sources.
+/// Returns whether the host directory `dir` may be mounted into the build. It must be inside the project, or
+/// be an archive that is listed in the settings or in the host's apt sources. The restriction exists because
+/// programs in the container can read everything that is mounted.
 fn may_mount(b: &ImageBuilder, host: &[AptSourceEntry], dir: &Path) -> bool {
     let in_project = dir.canonicalize().is_ok_and(|dir| {
         b.project

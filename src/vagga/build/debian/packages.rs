@@ -26,7 +26,7 @@ const STORED_FIELDS: [&str; 13] = [
     "SHA256",
 ];
 
-/// The `DebianPackagePriority` field of a Debian package, from most to least important.
+/// The `Priority` field of a Debian package, from most to least important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DebianPackagePriority {
     Required,

@@ -1,4 +1,4 @@
-//! Parses and validates `DebianReleaseFile` files, which describe one suite of an archive. See "Release files" in the
+//! Parses and validates `Release` files, which describe one suite of an archive. See "Release files" in the
 //! Debian repository format.
 
 use std::collections::HashMap;
@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use super::deb822;
 use crate::sys::calendar::{parse_http_date as parse_date, UtcDateTime};
 
-/// Tolerated difference between the local clock and the dates in a `DebianReleaseFile` file.
+/// Tolerated difference between the local clock and the dates in a `Release` file.
 const MAX_CLOCK_SKEW_SECS: i64 = 24 * 3600;
 
-/// The checksum and size of an index file listed in a `DebianReleaseFile` file.
+/// The checksum and size of an index file listed in a `Release` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleaseIndexChecksum {
     /// SHA-256 digest as 64 lowercase hex digits.
@@ -18,7 +18,7 @@ pub struct ReleaseIndexChecksum {
     pub size: u64,
 }
 
-/// A parsed Debian `DebianReleaseFile` file.
+/// A parsed Debian `Release` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DebianReleaseFile {
     pub origin: String,
@@ -33,11 +33,11 @@ pub struct DebianReleaseFile {
     /// Whether index files can also be downloaded by digest, which avoids inconsistent downloads during a
     /// mirror update.
     pub by_hash: bool,
-    /// The index files, keyed by their path relative to the directory of the `DebianReleaseFile` file.
+    /// The index files, keyed by their path relative to the directory of the `Release` file.
     pub files: HashMap<String, ReleaseIndexChecksum>,
 }
 
-/// Parses a `DebianReleaseFile` file. The caller must already have verified the signature of `text`.
+/// Parses a `Release` file. The caller must already have verified the signature of `text`.
 ///
 /// Returns a user-facing error message if the file is malformed.
 pub fn parse(text: &[u8]) -> Result<DebianReleaseFile, String> {
@@ -115,9 +115,10 @@ impl DebianReleaseFile {
     /// Checks that this file describes the `requested` suite, and is not another signed file from the same
     /// archive.
     ///
-    /// Either the suite or the codename may match. For example, `bookworm-security` is also called
-    /// `stable-security`, and Ubuntu pockets such as `noble-updates` share one codename. For a path such as
-    /// `buster/updates`, the part before the last slash also matches, as it does in apt.
+    /// `requested` may match either the file's suite or its codename. For example, `bookworm-security` is
+    /// also called `stable-security`, and Ubuntu suites such as `noble-updates` share one codename. If
+    /// `requested` is a path such as `buster/updates`, the part before the last slash may also match, as in
+    /// apt.
     pub fn check_suite(&self, requested: &str) -> Result<(), String> {
         let name = requested.rsplit_once('/').map_or(requested, |(name, _)| name);
         if [requested, name]

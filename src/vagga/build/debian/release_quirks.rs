@@ -20,8 +20,8 @@ pub struct DebianReleaseQuirks {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UsrDirLayout {
-    /// `/bin` and `/usr/bin` are separate directories, in which packages may install different files or
-    /// symlinks to each other.
+    /// `/bin` and `/usr/bin` are separate directories. Packages may install different files in each, or a
+    /// symlink from one to the other.
     Split,
     Merged,
 }
@@ -120,7 +120,8 @@ pub fn quirks(family: AptDistroFamily, codename: &str) -> &'static DebianRelease
         .unwrap_or(&CURRENT_RELEASE)
 }
 
-/// Returns whether `codename` is no newer than `last`, which is a pair of a Debian and an Ubuntu codename.
+/// Returns whether the release `codename` is no newer than a given release. `last` names that release for
+/// both distributions, as a Debian codename and an Ubuntu codename.
 pub fn is_at_most(family: AptDistroFamily, codename: &str, last: (&str, &str)) -> bool {
     let position = |name| table(family).iter().position(|r| r.codename == name);
     let last = match family {
@@ -141,7 +142,8 @@ pub fn ubuntu_codename(version: &str) -> Option<&'static str> {
         .map(|r| r.codename)
 }
 
-/// The apt versions in these checks come from sources.list(5), apt-key(8) and apt-transport-https(1).
+/// Queries about the features of a release. The minimum apt version for each feature comes from
+/// sources.list(5), apt-key(8) and apt-transport-https(1).
 impl DebianReleaseQuirks {
     /// Returns whether apt supports `*.sources` files and the `signed-by` option.
     pub fn reads_deb822(&self) -> bool {

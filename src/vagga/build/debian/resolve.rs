@@ -1,9 +1,10 @@
 //! Selects the packages of a new system. Starts from the variant's root packages and adds their transitive
 //! `Depends` and `Pre-Depends`. This module does no I/O.
 //!
-//! Like apt, the resolver picks the first available alternative unless another one is already selected. It
-//! never follows `Recommends`. It does not backtrack, because the first choice is sufficient for a fresh
-//! system from a single release. A conflict is reported with both package names.
+//! A dependency can list alternatives (`a | b`). Like apt, the resolver picks the first available one, unless
+//! another one is already selected. The resolver never follows `Recommends`. It does not backtrack, because
+//! the first choice is sufficient for a fresh system from a single release. A conflict is reported with both
+//! package names.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -284,8 +285,8 @@ impl<'u, 'a> PartialPackageSelection<'u, 'a> {
             .filter_map(|n| position.get(n).copied())
             .chain(0..self.order.len());
         for (start_number, start) in starts.enumerate() {
-            // Add the two base packages without their dependencies. In a fresh system, their scripts need
-            // only files from essential packages.
+            // Put `base-passwd` and `base-files` before their own dependencies. In a fresh system, their
+            // scripts need only files from essential packages.
             if start_number < first.len() && position.contains_key("base-passwd") {
                 if let Some(flag) = visited.get_mut(start).filter(|f| !**f) {
                     *flag = true;

@@ -24,8 +24,8 @@ use crate::vagga::storage::lock::archive_lock;
 /// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
 const MAX_UNKNOWN_SIZE_BYTES: u64 = 64 << 20;
 
-/// Downloads files from a package mirror. The cache itself handles file names, digests, locking and `file:`
-/// URLs.
+/// Downloads files from a package mirror on behalf of `DebianDownloadCache`. File names, digests, locking and
+/// `file:` URLs are handled by the cache and not by the transport.
 pub trait MirrorTransport {
     /// Downloads `url` to `partial_path`, resuming a partial download if the server supports it. `size` is
     /// the expected size in bytes, if known.

@@ -152,7 +152,8 @@ impl AptSystem {
         let cache = b.cache_dir(Path::new("apt-cache"))?;
         let partial = cache.join("archives/partial");
         fs::create_dir_all(&partial).with_path("create directory", &partial)?;
-        // `mount_cache` would delete the empty subdirectories that the image must keep.
+        // Use `mount_dir` and not `mount_cache`. The latter would delete the empty subdirectories of apt's
+        // cache directory, which the image must keep.
         b.mount_dir(Path::new(APT_CACHE_DIR), &cache, false)?;
         lists::load(b, self.codename())?;
         local_archives::mount_all(b)
@@ -249,7 +250,8 @@ impl AptSystem {
         Ok(())
     }
 
-    /// Records that the base image of a derived container already has `universe` enabled.
+    /// Records that Ubuntu's `universe` component is already enabled, because the container that this one is
+    /// derived from enabled it.
     pub fn replay_universe(&mut self) {
         self.universe = true;
     }
@@ -446,8 +448,10 @@ impl BaseDistribution for AptSystem {
     }
 }
 
-/// Returns the host's apt proxies for the schemes that have no proxy environment variable in the build. The
-/// others are omitted because apt would prefer its configuration over the variables.
+/// Returns the proxies from the host's apt configuration that the build should use.
+///
+/// A proxy is omitted if the build has a proxy environment variable for the same URL scheme. Otherwise apt
+/// would prefer the configured proxy over the variable.
 fn host_apt_proxies(b: &ImageBuilder) -> FallbackProxies {
     if !b.project.settings.proxy_env_vars {
         return FallbackProxies::default();

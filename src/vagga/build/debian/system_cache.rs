@@ -1,8 +1,8 @@
 //! Caches installed base systems as archives. The same packages always produce the same system, so another
 //! project only needs to unpack the archive.
 //!
-//! All of a user's projects share this cache. A cached system is therefore built only from packages whose
-//! digests are part of its key, and never includes changes made by a project.
+//! All of a user's projects share this cache. A cached system therefore never includes changes made by a
+//! project. It is built only from packages, and their digests are part of the cache key.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,14 +19,16 @@ use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::fetch::digest;
 use crate::vagga::image::pack;
 
-/// Increment this whenever the same packages would produce a different system.
+/// The revision of the base system cache, which is part of every cache key. Increment it whenever a code
+/// change makes the same packages produce a different system.
 const CACHE_FORMAT_REVISION: &str = "1";
 
 /// zstd compression level, chosen for speed over size.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Returns the cache key of the system that the given packages produce. Returns `None` if earlier steps could
-/// affect the result.
+/// Returns the cache key of the base system that the packages in `choices` produce. Returns `None` if the
+/// system must not be cached, because earlier build steps have changed the files, environment variables or
+/// mounts.
 pub(super) fn cache_key(
     b: &ImageBuilder,
     release: &DebianBootstrapSpec,

@@ -28,7 +28,8 @@ pub struct UnpackedDebPackage {
     pub status: String,
     /// Base name of the package's files in `info/`: `name`, or `name:arch` for co-installable packages.
     pub info_name: String,
-    /// The dpkg triggers that the package is interested in, each with whether it is an `await` trigger.
+    /// The dpkg triggers that the package handles (its `interest` directives). Each name is paired with
+    /// `true` if it is an `await` trigger.
     pub interests: Vec<(String, bool)>,
     /// Whether the package has a `preinst` script.
     pub preinst: bool,

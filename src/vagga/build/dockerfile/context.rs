@@ -176,7 +176,8 @@ impl DockerBuildContext {
             .unwrap_or_default())
     }
 
-    /// Extends each of `names` by the path component `part`, expanding wildcards.
+    /// Appends the path component `part` to each path in `names`. If `part` contains wildcards, each path is
+    /// replaced by its matching entries.
     fn expand_component(
         &self,
         project: &ConfinedRoot,

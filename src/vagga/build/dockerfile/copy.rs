@@ -21,8 +21,8 @@ use crate::vagga::version::{VersionEncoder, VersionHashError};
 use super::context::{find_in_image, DockerBuildContext, ResolvedCopySource};
 use super::instruction::DockerfileCopyInstruction;
 
-/// Permission bits that are cleared on files copied from the project, because their values depend on who made
-/// the checkout.
+/// Permission bits that are cleared on files copied from the project. These bits depend on the umask of the
+/// user who checked out the project.
 const UMASK: u32 = 0o022;
 /// File extensions of the archives that `ADD` unpacks.
 const ARCHIVE_EXTENSIONS: [&str; 8] = [

@@ -8,7 +8,7 @@ use super::words;
 use crate::vagga::expansion::ExpansionBudget;
 
 /// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
-/// `LABEL_PATTERN`, are not represented.
+/// `LABEL`, are not represented.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DockerfileOperation {
     /// A `FROM` instruction.
@@ -51,8 +51,8 @@ pub enum DockerfileOperation {
     Cmd(DockerfileCommandForm),
     /// An `ONBUILD` trigger, which runs in stages that are based on this stage.
     OnBuild(Box<DockerfileOperation>),
-    /// A no-op that only declares a dependency on the named container. It precedes a `RUN` that mounts files
-    /// from several containers.
+    /// Declares that the build depends on the named container, and does nothing else. vagga inserts this
+    /// operation before a `RUN` instruction that mounts files from several containers.
     Need(String),
     /// The start of a stage that is based on another stage of the same file. It clears the `ARG` variables.
     Stage,
@@ -242,7 +242,8 @@ fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
         [image, r#as, name] if r#as.eq_ignore_ascii_case("as") => (image, Some(name.to_ascii_lowercase())),
         _ => return Err("expected FROM IMAGE or FROM IMAGE AS NAME".into()),
     };
-    // The name becomes part of a container's name, and thus of a directory's.
+    // A stage name becomes part of a container name and thus of a directory name, so it must not contain `/`
+    // or NUL.
     if let Some(name) = name.as_ref().filter(|name| name.contains(['/', '\0'])) {
         return Err(format!(
             "invalid stage name {name:?}; use letters, digits, `-`, `_` and `.`"
@@ -339,8 +340,9 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
     Ok(run)
 }
 
-/// Builds the command of a `RUN` instruction. A here-document without a command is the script itself.
-/// Otherwise here-documents are passed to the shell with the command.
+/// Builds the command of a `RUN` instruction that may have here-documents. If the instruction consists only
+/// of a here-document, that document is the script. Otherwise the here-documents are passed to the shell
+/// together with the command.
 fn command_with_heredocs(rest: &str, documents: &[DockerfileHeredoc]) -> DockerfileCommandForm {
     let is_heredoc_only = || parse_heredoc_marker(rest).is_some() && words::split(rest).len() == 1;
     match documents {

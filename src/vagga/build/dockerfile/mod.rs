@@ -63,7 +63,8 @@ pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
             continue;
         };
         let file = step.path.to_string_lossy().replace('/', "_");
-        // Containers built from the same file share its stages, unless they resolve a stage differently.
+        // Containers that are built from the same Dockerfile share the helper containers for its stages. If a
+        // stage has different steps for this container, a numbered name prefix avoids the conflict.
         let mut prefixes = (1..).map(|n| {
             if n == 1 {
                 file.clone()
@@ -177,8 +178,9 @@ fn expand_dockerfile(step: &Dockerfile, prefix: &str, project: &Path) -> Result<
     })
 }
 
-/// Returns a dependency step for each additional container that a `RUN` instruction mounts. A step can depend
-/// on only one container, and the `RUN` step itself covers the first mount.
+/// A `RUN` instruction can mount files from several containers, but a build step can depend on only one.
+/// Returns an extra step for each mounted container after the first. Each extra step declares that
+/// dependency.
 fn extra_dependency_steps(planned: &LocatedDockerInstruction) -> Vec<LocatedDockerInstruction> {
     let DockerfileOperation::Run(run) = &planned.op else {
         return Vec::new();

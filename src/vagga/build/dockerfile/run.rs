@@ -44,7 +44,8 @@ pub fn hash(
     Ok(())
 }
 
-/// Runs `argv` with the image's current working directory and user. `build_args` are the `ARG` variables.
+/// Runs the command `argv` of a `RUN` instruction in the image's current working directory, as the image's
+/// current user. `build_args` holds the values of the `ARG` variables.
 pub fn run(
     b: &mut ImageBuilder,
     run: &DockerfileRunInstruction,
@@ -116,7 +117,8 @@ impl ActiveRunMounts {
             DockerfileMountKind::Cache(cache) => {
                 let dir = b.cache_dir(&Path::new(MOUNT_CACHE_DIR).join(cache_dir_name(&cache.id)))?;
                 let cache_root = ConfinedRoot::open(&dir).with_path("open", &dir)?;
-                // Set the owner every time, because commands may use the same cache as different users.
+                // Set the owner of the cache directory on every mount, because commands may use the same
+                // cache as different users.
                 cache_root
                     .chown("/", cache.uid, cache.gid)
                     .with_path("change the owner of", &dir)?;

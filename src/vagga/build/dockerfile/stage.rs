@@ -36,8 +36,8 @@ pub struct LocatedDockerInstruction {
     pub title: String,
 }
 
-/// The instructions that build a Dockerfile target. They refer to other stages and images by their key in
-/// `dependencies`.
+/// The instructions that build the target stage of a Dockerfile. An instruction refers to another stage or
+/// image by its key in `dependencies`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DockerfileBuildPlan {
     /// The instructions of the target stage, including its base stages.
@@ -49,8 +49,8 @@ pub struct DockerfileBuildPlan {
     pub escape: char,
 }
 
-/// Suffixes of the predefined `TARGET*` and `BUILD*` arguments, each with the 1-based component of the
-/// platform string that it selects. 0 selects the whole string.
+/// Suffixes of the predefined `TARGET*` and `BUILD*` build arguments. The number selects the argument's value
+/// from a platform string such as `linux/arm/v7`: 1 is the first component, and 0 is the whole string.
 const PLATFORM_ARGS: [(&str, usize); 4] = [("PLATFORM", 0), ("OS", 1), ("ARCH", 2), ("VARIANT", 3)];
 
 /// Parses a Dockerfile and computes the build plan for the requested target.
@@ -280,7 +280,8 @@ impl DockerfileStagePlanner<'_> {
             });
             variables.args.clear();
             for located in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
-                // Every stage that is based on this one gets its own copy of the instruction.
+                // Count the instruction's size here, because every stage that is based on this stage gets its
+                // own copy of the instruction.
                 let size = serde_json::to_vec(&located.op).map_or(0, |json| json.len());
                 self.spend(
                     size_of::<LocatedDockerInstruction>() + located.title.len() + size,
@@ -318,8 +319,9 @@ impl DockerfileStagePlanner<'_> {
         with_name.map(|(number, _)| number).next_back()
     }
 
-    /// Replaces stage and image names with their dependency keys, and expands the variables in source paths.
-    /// The paths must be known before the build, because the container's version depends on those files.
+    /// Resolves the file sources of the instruction `located`: replaces stage and image names with their keys
+    /// in `dependencies`, and expands the variables in source paths. The paths must be known before the
+    /// build, because the container's version depends on the source files.
     fn resolve_sources(
         &self,
         located: &mut LocatedDockerInstruction,

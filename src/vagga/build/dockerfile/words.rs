@@ -258,7 +258,8 @@ impl DockerWordExpander<'_, '_> {
     }
 }
 
-/// Removes the shortest or `longest` prefix or suffix of `value` that matches the glob `pattern`.
+/// Removes a prefix (if `from_start` is set) or a suffix of `value` that matches the glob `pattern`. Removes
+/// the longest match if `longest` is set, and otherwise the shortest.
 fn strip_matching(value: &str, pattern: &str, from_start: bool, longest: bool) -> Result<String, String> {
     let body = pattern.chars().map(|c| match c {
         '*' => ".*".to_string(),

@@ -16,8 +16,8 @@ use crate::vagga::storage::{ContainerImage, ProjectStorage};
 use crate::vagga::version::ContainerVersion;
 
 impl ContainerBuildCoordinator<'_> {
-    /// Hard-links identical files with other images if the settings enable that, then moves the build to its
-    /// final directory.
+    /// Moves a finished build to its final directory. If the settings enable file sharing, first replaces
+    /// files that are identical in other images with hard links.
     pub(super) fn share_and_commit(
         &self,
         name: &str,
@@ -73,15 +73,16 @@ impl ContainerBuildCoordinator<'_> {
 /// A finished image that has been moved to its final directory.
 pub(super) struct CommittedImage {
     pub image: ContainerImage,
-    /// Temporary path of the replaced image of the same version, which still has to be deleted.
+    /// If this image replaced an older image of the same version, the temporary path of the older image. It
+    /// still has to be deleted.
     replaced: Option<PathBuf>,
 }
 
 /// Moves a finished build to its final directory. An existing image of the same version is renamed first.
 ///
-/// This function does not sync to disk. A kill can only interrupt it between renames, and after a power
-/// failure a journaling filesystem replays the renames in order. An image whose small files were lost has no
-/// ID maps, so it is considered unusable and is rebuilt.
+/// This function does not sync to disk. If the process is killed, each rename is either complete or not
+/// started. After a power failure, a journaling filesystem replays the renames in order. If the image's small
+/// files were lost, its ID maps are missing too, so the image is considered unusable and is rebuilt.
 fn commit(
     storage: &ProjectStorage,
     name: &str,

@@ -60,8 +60,8 @@ pub fn ensure_for_commands(
 struct ContainerBuildCoordinator<'a> {
     project: &'a VaggaProject,
     storage: &'a ProjectStorage,
-    /// The storage to use for builds. It is initialized when the first build starts, because that requires
-    /// running git.
+    /// The project storage with a cache directory that git does not track. It is initialized only when the
+    /// first build starts, because checking the cache requires running git.
     build_storage: OnceCell<ProjectStorage>,
     mode: BuildMode,
     force: bool,
@@ -69,7 +69,8 @@ struct ContainerBuildCoordinator<'a> {
     wait_for_lock: bool,
     /// Cached information about the containers' input files. It is cleared after each build.
     version_cache: VersionCache,
-    /// For each container, the digest of the inputs that are not part of its version, such as local archives.
+    /// For each container, the digest of its extra inputs. These are files that affect the image but not its
+    /// version, such as local archives.
     extra_input_digests: RefCell<BTreeMap<String, Option<String>>>,
     up_to_date: BTreeMap<String, ContainerImage>,
     /// The containers currently being updated, outermost first. Used to detect dependency cycles.
@@ -205,8 +206,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         self.build(name, config, &ids, version, images)
     }
 
-    /// Switches to a cache that is not tracked by git, because files from a repository are untrusted. Returns
-    /// whether the cache directory changed.
+    /// Selects the cache directory for builds. If git tracks the default cache, switches to another
+    /// directory, because files from a repository are untrusted. Returns whether the cache directory changed.
     fn begin_builds(&self) -> Result<bool, VaggaError> {
         if self.build_storage.get().is_some() {
             return Ok(false);
@@ -219,7 +220,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         Ok(differs)
     }
 
-    /// Returns the build storage once a build has started, and the default storage before that.
+    /// Returns the project storage to use now. Once a build has started, this is the storage whose cache git
+    /// does not track. Before that, it is the default storage.
     fn active_storage(&self) -> &ProjectStorage {
         self.build_storage.get().unwrap_or(self.storage)
     }

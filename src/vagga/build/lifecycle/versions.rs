@@ -12,19 +12,22 @@ use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{metadata, ContainerImage};
 use crate::vagga::version::{self, ContainerVersion, RecordedVersion, VersionHashError, VersionHasher};
 
-/// Name of the file, next to an image's root directory, that holds the digest of the inputs that are not part
-/// of the version. Images without this file are assumed to match.
+/// Name of the file that holds the digest of an image's extra inputs, which are files that affect the image
+/// but not its version. The file is next to the image's root directory. An image without this file is assumed
+/// to match the current inputs.
 const EXTRA_INPUTS_FILE: &str = "inputs";
 
-/// Writes the digest of the inputs that are not part of the version to the image directory `dir`.
+/// Writes the digest of the extra inputs to the image directory `dir`. Extra inputs are files that affect the
+/// image but not its version, such as local archives.
 pub(super) fn write_extra_inputs_digest(dir: &Path, extra_inputs: &str) -> Result<(), VaggaError> {
     let path = dir.join(EXTRA_INPUTS_FILE);
     fs::write(&path, extra_inputs).with_path("write", &path)
 }
 
 impl ContainerBuildCoordinator<'_> {
-    /// Returns the image for a cached version, if an earlier run computed that version from the same files.
-    /// This avoids reading the files again.
+    /// Looks up the container's version in the version cache, and returns the image of that version. The
+    /// lookup succeeds if an earlier run computed the version from the same files. This avoids reading the
+    /// files again.
     pub(super) fn image_from_version_cache(
         &self,
         name: &str,
@@ -136,8 +139,8 @@ impl ContainerBuildCoordinator<'_> {
         }
     }
 
-    /// Returns whether the image in `dir` was built from the current contents of the inputs that are not part
-    /// of its version.
+    /// Returns whether the image in `dir` was built from the current extra inputs. Extra inputs are files
+    /// that affect the image but not its version, such as local archives.
     fn extra_inputs_match(&self, name: &str, dir: &Path) -> bool {
         let current = self.extra_input_digests.borrow().get(name).cloned().flatten();
         match fs::read_to_string(dir.join(EXTRA_INPUTS_FILE)) {
@@ -146,8 +149,8 @@ impl ContainerBuildCoordinator<'_> {
         }
     }
 
-    /// Returns whether a local image of `version` exists but was built from different extra inputs. A
-    /// prebuilt image could then be stale too.
+    /// Returns whether a local image of `version` exists and its extra inputs (files that are not part of the
+    /// version) have changed since it was built. A downloaded prebuilt image could then be stale too.
     pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersion) -> bool {
         !self.extra_inputs_match(name, &self.storage.image_dir(name, &version.short()))
     }

@@ -173,7 +173,8 @@ pub trait BuildStep {
     }
 
     /// Returns whether the step runs programs that the project specifies or that packages provide. Such
-    /// programs can use the compilers and headers that earlier language steps requested.
+    /// programs may need the compilers and headers that earlier steps for language packages (pip, npm and
+    /// others) requested.
     fn runs_programs(&self) -> bool {
         false
     }
@@ -303,7 +304,8 @@ impl HasConfigSchema for Step {
 }
 
 impl Step {
-    /// Runs the step, after installing any deferred features that its programs may need.
+    /// Runs the step. If the step runs programs, first installs the base system packages whose installation
+    /// was deferred by earlier steps.
     pub(super) fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.runs_programs() && b.state.distribution.is_some() {
             b.install_deferred_features()?;
@@ -336,8 +338,8 @@ pub fn replay_all(b: &mut ImageBuilder, steps: &[Step]) -> Result<(), VaggaError
     steps.iter().try_for_each(|step| step.replay(b))
 }
 
-/// Writes the lists of packages that language steps installed. Must run before the base system removes the
-/// package managers.
+/// Writes the lists of packages that language package managers, such as pip and npm, have installed. Must run
+/// before the base system removes those package managers.
 pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     python::pip::finish(b)?;
     node::npm::finish(b)?;

@@ -95,7 +95,8 @@ fn run(
     let program = executable::sibling("verwalter_ctl").map_err(VaggaError::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
     argv.extend(default_arguments(project, parsed)?);
-    // Add the commit before the user's flags, because later values override earlier ones.
+    // Pass the Git commit before the user's flags, so that the user can override it. Later values override
+    // earlier ones.
     argv.extend(head_commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
     for flag in FLAGS {
         let values = parsed.values(flag.key).into_iter();
@@ -159,8 +160,8 @@ fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result
     Ok(args)
 }
 
-/// Warns that jobs must be run manually from the image, because the scheduler writes only daemons to a node's
-/// processes file.
+/// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The
+/// scheduler writes only long-running services to a node's processes file.
 fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     for job in jobs {
         log::warn!(

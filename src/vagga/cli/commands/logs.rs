@@ -107,7 +107,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     Ok(0)
 }
 
-/// Groups the selected services by service group. An empty list selects all services of a group.
+/// Groups `targets` by service group. Returns each group with the names of its selected services. An empty
+/// list of names stands for all services of the group.
 fn by_group<'a>(targets: &[ControlTarget<'a>]) -> Vec<(&'a RegisteredGroup, Vec<String>)> {
     let mut groups: Vec<(&RegisteredGroup, Vec<String>)> = Vec::new();
     for target in targets {

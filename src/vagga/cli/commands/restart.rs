@@ -28,8 +28,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         let all = || target.group.record.children.keys().map(String::as_str).collect();
         let children: Vec<&str> = match target.child {
             Some(child) => vec![child],
-            // A single command cannot be restarted. Send the request anyway, so that its supervisor reports
-            // the error.
+            // A command that is not a service group cannot be restarted. Send the request anyway, so that the
+            // command's supervisor reports the error.
             None if target.group.record.single => vec![target.group.name()],
             None => all(),
         };

@@ -43,7 +43,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             Some(child) => GroupControlRequest::Stop(child.to_string()),
             None => GroupControlRequest::End,
         };
-        // One unreachable group must not keep the others running.
+        // If a service group is unreachable, remember the error and still stop the other groups.
         if let Err(failure) = target.group.call(&request) {
             first_failure.get_or_insert(failure);
         }

@@ -21,8 +21,8 @@ pub fn script(shell: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the completions for the arguments `[--describe] WORD… -- CURRENT`, one per line. Each starts with
-/// `CURRENT_NAMES`.
+/// Returns the completion candidates, one per line. `args` has the form `[--describe] WORD… -- CURRENT`,
+/// where `CURRENT` is the word being typed. Every candidate starts with `CURRENT`.
 ///
 /// With `--describe`, each candidate is followed by a tab and a one-line description.
 pub fn candidates(config: &ProjectConfig, args: &[String]) -> String {
@@ -90,7 +90,7 @@ fn split(args: &[String]) -> (&[String], &str) {
     }
 }
 
-/// The state of scanning the options typed so far.
+/// Tracks the options that have already been typed on the command line that is being completed.
 struct OptionScanner<'a> {
     /// The options that have already been typed.
     seen_flags: Vec<VaggaFlagKey>,
@@ -202,8 +202,8 @@ impl<'a> CommandLineCompleter<'a> {
         offered.map(|b| b.name.to_string()).collect()
     }
 
-    /// Returns the names of the options that can still be used. If only dashes or nothing has been typed,
-    /// returns only the names that every vagga version supports.
+    /// Returns the names of the options in `flags` that can still be used. If the current word is empty, `-`
+    /// or `--`, returns only each option's suggested names, which every vagga version supports.
     fn flags(&self, flags: &[VaggaFlag], seen_flags: &[VaggaFlagKey]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
         let mut matches = Vec::new();

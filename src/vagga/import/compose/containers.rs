@@ -16,7 +16,7 @@ use crate::vagga::oci::has_registry_host;
 struct ImportedContainer {
     name: String,
     keys: Vec<YamlEntry>,
-    /// An image reference of this container that has no registry host.
+    /// A reference without a registry host, such as `postgres:16`, if this container uses such an image.
     unqualified_image: Option<String>,
 }
 
@@ -200,8 +200,9 @@ impl<'a> ComposeContainerSet<'a> {
         Some((YamlValue::tagged("Dockerfile", value), unqualified_image))
     }
 
-    /// Adds containers for the images that a Dockerfile uses from other services, and returns `(image,
-    /// container)` pairs. A service is matched by its `image` name or through `additional_contexts`.
+    /// A service's Dockerfile can use images that other services build. Adds a container for each such image,
+    /// and returns `(image, container)` pairs. The other service is found by its `image` name or through
+    /// `additional_contexts`.
     fn dependency_images(
         &mut self,
         build: &ComposeNode,

@@ -11,7 +11,8 @@ const MAX_CHAIN: usize = 64;
 
 /// The services of one file, before their `extends` keys are resolved.
 pub struct ComposeServiceFile {
-    /// Path in the project; empty for the merged configuration.
+    /// The file's path in the project. It is empty if the services come from the merged Compose
+    /// configuration.
     pub path: String,
     /// Base directory for relative paths.
     pub dir: String,

@@ -253,8 +253,8 @@ fn file_exists(project: &ConfinedRoot, file: &str) -> bool {
     read_project_file(project, file).is_ok_and(|text| text.is_some())
 }
 
-/// Resolves `extends` keys that name a file. Each file is read once. The other `extends` keys are resolved after all
-/// files have been merged.
+/// Resolves the `extends` keys that refer to another file. Each file is read once. `extends` keys without a
+/// file are resolved later, after all Compose files have been merged.
 fn extend_from_files(
     project: &ConfinedRoot,
     document: &mut ComposeNode,

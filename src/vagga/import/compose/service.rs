@@ -60,7 +60,8 @@ pub struct ServiceTranslator<'a> {
     pub active_profiles: Vec<String>,
     /// Variables from the `.env` file.
     pub variables: &'a dyn VariableSource,
-    /// Names of one-shot services, whose successful exit another service waits for.
+    /// Names of the services that run once to completion. Another service waits for each of them to exit
+    /// successfully.
     pub jobs: BTreeSet<String>,
     /// Host ports that are already assigned to a service.
     pub used_ports: BTreeSet<u16>,
@@ -133,7 +134,8 @@ impl ServiceTranslator<'_> {
             YamlEntry::new("container", YamlValue::text(&container)),
             YamlEntry::new("run", YamlValue::tagged("Image", image_overrides(item, notes))),
         ];
-        // Set even for `read_only` services, because the volumes that an image declares are always writable.
+        // Set `write-mode` even for `read_only` services, because the volumes that an image declares are
+        // always writable.
         entries.push(YamlEntry::new(
             "write-mode",
             YamlValue::text("transient-hard-link-copy"),
@@ -262,7 +264,8 @@ impl ServiceTranslator<'_> {
             "ip",
             YamlValue::text(format!("172.23.0.{}", number + 2)),
         )];
-        // Only the first alias is kept, so the aliases that other services use come first.
+        // Only the first network alias of a service is kept, so start with the aliases from the `links` of
+        // other services.
         let mut names = self.link_aliases(name);
         let networks = item.get("networks").map(ComposeNode::entries).unwrap_or_default();
         names.extend(

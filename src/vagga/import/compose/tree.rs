@@ -295,8 +295,9 @@ impl ComposeNode {
     }
 }
 
-/// Returns the key by which a sequence element replaces an earlier one in a merge: the name for variables,
-/// the mount point for volumes and the text for others.
+/// Returns the value that identifies the sequence element `item` when Compose files are merged. A later
+/// element replaces an earlier one with the same value. The value is the name for variables, the mount point
+/// for volumes, and the text for other elements.
 fn merge_key(key: &str, item: &ComposeNode) -> Option<String> {
     let text = item.text();
     match key {

@@ -95,8 +95,8 @@ pub fn translate(
     entries
 }
 
-/// Returns a `!Snapshot` volume, which exposes the image's files at a path even if a parent directory is
-/// mounted over.
+/// Returns a `!Snapshot` volume for `container`. Such a volume shows the image's files at its path even if
+/// another volume is mounted on a parent directory.
 fn image_snapshot(container: &str) -> YamlValue {
     YamlValue::tagged(
         "Snapshot",

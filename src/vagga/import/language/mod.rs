@@ -82,8 +82,8 @@ pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String>
     })
 }
 
-/// Generates the configuration for the first language found in the project root. Used when the processes are
-/// defined elsewhere, as in a Procfile.
+/// Generates a starter configuration for the first language found in the project root. Used when another
+/// file, such as a Procfile, defines the processes to run.
 pub fn detect(project: &ConfinedRoot) -> Result<Option<StarterConfig>, String> {
     let mut draft = StarterConfig::default();
     let components = component::find_all(project)?;

@@ -26,7 +26,7 @@ use super::spec::{check_external_volumes, ProcessSpec};
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::vagga::program::ProgramInvocation;
 
-/// The value of `SHELL_PATH` in the build shell.
+/// The value of the `PATH` environment variable in the build shell.
 const SHELL_PATH: &str = "/vagga/bin:/bin";
 /// Path of the busybox binary inside the build shell.
 const BUSYBOX_PATH: &str = "/bin/busybox";

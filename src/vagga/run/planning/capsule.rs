@@ -24,7 +24,7 @@ use super::spec::{CommandRunContext, ProcessSpec};
 use crate::vagga::program::ProgramInvocation;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 
-/// The value of `CAPSULE_PATH` in the capsule.
+/// The value of the `PATH` environment variable in the capsule.
 const CAPSULE_PATH: &str = "/vagga/bin:/bin";
 /// Path of the cache directory inside the capsule.
 pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";

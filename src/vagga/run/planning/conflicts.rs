@@ -127,8 +127,8 @@ impl ServiceGroupRecord {
         same_project_and_network && requested.children.iter().all(has_service)
     }
 
-    /// Finds a service that is in both groups and would use the same resource twice. Returns the service's
-    /// name in this group and the resource.
+    /// Finds a service that is in both this group and `requested`, and whose two instances would use the same
+    /// resource. Returns the service's name in this group, and the resource.
     ///
     /// Two services count as the same if they are defined identically, or if both their names and their group
     /// names match.

@@ -1,5 +1,5 @@
-//! Builds the environment of a command from the documented layers. The caller's environment variables are
-//! only inherited if a layer passes them on.
+//! Builds the environment of a command from several sources (layers), in the documented order of precedence.
+//! The caller's environment variables are inherited only if a layer passes them on.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -115,7 +115,7 @@ pub fn combine_layers(
     }
 }
 
-/// Returns the variables that every process gets: `TERM_VARIABLE`, `PATH` and the host's session variables, such as
+/// Returns the variables that every process gets: `TERM`, `PATH` and the host's session variables, such as
 /// proxies and certificates.
 fn automatic_variables(caller_env: &[(OsString, OsString)], settings: &VaggaSettings) -> OsEnvironment {
     let mut out = OsEnvironment::new();
@@ -183,8 +183,8 @@ mod tests {
         vars.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect()
     }
 
-    /// Returns the variables of the layer with the given precedence. Each layer also sets the variables of
-    /// all lower layers, so `L3` is set by layers 3 and above.
+    /// Returns the test variables for the environment layer with the given `precedence`. Each layer also sets
+    /// the variables of all lower layers. For example, the variable `L3` is set by layers 3 and above.
     fn layer_variables(precedence: usize) -> BTreeMap<String, String> {
         (1..=precedence)
             .map(|n| (format!("L{n}"), precedence.to_string()))

@@ -80,7 +80,8 @@ fn build_argv(
 fn set_user(info: &mut CommandInfo, account: ImageUserAccount, maps: &ContainerIdMaps) {
     info.user_id = account.uid;
     if maps.is_single_id() {
-        // The program sees the UID that it expects, but its files belong to the only mapped ID.
+        // Only ID 0 is mapped in the container. A nested user namespace lets the program see the UID that it
+        // expects, while its files belong to ID 0.
         info.external_user_id = (account.uid != 0).then_some(0);
         return;
     }

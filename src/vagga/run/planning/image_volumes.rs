@@ -11,13 +11,15 @@ use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec};
 use crate::vagga::failure::{IoContext, VaggaError};
 use crate::vagga::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
 
-/// Standard mounts, which a `VOLUME` must not hide (images with systemd declare `/sys/fs/cgroup`).
+/// Standard mount points that an image's `VOLUME` must not hide. For example, images with systemd declare a
+/// volume at `/sys/fs/cgroup`.
 const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", PROJECT_MOUNT_POINT];
 
 /// Returns the volumes that the image adds to a command, by mount point.
 ///
-/// A configured volume at the same path takes precedence. Unlike in Docker, so does a configured volume at a
-/// parent path: it may already contain data there, which a new volume would hide.
+/// A volume from the vagga configuration takes precedence over an image volume at the same path. Unlike in
+/// Docker, a configured volume at a parent path also takes precedence. It may already contain data at that
+/// path, which a new volume would hide.
 pub fn find(
     owner: AnonymousVolumeOwner<'_>,
     container: &ContainerConfig,
@@ -35,7 +37,8 @@ pub fn find(
         let mut taken = configured.map(PathBuf::as_path).chain(RESERVED.map(Path::new));
         !taken.any(|above| path.starts_with(above))
     };
-    // Some images declare a file, such as a socket, that the user is expected to mount.
+    // Some images declare a `VOLUME` at the path of a file, such as a socket that the user is expected to
+    // mount.
     let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != FileKind::Dir);
     let volume = |path: PathBuf| {
         let volume = PersistentVolume {
@@ -53,10 +56,10 @@ pub fn find(
         .collect())
 }
 
-/// Returns a warning if the image was built before vagga recorded `VOLUME`s.
+/// Returns a warning if the image was built by an older vagga version that did not record its `VOLUME`s.
 ///
-/// The image is not rebuilt automatically, because its tag may now refer to a newer database version that
-/// cannot open the existing named volumes.
+/// The image is not rebuilt automatically. The tag of its base image may now refer to a newer database
+/// version, which cannot open the data in the existing named volumes.
 pub fn unrecorded_warning(info: &CommandInfo, image: &ContainerImage) -> Option<String> {
     let is_affected = matches!(info.run, RunSpec::Image(_))
         && ImageStartupConfig::read(&image.dir).ok()?.may_lack_volumes();

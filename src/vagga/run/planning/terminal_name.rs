@@ -1,4 +1,4 @@
-//! Chooses a value of `TERM_VARIABLE` that the image supports.
+//! Chooses a value of the `TERM` environment variable that the image supports.
 //!
 //! Most images lack terminfo entries for newer terminals (kitty, alacritty, foot), so full-screen programs
 //! exit or lose features. All of these terminals are compatible with xterm.

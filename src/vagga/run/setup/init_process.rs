@@ -79,7 +79,8 @@ fn try_run(
     build_root(process, terminal)?;
     close_unneeded_fds(process, &channel, terminal).map_err(start_error)?;
     let mut environ = environment(process, terminal)?;
-    // If no other process has to share the command's namespaces, the command can enter them by itself.
+    // The command can create its own namespaces if no other process, such as a readiness check, has to share
+    // them.
     let needs_no_shared_namespaces =
         process.probe.is_none() && !process.isolate_network && process.pid1 != Pid1Mode::exec;
     if process.user_namespace.is_none() && !needs_no_shared_namespaces {
@@ -184,7 +185,8 @@ fn build_root_from_copy(
 
 fn mount_error(e: MountOpError) -> VaggaError {
     let failure = setup_failure(e.to_string());
-    // If mounting is forbidden altogether, the first mount is the one that fails.
+    // If the host forbids mounting altogether, the first mount (the base of the root file system) fails. Add
+    // a hint only in that case.
     let permission_hint = if e.is_base_failure {
         hint_for(ContainerSetupStage::Mount, &e.error)
     } else {
@@ -197,7 +199,7 @@ fn mount_error(e: MountOpError) -> VaggaError {
 }
 
 /// Returns the command's final environment. It includes the variables from `environ-file`, a `HOME`, and a
-/// `TERM_VARIABLE` that the image supports.
+/// `TERM` that the image supports.
 fn environment(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<OsEnvironment, VaggaError> {
     let mut all = configured_environment(process)?;
     let inherited_term = process.environ.defaults.get(OsStr::new(TERM_VARIABLE));

@@ -1,8 +1,8 @@
 //! Passes environment variables that exceed the execve(2) size limit, such as a long list of files for a
 //! linter.
 //!
-//! The command's shell reads them from a file. They remain shell variables, because no program started by the
-//! shell could receive them.
+//! The command's shell reads these variables from a file. They are not exported to the environment, because
+//! the shell could then not start any program.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};

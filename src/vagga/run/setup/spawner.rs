@@ -60,7 +60,8 @@ pub fn start(
             let spawner_status =
                 process::wait(Some(spawner.pid), WaitOptions::default()).map_err(spawn_error)?;
             match spawner_status {
-                // On failure, an init process that was already forked exits when its channel is closed.
+                // If the spawner failed after forking the init process, that process exits when its channel
+                // is closed.
                 Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
                 _ => {
                     return Err(VaggaError::new(

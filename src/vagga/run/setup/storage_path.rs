@@ -19,8 +19,9 @@ pub struct ConfinedStoragePath {
 }
 
 impl ConfinedStoragePath {
-    /// Confines `path` to the project directory if it is inside the project, or else to the storage
-    /// directory. Any other path becomes its own anchor.
+    /// Creates a confined path for `path`. The anchor directory, which the path cannot escape, is the project
+    /// directory if `path` is inside the project. Otherwise it is the storage directory. A path outside both
+    /// directories is its own anchor.
     pub fn new(project: &Path, storage: &ProjectStorage, path: &Path) -> ConfinedStoragePath {
         for anchor in [project, &storage.base] {
             if let Ok(rest) = path.strip_prefix(anchor) {

@@ -71,7 +71,7 @@ impl TransientRoot {
         }
     }
 
-    /// Returns the task that must run before the root is mounted.
+    /// Returns the setup task that must run before the temporary writable root is mounted.
     pub fn setup_task(&self) -> StorageSetupTask {
         StorageSetupTask::CopyPermissions {
             dir: if self.overlay {
@@ -83,7 +83,8 @@ impl TransientRoot {
         }
     }
 
-    /// Returns the base mount to use without an overlay. [`TransientRoot::copy_image`] must be called first.
+    /// Returns the base mount for the container's root if the image is copied instead of mounted as an
+    /// overlay. [`TransientRoot::copy_image`] must be called first.
     pub fn copied_base(&self) -> RootfsBase {
         RootfsBase::Bind {
             source: self.copy_dir().source(),

@@ -48,7 +48,7 @@ pub fn can_run_in_background(command: &MainCommand) -> bool {
 #[derive(Debug)]
 pub struct BackgroundServices {
     name: String,
-    /// PID of the group's launcher if another command started the group.
+    /// PID of the vagga process that supervises the group, if another command started the group.
     external_pid: Option<u32>,
     connection: FdPassingSocket,
     network: Option<NetworkNamespaces>,
@@ -198,7 +198,8 @@ fn detach(streams: Option<ReplacementOutputStreams>) -> io::Result<()> {
 }
 
 impl BackgroundServices {
-    /// Waits until all services are ready. If the group exits first, the inner error contains its exit code.
+    /// Waits until all services are ready. If the group exits first, returns `Ok(Err(code))` with its exit
+    /// code.
     fn await_startup(mut self, signals: &SignalReceiver) -> io::Result<Result<ServiceStartOutcome, u8>> {
         Ok(match self.wait_until_ready(signals)? {
             ReadinessWaitOutcome::Ready => Ok(ServiceStartOutcome::Ready(self)),

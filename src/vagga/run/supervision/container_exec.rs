@@ -240,7 +240,8 @@ fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
-    // Unmapped groups are host groups that this process already has, so root keeps its current groups.
+    // If the target is root without mapped supplementary groups, keep the current groups. Any unmapped groups
+    // of the target are host groups that this process already has.
     let keep_groups = uid == 0 && groups.is_empty();
     if target.forbid_mounts {
         capability::forbid_mounting()?;
@@ -251,7 +252,7 @@ fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
     privileges::drop_privileges((uid, gid, (!keep_groups).then_some(groups.as_slice())), true, 3)
 }
 
-/// Returns the environment of the target process, with `TERM_VARIABLE` set for the caller's terminal.
+/// Returns the environment of the target process, with `TERM` set for the caller's terminal.
 fn environment(target: &ExecTargetProcess) -> OsEnvironment {
     let mut environ = target.environ.clone();
     if let Some(name) = std::env::var_os("TERM") {

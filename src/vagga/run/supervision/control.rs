@@ -207,8 +207,8 @@ pub fn receive(mut stream: UnixStream) -> io::Result<Option<GroupControlResponse
         Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),
         _ => {}
     }
-    // Skip any readiness byte. The group may have treated this client as a dependent command before reading
-    // its request.
+    // Skip any data before the JSON. Before the group read this client's request, it may have mistaken the
+    // client for a dependent command and sent the byte that signals readiness.
     let json_start = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
     match text.get(json_start..) {
         None | Some([]) => Ok(None),

@@ -25,7 +25,7 @@ use super::control::PendingControlRequest;
 
 /// Sent to a dependent command when all services are ready.
 pub const READY_MESSAGE: u8 = b'r';
-/// Sent to a disconnecting command when the group keeps running without it.
+/// Sent to a dependent command that is disconnecting, if the service group keeps running after it.
 pub const STILL_IN_USE_MESSAGE: u8 = b's';
 
 /// The control socket of a service group, with its client connections.
@@ -37,8 +37,8 @@ pub struct GroupControlSocket {
     clients: Vec<DependentCommandConnection>,
     /// Control requests that have not been answered yet.
     pub pending_requests: Vec<PendingControlRequest>,
-    /// The last clients to disconnect. Their connections stay open until the group exits, so that they can
-    /// wait for it.
+    /// The last clients that stopped using the services. Their connections stay open until the group exits,
+    /// so that they can wait for the exit.
     waiting_for_exit: Vec<DependentCommandConnection>,
     /// Whether the group keeps running when it has no clients.
     standalone: bool,

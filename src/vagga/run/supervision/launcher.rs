@@ -29,7 +29,7 @@ use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 use crate::vagga::run::planning::spec::ProcessSpec;
 use crate::vagga::run::setup::init_process;
 
-/// Signals that make vagga exit after its children have exited.
+/// Signals that terminate vagga. It exits only after its child processes have exited.
 const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 
 /// A callback that starts the service with the given index.
@@ -177,7 +177,7 @@ impl CommandLauncher {
     pub fn run_init_process(&self, process: &ProcessSpec, channel: InitProcessChannel) -> ! {
         for (stream, numbers) in self.streams.borrow().iter() {
             for number in numbers {
-                // If this fails, the container keeps vagga's stream.
+                // If the redirection fails, the container keeps writing to vagga's own stream.
                 let _ = process::dup_to(stream.as_fd(), *number);
             }
         }
@@ -283,8 +283,8 @@ impl CommandLauncher {
         }
     }
 
-    /// Serves the control socket. A prerequisite group without clients is shut down, without the message
-    /// about a received signal.
+    /// Handles the clients of the control socket. If the group runs only as a prerequisite and has no clients
+    /// left, starts its shutdown. That shutdown does not print the usual message about a received signal.
     fn serve_control_socket(
         &mut self,
         group: &mut GroupStateMachine,
@@ -384,8 +384,8 @@ impl CommandLauncher {
         }
     }
 
-    /// Reaps exited init processes. If an init process is the command itself, its suspension is also reported
-    /// to the group.
+    /// Reaps the containers' init processes that have exited. If a command runs as PID 1 itself, also reports
+    /// to the group when that command is suspended.
     fn reap(&self, group: &mut GroupStateMachine, processes: &mut ServiceProcessTable<'_>) -> io::Result<()> {
         let options = WaitOptions {
             nohang: true,
@@ -552,7 +552,8 @@ impl CommandLauncher {
     ) {
         self.hide_status_block();
         let _ = tty::suspend(signal, whole_group);
-        // A resumed process receives SIGCONT. Without that signal, the kernel did not suspend us.
+        // A suspended process receives SIGCONT when it is resumed. If there is no SIGCONT, the kernel did not
+        // suspend this process.
         let signals = self.signals.drain().unwrap_or_default();
         let continued = signals.contains(&libc::SIGCONT);
         if !continued {

@@ -3,12 +3,12 @@
 //! | Event | `wait` | `wait-all-children` |
 //! |---|---|---|
 //! | `INT`, `QUIT`, `HUP` | forward to the command's process group | forward to all processes |
-//! | `TERM_VARIABLE` | forward to the command | forward to all processes |
+//! | `TERM` | forward to the command | forward to all processes |
 //! | `TSTP`, `TTIN`, `TTOU` | send `TSTP` to the command's process group | same |
 //! | `CONT` | forward to the command's process group | same |
 //! | command is suspended | report to the launcher, unless it requested the suspension | same |
 //! | launcher's grace period expires | send `KILL` to the command | |
-//! | command exits | send `TERM_VARIABLE` to the remaining processes | wait for the remaining processes |
+//! | command exits | send `TERM` to the remaining processes | wait for the remaining processes |
 //! | no processes remain | exit with the command's status | same |
 //! | grace period of the remaining processes expires | exit, so that the kernel kills them | |
 //! | terminal is granted | move the command's process group to the foreground and send `CONT` | same |

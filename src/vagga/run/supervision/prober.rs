@@ -92,7 +92,8 @@ pub fn start(
     channel: &InitProcessChannel,
     start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<ChildProcess> {
-    // Record any existing socket before the command starts, so that it is not mistaken for a new one.
+    // If a socket already exists at the checked path, record it before the command starts. It must not be
+    // mistaken for a socket that the command creates.
     let stale_socket = match &probe.condition {
         ReadinessProbeCondition::File(path) => socket_stat(path),
         _ => None,

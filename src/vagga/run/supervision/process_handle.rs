@@ -22,8 +22,8 @@ pub struct ContainerProcessHandle {
     pub(super) status: Option<ChildWaitStatus>,
     /// Whether this process is the command itself, without a separate init process.
     pub(super) is_command: bool,
-    /// Whether the command's descendants have also been sent SIGTERM, so that the next SIGKILL targets the
-    /// whole container.
+    /// Whether the next SIGKILL targets the whole container instead of only the command. This is set once the
+    /// command's descendants have also been asked to exit with SIGTERM.
     escalated: Cell<bool>,
 }
 
@@ -77,8 +77,8 @@ impl ContainerProcessHandle {
         }
         if signal == libc::SIGKILL && !self.escalated.replace(true) {
             let result = match &self.channel {
-                // A shell running as PID 1 does not receive signals that it has no handler for, so signal the
-                // other processes directly.
+                // The command is PID 1 and may be a shell, which does not receive signals that it has no
+                // handler for. Send SIGTERM directly to the other processes in the container.
                 _ if self.is_command => process::kill_all_except_init(self.child.pid, libc::SIGTERM),
                 Some(channel) => channel.message(LauncherToInitMessage::Kill),
                 None => Err(io::ErrorKind::NotConnected.into()),

@@ -99,8 +99,8 @@ pub fn run(
         let service_network = service_namespaces.get(index).and_then(Option::as_ref);
         let common = children.get(index).map(|(_, child)| &child.info().common);
         if let (None, Some(address)) = (&process.socket, common.and_then(|c| c.pass_tcp_socket.as_ref())) {
-            // The socket was closed after the first start, but a service without a restart policy can still
-            // be restarted on request.
+            // The `pass-tcp-socket` socket of a service without a restart policy is closed after the first
+            // start. The user can still request a restart, so open the socket again.
             process.socket = Some(socket::listen(address)?);
         }
         let running = match service_network.or(shared) {

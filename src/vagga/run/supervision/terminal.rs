@@ -47,12 +47,12 @@ impl ControllingTerminal {
         }
     }
 
-    /// Arranges for the next command to start in the terminal's foreground. This requires that vagga leads
-    /// the foreground process group and that stdin and stdout are terminals. Returns whether the terminal is
-    /// lent.
+    /// Arranges for the next command to start as the terminal's foreground process group. This requires that
+    /// vagga leads the foreground process group and that stdin and stdout are terminals. Returns whether
+    /// these conditions are met.
     ///
-    /// Otherwise the command is suspended on its first terminal access, given the terminal and resumed. Some
-    /// programs, such as the Python REPL, cannot handle that during startup.
+    /// A command that starts in the background is suspended on its first terminal access. It is then given
+    /// the terminal and resumed. Some programs, such as the Python REPL, cannot handle that during startup.
     pub fn lend(&self) -> bool {
         let is_leader = i32::try_from(std::process::id()) == Ok(self.process_group);
         let interactive = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
@@ -60,16 +60,16 @@ impl ControllingTerminal {
         self.lent.get()
     }
 
-    /// Cancels lending the terminal if the user has suspended vagga in the meantime. The init process calls
-    /// this just before it starts the command.
+    /// Cancels the effect of `lend` if the user has suspended vagga since that call. The command then does
+    /// not start in the terminal's foreground. The init process calls this just before it starts the command.
     pub fn cancel_lend_if_suspended(&self) {
         if self.lent.get() && poll::is_pending(&[libc::SIGTSTP]) {
             self.lent.set(false);
         }
     }
 
-    /// Moves the calling process's group to the foreground if the terminal was lent. The command's process
-    /// calls this after becoming a group leader.
+    /// Moves the calling process's group to the terminal's foreground if `lend` has arranged that. The
+    /// command's process calls this after becoming a process group leader.
     pub fn take_lent(&self) {
         if self.lent.get() {
             self.give(tty::current_process_group());

@@ -112,7 +112,8 @@ impl RenderQueueEntry {
     }
 
     fn set_goal(&mut self, goal: RoleGoal, now: u64) {
-        // A role that is still queued in an older deployment moves to the new deployment.
+        // If the role is still queued in an older deployment (batch of renders), take it out of that queue.
+        // The role will join the next deployment.
         self.is_queued = false;
         if self.goal.as_ref() != Some(&goal) {
             self.goal = Some(goal);
@@ -157,8 +158,8 @@ impl RenderQueue {
         &self.roles
     }
 
-    /// Sets the desired fingerprint of each role from a new schedule. Roles that are not in `fingerprints`
-    /// will be removed.
+    /// Sets the target state of each role from a new schedule. `fingerprints` maps each scheduled role to the
+    /// digest of its variables and templates. Roles that are not in `fingerprints` will be removed.
     pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: u64) {
         for (name, role) in &mut self.roles {
             if !fingerprints.contains_key(name) {
@@ -187,7 +188,8 @@ impl RenderQueue {
         }
     }
 
-    /// Returns whether any role is due but does not belong to a deployment yet.
+    /// Returns whether any role needs to be rendered or removed now, but has not been assigned to a
+    /// deployment (a batch of renders) yet.
     pub fn has_unassigned_work(&self, now: u64) -> bool {
         self.roles
             .values()
@@ -229,8 +231,8 @@ impl RenderQueue {
         Some((name.clone(), goal))
     }
 
-    /// Returns, for each running role, the time at which the role counts as slow and releases its render
-    /// slot.
+    /// Returns, for each running render, the time at which it stops counting against the limit on parallel
+    /// renders. This happens once the render has run for `SLOW_RENDER_MS`.
     fn slot_expiry_times(&self) -> impl Iterator<Item = u64> + '_ {
         let working = self.roles.values().filter(|role| role.in_progress.is_some());
         working.map(|role| role.since.saturating_add(SLOW_RENDER_MS))
@@ -254,7 +256,8 @@ impl RenderQueue {
             Err(failure) => {
                 role.may_be_present |= failure.may_have_side_effects;
                 role.error = Some(failure.message);
-                // After a failure, the previously reached state may no longer be intact.
+                // A failed attempt may have changed some files, so the result of the last successful render
+                // may no longer be intact.
                 role.reached = None;
                 role.failures = role.failures.saturating_add(1);
                 role.not_before = now.saturating_add(backoff_ms(self.limits, role.failures));

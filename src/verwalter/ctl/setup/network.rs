@@ -28,6 +28,7 @@ pub fn advertised_address(networks: &[IpSubnet]) -> Result<Option<IpAddr>, Strin
     }
 }
 
+/// Picks this node's best address in `networks` from `all`, the list of interface names and addresses.
 /// Prefers real interfaces to container bridges, then private to public addresses, then IPv4 to IPv6.
 fn preferred_address(all: &[(String, IpAddr)], networks: &[IpSubnet]) -> Option<IpAddr> {
     let is_link_local = |ip: &IpAddr| match ip {

@@ -12,7 +12,8 @@ const UNITS: [&str; 3] = ["cantal", "lithos", "verwalter"];
 const LITHOS_CONFIG: &str = "/etc/lithos/master.yaml";
 const LITHOS_DIRECTORIES: [&str; 2] = ["/etc/lithos/sandboxes", "/etc/lithos/processes"];
 const LITHOS_DEVICES: &str = "/var/lib/lithos/dev";
-/// systemd reports a unit as active as soon as it has forked. A daemon that rejects its configuration exits within this time.
+/// Time to wait after starting the systemd units before checking that they run. systemd reports a unit as
+/// active as soon as it has forked. A daemon that rejects its configuration exits within this time.
 const STARTUP_TIME: Duration = Duration::from_millis(500);
 
 /// Creates the lithos files that the Debian package installs but other installation methods do not.
@@ -26,7 +27,8 @@ pub fn prepare_lithos() -> Result<(), String> {
             .map_err(|e| format!("cannot write {LITHOS_CONFIG}: {e}"))?;
         print_line(&format!("wrote {LITHOS_CONFIG}"))?;
     }
-    // An operator who has chosen another `devfs-dir` also provides its contents.
+    // If the operator has configured a different `devfs-dir` for lithos, the operator also creates the device
+    // files in it.
     let config = fs::read_to_string(LITHOS_CONFIG).unwrap_or_default();
     let has_own_devices = config
         .lines()
@@ -74,7 +76,8 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
             ));
         }
     }
-    // `enable --now` also succeeds for a unit that systemd skips because of an unmet condition.
+    // Check that the units really run. `systemctl enable --now` also succeeds for a unit that systemd skips
+    // because of an unmet condition.
     std::thread::sleep(STARTUP_TIME);
     let inactive: Vec<&str> = UNITS.into_iter().filter(|unit| !is_active(unit)).collect();
     if !inactive.is_empty() {

@@ -37,7 +37,8 @@ use crate::sys::poll::{self, SignalReceiver};
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time since the last response from any node during which unreachable nodes are retried.
+/// Time for which the client keeps retrying while no node responds, measured from the last response of any
+/// node.
 const RECONNECT_TIMEOUT_MS: u64 = 60_000;
 
 /// The options of one `deploy` command.
@@ -63,7 +64,8 @@ pub struct DeployOptions {
     pub rate: Option<u64>,
     /// Whether to print the changes without uploading anything.
     pub is_dry_run: bool,
-    /// Whether configuration directories are omitted on purpose. If so, a missing `keys/` revokes no keys.
+    /// Whether the operator has omitted configuration directories on purpose (`--partial`). If so, a missing
+    /// `keys/` directory does not revoke any deploy keys.
     pub is_partial: bool,
 }
 
@@ -81,7 +83,7 @@ struct DeploySession<'a> {
     monitor: Option<RolloutMonitor>,
     /// Checks on the result of a configuration deployment. `None` for images.
     verification: Option<ConfigVerifier>,
-    /// Whether the deployment removes or changes a key file on the first node.
+    /// Whether the deployment removes or changes a deploy key file on the node that receives the upload.
     changes_keys: bool,
 }
 
@@ -153,10 +155,10 @@ fn print_line(line: &str) {
 }
 
 impl DeploySession<'_> {
-    /// Uploads the release to the node at `address` and follows the rollout there.
+    /// Uploads the release to the node at `address`, and then polls that node for the status of the rollout.
     ///
-    /// After a failure, a call for the next node uploads only the data that this node lacks and resumes
-    /// following.
+    /// If the node fails, the caller can call this function again with another node. That call uploads only
+    /// the data that the other node lacks, and continues to follow the same rollout.
     fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, UploadError> {
         let application = &self.deployment.application;
         let mut uploader =

@@ -9,10 +9,11 @@ use crate::verwalter::distribution::messages::DeployPreflight;
 /// Name of the configuration directory that holds the deploy keys.
 pub const KEYS_DIR: &str = "keys";
 
-/// Returns whether `keys/` must be sent as an empty directory, which revokes all deploy keys. `sent` lists
-/// the directories in the deployment.
+/// Decides whether a configuration deployment without a `keys/` directory is meant to revoke all deploy keys.
+/// If so, `keys/` must be sent as an empty directory. `sent` lists the directories in the deployment.
 ///
-/// Returns an error if a revocation cannot be distinguished from a partial deployment.
+/// Fails if it is unclear whether the operator has removed `keys/` or is deploying only part of the
+/// configuration.
 pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflight) -> Result<bool, String> {
     let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
     if is_sent(KEYS_DIR) || !preflight.directories.contains_key(KEYS_DIR) {
@@ -21,7 +22,8 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflight) -> Result<
     let newest = preflight.newest.as_ref().map(|newest| &newest.directories);
     let origin = match &preflight.deployed_together {
         Some(origins) => origins.get(KEYS_DIR),
-        // Release 0.10.0 reports only the newest deployment.
+        // A node that runs release 0.10.0 does not report which deployment provided `keys/`. Use its newest
+        // deployment, if that one contained `keys/`.
         None => newest.filter(|names| names.iter().any(|name| name == KEYS_DIR)),
     };
     let is_ambiguous = match origin {
@@ -33,10 +35,12 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflight) -> Result<
             if omitted.iter().all(|name| files(preflight, name).is_empty()) {
                 return Ok(true);
             }
-            // Other directories can lose their last file too, but a complete configuration always has its scheduler.
+            // Other directories may be missing because their last file was deleted. However, a complete
+            // configuration always has `scheduler/`, so a deployment without it is clearly partial.
             !omitted.iter().any(|name| *name == "scheduler")
         }
-        // The keys were deployed from a different source tree.
+        // `keys/` was last deployed together with none of the directories that are sent now. The keys
+        // therefore come from a different source tree and stay unchanged.
         Some(_) => false,
         None => preflight.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
     };
@@ -89,8 +93,9 @@ mod tests {
         text.split_whitespace().map(String::from).collect()
     }
 
-    /// Returns the preflight response of a node with one file per directory, whose newest deployment
-    /// contained the directories `deployed`.
+    /// Returns a sample response to the client's first request, which describes the receiving node. The node
+    /// has one file in each configuration directory, and its newest deployment contained the directories
+    /// `deployed`.
     fn sample_preflight(deployed: &str) -> DeployPreflight {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
         let mut newest = sample_manifest("v1");

@@ -19,7 +19,9 @@ const MIN_READY_TIME_MS: u64 = 5000;
 const STALL_TIMEOUT_MS: u64 = 60_000;
 /// Minimum interval between two messages about the progress of the image transfer.
 const PROGRESS_INTERVAL_MS: u64 = 2000;
-/// Time that the scheduler gets to select a version whose name sorts before the running version.
+/// Time for which the client waits for the scheduler to select the deployed version, if that version's name
+/// sorts before the name of the running version. Some schedulers always prefer the version whose name sorts
+/// last.
 const SELECTION_TIMEOUT_MS: u64 = 10_000;
 /// Maximum number of nodes listed in a progress message. Larger clusters get a summary.
 const MAX_LISTED_NODES: usize = 5;
@@ -196,7 +198,8 @@ impl RolloutMonitor {
         (done == all).then(|| (0, skipped.chain([last]).collect()))
     }
 
-    /// Returns the final result once the image no longer depends on the single node that received the upload.
+    /// Returns the exit code and the final messages once a second node has the image, so that the release
+    /// would survive a failure of the node that received the upload. Returns `None` until then.
     fn check_replicated(&self, status: &ReleaseRolloutStatus) -> Option<(i32, Vec<String>)> {
         let (done, all) = (
             status
@@ -209,9 +212,11 @@ impl RolloutMonitor {
         (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
     }
 
-    /// Returns the final result once the release is running and stable on all of its nodes.
+    /// Returns the exit code and the final messages once the release is running and stable on all of its
+    /// nodes.
     ///
-    /// If `--wait` expires first, the remaining observation period of new instances is skipped.
+    /// New instances must normally run for some time before they count as stable. If `--wait` has expired
+    /// (`is_timed_out`), that requirement is dropped.
     fn check_running(
         &mut self,
         status: &ReleaseRolloutStatus,
@@ -234,11 +239,11 @@ impl RolloutMonitor {
             .then_some((0, vec![line]))
     }
 
-    /// Detects a scheduler that orders versions by name and keeps a version that sorts after the deployed
-    /// one.
+    /// Returns an exit code and messages if the deployed version will not run, because the scheduler prefers
+    /// another version whose name sorts later.
     ///
-    /// This applies to version files in `runtime/`, to custom schedulers and to a leader that runs release
-    /// 0.10.
+    /// Versions are ordered by name if they come from files in `runtime/`, if the scheduler is a custom one,
+    /// or if the leader runs release 0.10.
     fn check_outranked(&self, status: &ReleaseRolloutStatus, now: u64) -> Option<(i32, Vec<String>)> {
         let upgrade = status.rollout.as_ref();
         let is_idle = upgrade.is_none_or(|upgrade| {
@@ -312,7 +317,8 @@ impl RolloutMonitor {
                 self.version, self.application
             ));
         }
-        // Nodes report no status for a version that was copied manually.
+        // If the previous version was copied to the nodes manually instead of being deployed, no node reports
+        // a status for it.
         let target = if all == 0 {
             format!("to {previous}")
         } else {
@@ -322,8 +328,8 @@ impl RolloutMonitor {
         Some((EXIT_ROLLED_BACK, lines))
     }
 
-    /// Describes the unfinished parts of the rollout. The flag is true if there is a problem, and false if
-    /// the rollout is merely slow.
+    /// Returns lines that describe the unfinished parts of the rollout, and a flag. The flag is true if there
+    /// is a problem, and false if the rollout is merely slow.
     fn describe_pending(&self, status: &ReleaseRolloutStatus) -> (Vec<String>, bool) {
         let (name, mut lines) = (self.name(), Vec::new());
         let mut has_problem = status.no_leader_reason.is_some();
@@ -384,8 +390,8 @@ fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, usize)
         .filter(|node| node.scheduled.is_some())
         .collect();
     if all.is_empty() {
-        // With a query module, the schedule has a custom format and `scheduled` is not set. Count the nodes
-        // that report the application instead.
+        // If the operator uses `query.wasm`, the schedule has a custom format, so the status does not show
+        // which nodes should run the application. Count the nodes that report running it instead.
         all = status
             .nodes
             .values()

@@ -30,7 +30,8 @@ pub struct DeployPayload {
     layout: ImageLayout,
     /// The top-level directories of a configuration. Empty for an image.
     directories: Vec<String>,
-    /// The content of an existing `.sig` file next to the image. It covers the unmapped file owners.
+    /// The content of the `.sig` file next to the image, if there is one. This signature applies to the image
+    /// with its local file owners, before they are mapped to the sandbox's IDs.
     signature: Option<String>,
     sign_key: Option<Ed25519PrivateKey>,
     /// The version name. Once chosen, it stays the same if the upload moves to another node.
@@ -101,9 +102,10 @@ impl DeployPayload {
         Ok(())
     }
 
-    /// Builds the signed manifest and the image layout for the node that sent `preflight`.
+    /// Builds the signed manifest and the image layout for one receiving node. `preflight` is that node's
+    /// description of its ID maps and current release.
     ///
-    /// Fails if that node would reject them.
+    /// Fails if the node would reject the manifest or the image.
     pub fn prepare_for_node(
         &mut self,
         options: &DeployOptions,
@@ -148,8 +150,9 @@ impl DeployPayload {
         let signed_at = calendar::now()
             .unsigned_abs()
             .max(newest.map_or(0, |newest| newest.signed_at + 1));
-        // Only an unchanged image reuses the newest version name. Configuration may have been edited on the
-        // nodes since it was deployed.
+        // If the image and variables equal those of the newest release, reuse that release's version name. A
+        // configuration always gets a new name, because its files may have been edited on the nodes since the
+        // last deployment.
         let same =
             newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
         let version = self.version.get_or_insert_with(|| {

@@ -25,8 +25,8 @@ use crate::verwalter::distribution::{auth, block_ranges};
 const IDLE_TIMEOUT_MS: u64 = 10_000;
 /// Maximum number of concurrent block uploads.
 const MAX_CONCURRENT_UPLOADS: usize = 3;
-/// Size of the first batches. Later batches are sized to take half a second, so that a slow link does not
-/// cause timeouts.
+/// Size of the first batches of blocks in an upload. Each later batch is sized so that it takes half a second
+/// to send, which prevents timeouts on a slow link.
 const INITIAL_BATCH_BYTES: u64 = 64 << 10;
 /// Maximum number of times that the node may report missing data before the upload fails.
 const MAX_UPLOAD_ROUNDS: usize = 5;
@@ -170,9 +170,11 @@ impl<'a> ReleaseUploader<'a> {
         Ok(acknowledged)
     }
 
-    /// Returns the number of uploads that may stay in flight to keep the link busy.
+    /// Returns the number of upload requests that may remain pending while the next batch is prepared, which
+    /// keeps the link busy.
     ///
-    /// Under a rate limit it is zero, because no data is sent while the client sleeps.
+    /// The number is zero under a rate limit. The client then sleeps between batches, and pending requests
+    /// make no progress while it sleeps.
     fn window(&self) -> usize {
         match self.rate.is_some() || self.paused_until > self.last_response_at {
             true => 0,

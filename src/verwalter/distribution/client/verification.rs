@@ -36,10 +36,11 @@ impl ConfigVerifier {
         }
     }
 
-    /// Evaluates a status in which all reachable nodes have installed the files. The `success` lines are
-    /// returned only if all checks pass.
+    /// Checks whether the configuration works, given a `status` in which all reachable nodes have installed
+    /// its files.
     ///
-    /// Returns `None` while the result is undecided.
+    /// Returns the lines to print and the exit code, or `None` while the result is undecided. The `success`
+    /// lines are included only if all checks pass.
     pub fn step(
         &mut self,
         status: &ReleaseRolloutStatus,
@@ -63,7 +64,9 @@ impl ConfigVerifier {
             format!("{node} is unreachable and may still accept {keys}; it will install this configuration when it reconnects")
         };
         let Some(nodes) = &status.unrevoked_keys else {
-            // Release 0.10.0 does not track the keys of other nodes.
+            // The responding node runs release 0.10.0, which does not report the keys that other nodes
+            // accept. If this deployment changes keys, assume that every unreachable node still accepts the
+            // old ones.
             let nodes = status.unreachable_nodes.iter().filter(|_| self.changes_keys);
             return nodes
                 .map(|node| unreachable(node, "the old deploy keys"))
@@ -207,7 +210,8 @@ mod tests {
         }
     }
 
-    /// Returns the output and the exit code after `status` has lasted for `waited` milliseconds.
+    /// Returns the verifier's output and exit code after it has received the same `status` for `waited`
+    /// milliseconds.
     fn verdict(status: &ReleaseRolloutStatus, waited: u64) -> Option<(String, i32)> {
         let mut manifest = sample_manifest("v2");
         manifest.directories = vec!["keys".into(), "scheduler".into()];

@@ -17,8 +17,8 @@ const BUSY_DELAY_RANGE_MS: (u64, u64) = (50, 200);
 const UNREACHABLE_BACKOFF_MS: (u64, u64) = (1000, 60_000);
 /// Duration of the ban on a peer that sent corrupt data.
 const CORRUPT_DATA_BAN_MS: u64 = 600_000;
-/// Ban on a peer that announces blocks but does not send them: the number of failed requests that triggers
-/// it, and its duration in milliseconds.
+/// The rule for banning a peer that announces blocks but does not send them. The fields are the number of
+/// failed requests that triggers the ban, and the duration of the ban in milliseconds.
 const WITHHELD_BLOCKS_BAN: (u32, u64) = (3, 60_000);
 
 /// The state that the image exchange keeps for another node.
@@ -72,8 +72,8 @@ impl DistributionPeer {
 
     /// Updates the backoff and the ban after a request to this peer.
     ///
-    /// `is_progressing` means that other peers are delivering blocks, so this peer will probably have new
-    /// ones soon.
+    /// `is_progressing` is true if this node is currently receiving blocks from other peers. This peer is
+    /// then probably receiving blocks too, and will soon have some to offer.
     pub fn record_outcome(
         &mut self,
         request: &DistributionRequest,
@@ -91,7 +91,8 @@ impl DistributionPeer {
                 (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN.1, reason)), 0);
             }
             let retry_at = backoff(UNREACHABLE_BACKOFF_MS, self.unreachable_count);
-            // Only an announcement can detect that the peer is reachable again.
+            // Send this node's announcement again at the retry time. A response to an announcement is the
+            // only way to detect that the peer is reachable again.
             (self.acked_revision, self.next_announce_at, self.next_request_at) = (0, retry_at, retry_at);
             self.unreachable_count += 1;
             return;

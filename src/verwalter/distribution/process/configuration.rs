@@ -1,5 +1,5 @@
-//! Extends the rollout status of a configuration with each node's activation report and pending key
-//! revocations.
+//! Extends the rollout status of a configuration deployment. For each node, it adds whether the scheduler and
+//! roles work with the new configuration, and which revoked keys the node may still accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use crate::verwalter::distribution::ipc::RoleRunState;
 use crate::verwalter::distribution::manifest::{SignedRelease, CONFIGURATION};
 use crate::verwalter::distribution::messages::{NodeAnnouncement, ReleaseRolloutStatus};
 
-/// Adds activation reports and unrevoked keys to `status`, the rollout status of the configuration `release`.
+/// Adds two facts about each node to `status`, the rollout status of the configuration `release`. The facts
+/// are whether the node works with the new configuration, and which revoked deploy keys it may still accept.
 pub(super) fn complete_status(
     process: &mut DistributionProcess,
     release: &SignedRelease,
@@ -33,7 +34,8 @@ fn unrevoked_keys(
     release: &SignedRelease,
     status: &ReleaseRolloutStatus,
 ) -> BTreeMap<String, BTreeSet<String>> {
-    // Release 0.10.0 does not report its keys, only the configuration that it has installed.
+    // A node that runs release 0.10.0 does not report which keys it accepts. For such a node, the installed
+    // configuration version shows whether the revocation has arrived.
     let is_confirmed_by_version = |announcement: &NodeAnnouncement| {
         let installed = announcement
             .active_versions
@@ -44,7 +46,8 @@ fn unrevoked_keys(
                 active.version == release.manifest.version || status.newer_versions.contains(&active.version)
             })
     };
-    // A node that is up but has never answered on this port has no accept.yaml, so it accepts no key at all.
+    // Skip a node that is up but has never responded on the distribution port. Such a node has no
+    // `accept.yaml`, so it accepts no deploy key at all.
     let unreachable = process.exchange.unreachable_peers();
     let unreachable = unreachable.filter(|(node, announcement)| {
         !announcement.node.is_empty() || process.inputs.unreachable_nodes.contains(*node)

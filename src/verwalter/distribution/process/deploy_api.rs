@@ -24,7 +24,8 @@ use crate::verwalter::distribution::{auth, block_ranges, listing, release_variab
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW_SECS: u64 = 600;
-/// Maximum number of image indexes in each queue of `PendingIndexUploads`.
+/// Maximum number of uploaded image indexes that are kept while no release refers to them. The limit applies
+/// separately to partial and to complete uploads.
 const MAX_PENDING_INDEX_UPLOADS: usize = 4;
 
 /// Uploaded image indexes that no stored release refers to yet, with their image names, oldest first.
@@ -134,8 +135,9 @@ pub(super) fn handle_index_upload(
         )
     })?;
     let mut bytes = take_upload(&mut process.uploads.partial, image).unwrap_or_default();
-    // A chunk after a gap is dropped, and the index is requested again later. Concurrent uploads of one image
-    // contain identical bytes, so overlaps can be skipped.
+    // If earlier bytes of the index are missing, drop this chunk. The client is asked for the index again
+    // later. Bytes that were already received can be skipped, because concurrent uploads of one image are
+    // identical.
     let new = bytes
         .len()
         .checked_sub(offset)

@@ -76,7 +76,8 @@ struct DistributionProcess {
     exchange: ImageExchange,
     pending_requests: BTreeMap<HttpRequestId, DistributionRequest>,
     uploads: deploy_api::PendingIndexUploads,
-    /// For each application, the newest release that was rejected or replaced, with the reason.
+    /// For each application, the newest release that this node has rejected or replaced with another
+    /// manifest, and the reason.
     rejected_releases: BTreeMap<String, (SignedRelease, String)>,
     /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
     active_block_responses: Vec<(HttpConnectionId, bool)>,
@@ -281,8 +282,8 @@ impl DistributionProcess {
         if must_reconcile {
             self.retention
                 .update_known_good(&self.store, &active_versions, now.monotonic);
-            // Update the retention lists before an image gets its final name, because an operator may run
-            // `lithos_clean` at any time.
+            // Update the lists of images that `lithos_clean` must keep before a downloaded image is renamed
+            // to its final name. An operator may run `lithos_clean` at any time.
             self.needs_reconcile |= self.retention.collect_garbage(
                 &self.store,
                 &self.rules,
@@ -313,8 +314,8 @@ impl DistributionProcess {
             peer_requests::send_request(self, request, now);
         }
         let report = Some(reports::build_report(self));
-        // Delay the first report until every peer has been contacted. Until then, the daemon's report from
-        // the previous distribution process is more accurate.
+        // Delay the first report to the daemon until every peer has been contacted. Until then, the daemon
+        // keeps using the last report of the previous distribution process, which is more accurate.
         let is_early = self.last_report.is_none() && self.exchange.pending_peers().next().is_some();
         if report != self.last_report && !is_early {
             self.daemon_channel.send(&report);

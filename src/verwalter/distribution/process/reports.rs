@@ -28,8 +28,9 @@ fn applications(role: &RoleImageUsage) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
-/// Returns, for each application, the newest version that this node's roles use and the worst state among the
-/// roles that use it.
+/// Returns the active version of each application on this node, with its health. If roles use several
+/// versions, the newest version is reported. The health is the worst state among the roles that use that
+/// version.
 pub(super) fn active_versions(process: &DistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
     let roles = process.inputs.roles.values();
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
@@ -80,7 +81,8 @@ pub(super) fn build_announcement(
         persistent: process.persistent_configs.clone(),
     };
     for (application, (release, reason)) in &process.rejected_releases {
-        // Announce the rejection until a newer release is deployed.
+        // Keep reporting a rejected release to the peers until a newer release of the application is
+        // deployed.
         if store
             .releases
             .for_application(application)
@@ -182,10 +184,12 @@ pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport 
     report
 }
 
-/// Returns the variables of `release` that the scheduler may see.
+/// Returns the variables of `release` that may be passed to the scheduler. If a deploy key signed the
+/// release, the variables that a deploy key may not set are removed.
 ///
-/// The check at upload time is not enough, because release 0.10.0 stores and forwards manifests without
-/// checking variable names. An unknown key counts as a deploy key, because it may have been revoked.
+/// The check at upload time is not enough, because nodes that run release 0.10.0 store and forward manifests
+/// without checking variable names. An unknown key is treated as a deploy key, because it may be a revoked
+/// one.
 fn scheduler_variables(
     rules: &AcceptRules,
     release: &SignedRelease,
@@ -204,8 +208,8 @@ fn scheduler_variables(
     release_variables::permitted_variables(release)
 }
 
-/// Adds to `report` the releases of `application` whose image is complete on one of `nodes` or needed on this
-/// node.
+/// Adds the usable releases of `application` to `report`. A release is included if one of `nodes` has its
+/// complete image, or if this node needs that image.
 fn add_releases(
     report: &mut DistributionReport,
     process: &DistributionProcess,

@@ -135,8 +135,9 @@ impl ImageAssembly {
         Ok(())
     }
 
-    /// Searches a previous partial download and the base images for reusable data, for one time slice.
-    /// Returns `true` when the search is complete.
+    /// Searches for data that does not need to be downloaded: in an earlier partial download and in existing
+    /// images. Each call works for at most about `SEARCH_TIME_SLICE_MS`. Returns `true` when the search is
+    /// complete.
     ///
     /// All reused data is read and verified, so that corruption does not spread to the new image. Fails on a
     /// write error.
@@ -367,7 +368,8 @@ impl ImageAssembly {
             false => self.temporary_name(),
         };
         match self.images.rename_new(source, &self.image.name) {
-            // The name includes the content digest, so the existing image is a manual copy of the same image.
+            // An image with this name already exists. The name includes the content digest, so someone has
+            // copied the same image here manually.
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             renamed => renamed?,
         }

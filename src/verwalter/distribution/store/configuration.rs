@@ -64,8 +64,8 @@ pub fn effective_releases(
 #[derive(Debug)]
 pub struct ConfigInstaller {
     file: PathBuf,
-    /// Signing time and version of the release that each directory was installed from. An older release never
-    /// replaces it.
+    /// For each configuration directory, the signing time and version of the release that it was installed
+    /// from. A directory is never replaced by an older release.
     installed: BTreeMap<String, (u64, String)>,
     /// The last installation error and the time of the next attempt.
     failure: Option<(String, u64)>,
@@ -164,7 +164,7 @@ fn install(
     check_replaceable(name, target, images.iter().map(PathBuf::as_path))?;
     let expected = listing::from_layout(&layout, name.as_ref());
     if listing::from_directory(&from.join(name))?.as_ref() != Some(&expected) {
-        // Removing the modified copy causes it to be downloaded again.
+        // The received configuration was modified on disk. Delete it, so that it is downloaded again.
         let _ = crate::sys::fs::remove_tree(&from);
         return Err(format!(
             "{} was modified on disk after it was received; it is discarded and fetched again",
@@ -194,7 +194,8 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
     );
     let [new, previous] = ["new", "former"].map(|end| format!(".{}.{end}", dir_name.to_string_lossy()));
     parent.remove_all(&new)?;
-    // Use the current time, because programs detect changed files by their modification time.
+    // Give the installed files the current time as their modification time, because other programs use that
+    // time to detect changed files.
     let times = Some(FileTimestamp {
         sec: calendar::now(),
         nsec: 0,

@@ -35,7 +35,7 @@ pub struct ImageStoreEntry {
     /// Whether a failure has been logged. Only the first failure is logged.
     has_failed: bool,
     pub is_wanted: bool,
-    /// Time at which the image became wanted or last received a block.
+    /// Time at which this node decided to download the image, or at which it last received a block.
     pub last_progress_at: u64,
     pub send_counts: BlockSendCounts,
     /// Time of the last upload request for the image from a deployment client.
@@ -82,8 +82,8 @@ impl ImageStoreEntry {
             return;
         };
         (self.state, self.last_upload_at) = (ImageDownloadState::Complete, None);
-        // The same content may have been deployed again with a signature that the sandbox has started to
-        // require.
+        // Update the image's `.sig` file if necessary. If the sandbox has started to require a signature, the
+        // same image may have been deployed again with one.
         let image = self.release.image();
         let is_permitted = || {
             indexes
@@ -99,8 +99,9 @@ impl ImageStoreEntry {
     pub fn available_fraction(&self) -> f64 {
         match &self.state {
             ImageDownloadState::NotStarted => 0.0,
-            // Report at least 0.01, because a node with one block can already serve it. Round down to tenths
-            // to limit the number of announcements.
+            // The reported fraction is at least 0.01, because a node that has one block can already serve
+            // that block. The fraction is rounded down to tenths, because every change causes an announcement
+            // to all peers.
             ImageDownloadState::Assembling(assembly) => match assembly.fraction_complete() {
                 0.0 => 0.0,
                 fraction => ((fraction * 10.0).floor() / 10.0).clamp(0.01, 0.99),

@@ -70,7 +70,8 @@ pub struct ImageStore {
     images: BTreeMap<String, ImageStoreEntry>,
     /// Images that this node's roles need, or that are the source or target of a rollout.
     needed: BTreeSet<String>,
-    /// The release that provides each configuration directory, indexed by directory name.
+    /// For each configuration directory, the release from which it should be installed, indexed by directory
+    /// name.
     effective_config: BTreeMap<String, Rc<SignedRelease>>,
     /// Time of the last call to `reconcile`.
     reconciled_at: u64,
@@ -78,8 +79,8 @@ pub struct ImageStore {
 
 impl DownloadNeeds for ImageStore {
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool {
-        // Fetch the manifests of all applications, even those not accepted here, because this node may become
-        // the leader.
+        // Fetch the manifests of all applications, even if this node does not accept their images. This node
+        // may become the leader, and the scheduler needs all releases.
         let is_configuration = name.split('/').next() == Some(CONFIGURATION);
         self.releases.should_fetch(name, precedence_key)
             && (!is_configuration || self.accepted_applications.contains(CONFIGURATION))
@@ -132,7 +133,7 @@ impl ImageStore {
         self.images.get(image).map(|image| &image.release)
     }
 
-    /// Maps each configuration directory to all directories of the deployment that provided it.
+    /// Maps each configuration directory to the list of all directories that were deployed together with it.
     pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
         let origins = self.effective_config.iter();
         origins
@@ -140,7 +141,7 @@ impl ImageStore {
             .collect()
     }
 
-    /// Returns the newest release of each known image.
+    /// Returns, for each known image, the newest release that uses the image.
     pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
         self.images.values().map(|image| &image.release)
     }
@@ -356,8 +357,8 @@ impl ImageStore {
         )
     }
 
-    /// Records that a client is uploading the image. The image is then wanted even if it is not the newest
-    /// version.
+    /// Records that a client is uploading the image `name`. This node then stores the image even if it does
+    /// not belong to the newest version.
     pub fn mark_uploading(&mut self, name: &str, now: u64) {
         if !self.images.contains_key(name) {
             self.sync_with_releases(now);
@@ -367,10 +368,11 @@ impl ImageStore {
         }
     }
 
-    /// Searches existing images for reusable blocks for one time slice, and installs the images that are
-    /// complete.
+    /// Advances the images that are being assembled. Searches existing images for reusable blocks for a
+    /// limited time, and installs the images that are complete.
     ///
-    /// Returns whether more searching remains, and whether an image was installed or has failed.
+    /// Returns two flags: whether the search is unfinished, and whether any image was installed or has
+    /// failed.
     pub fn advance_assemblies(&mut self, now: u64) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
         for image in self.images.values_mut() {
@@ -424,7 +426,8 @@ impl ImageStore {
         let assembly = match (&mut image.state, &image.failure) {
             (ImageDownloadState::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
             (ImageDownloadState::NotStarted, Some((error, _))) => return Err(error.clone()),
-            // Ignoring the batch is safe, because the sender asks for the missing blocks again afterwards.
+            // The image cannot receive blocks in its current state, so the batch is ignored. This is safe,
+            // because the sender later asks again which blocks are missing.
             _ => return Ok(true),
         };
         image.last_progress_at = now;
@@ -489,7 +492,7 @@ impl ImageStore {
         fractions.filter(|(_, fraction)| *fraction > 0.0).collect()
     }
 
-    /// Returns the error of each wanted image that cannot be stored, indexed by image name.
+    /// Returns, by image name, the error of each image that this node should store but cannot.
     pub fn image_errors(&self) -> BTreeMap<String, String> {
         let wanted = self.images.iter().filter(|(_, image)| image.is_wanted);
         wanted
@@ -511,7 +514,8 @@ impl ImageStore {
         self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT_MS)
     }
 
-    /// Returns whether `deadline` has passed.
+    /// Returns whether the store has timed work to do, which means that the time from `deadline` has been
+    /// reached.
     pub fn is_due(&self, now: u64) -> bool {
         self.deadline().is_some_and(|at| at <= now)
     }
@@ -531,8 +535,8 @@ impl ImageStore {
         times.flatten().filter(|at| *at > self.reconciled_at).min()
     }
 
-    /// Returns the wanted, error-free images that match `predicate`. Configuration comes first, then the
-    /// images that roles need.
+    /// Returns the names of the images that this node should store, that have no error, and that match
+    /// `predicate`. Configuration comes first, followed by the images that roles need.
     fn wanted_images(&self, predicate: impl Fn(&ImageStoreEntry) -> bool) -> Vec<String> {
         let matching = self
             .images

@@ -18,7 +18,8 @@ pub struct ReleaseManifestStore {
     /// Manifests, indexed by `APPLICATION/VERSION`.
     by_name: BTreeMap<String, Rc<SignedRelease>>,
     precedence_by_name: BTreeMap<String, String>,
-    /// Names and precedence keys of the pruned or rejected manifests, which must not be fetched again.
+    /// Manifests that this node has deleted or rejected and must not fetch again. Each entry is a release
+    /// name and the precedence key that identifies one manifest with that name.
     declined: BTreeSet<(String, String)>,
 }
 
@@ -78,7 +79,8 @@ impl ReleaseManifestStore {
         self.by_name.values()
     }
 
-    /// Returns the precedence key of each release, indexed by release name.
+    /// Returns the precedence key of each release, indexed by release name. The key decides between different
+    /// manifests with the same name.
     pub fn precedence_keys(&self) -> &BTreeMap<String, String> {
         &self.precedence_by_name
     }

@@ -19,9 +19,11 @@ use crate::verwalter::distribution::messages::ActiveVersionStatus;
 
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER_MS: u64 = 10_000;
-/// Number of known good images retained per application. The latest one may still turn out to be faulty.
+/// Number of images per application that are retained because they have run successfully on this node. More
+/// than one is kept, because the latest may still turn out to be faulty.
 const MAX_KNOWN_GOOD_IMAGES: usize = 2;
-/// Interval between checks of images that are retained only for lithos or a schedule backup.
+/// Interval for checking again whether an image can be removed, if it was kept only because lithos uses it or
+/// a schedule backup refers to it.
 const RECHECK_INTERVAL_MS: u64 = 3_600_000;
 /// Interval between checks of whether `lithos_clean` has exited.
 const CLEANER_POLL_INTERVAL_MS: u64 = 200;
@@ -32,8 +34,8 @@ pub struct ImageRetention {
     file: PathBuf,
     /// The last known good images of each application, most recent first.
     known_good: BTreeMap<String, Vec<String>>,
-    /// For each application, the running image that is not yet known good and the time at which it started
-    /// running.
+    /// For each application, the image that is running but has not run long enough to count as known good.
+    /// The number is the time at which the image started running.
     probation: BTreeMap<String, (String, u64)>,
     /// The retention reason of each image, indexed by image name.
     reasons: BTreeMap<String, ImageRetentionReason>,
@@ -63,7 +65,8 @@ impl ImageRetention {
         }
     }
 
-    /// Updates the known good images from the version of each application that is active on this node.
+    /// Updates the list of known good images, which are retained because they have run successfully.
+    /// `active_versions` has the version of each application on this node, with its health.
     pub fn update_known_good(
         &mut self,
         store: &ImageStore,
@@ -101,9 +104,10 @@ impl ImageRetention {
         self.probation = probation;
     }
 
-    /// Rewrites the retention lists if they have changed, and starts removing unlisted images.
+    /// Writes the list of images to retain into each image directory, if the list has changed. Then starts
+    /// `lithos_clean` to remove the deployed images that are not on the list.
     ///
-    /// Returns `true` if `lithos_clean` has exited, so images may have been removed.
+    /// Returns `true` if `lithos_clean` has exited, which means that images may have been removed.
     pub fn collect_garbage(
         &mut self,
         store: &ImageStore,

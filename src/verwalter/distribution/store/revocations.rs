@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::{load_state, save_state};
 use crate::verwalter::distribution::accept::DeployKeyGrants;
 
-/// The permissions that this node has revoked and that other nodes may still grant.
+/// The deploy key permissions that this node has revoked, but that other nodes may still accept.
 #[derive(Debug)]
 pub struct PendingKeyRevocations {
     file: PathBuf,
@@ -24,7 +24,8 @@ impl PendingKeyRevocations {
         }
     }
 
-    /// Records a change of this node's permissions.
+    /// Records the deploy key permissions that are revoked by a change of this node's rules from `before` to
+    /// `after`.
     pub fn update(&mut self, before: DeployKeyGrants, after: &DeployKeyGrants) {
         let mut revoked = self.revoked.clone();
         revoked.extend(before);
@@ -32,8 +33,8 @@ impl PendingKeyRevocations {
         self.set(revoked);
     }
 
-    /// Returns the names of the revoked keys that a node with `grants` still accepts. If its grants are
-    /// unknown, returns all revoked keys.
+    /// Returns the names of the revoked deploy keys that another node still accepts. `grants` are the key
+    /// permissions that the other node has reported. If they are unknown, returns all revoked keys.
     pub fn accepted_by(&self, grants: Option<&DeployKeyGrants>) -> BTreeSet<String> {
         let revoked = self.revoked.iter();
         let accepted = revoked.filter(|(grant, _)| grants.is_none_or(|grants| grants.contains_key(*grant)));

@@ -80,7 +80,7 @@ pub struct SimulatedElectionCluster {
     pub sent: u64,
     /// The event log. It is only written for clusters of up to 26 nodes.
     pub log: Vec<String>,
-    /// Whether the state has changed in a way that could affect the condition of `run_until`.
+    /// Whether any node's state has changed, so that `run_until` must evaluate its stop condition again.
     changed: bool,
     queue: BTreeMap<(u64, u64), ElectionSimulationEvent>,
     timers: BTreeSet<(u64, usize)>,
@@ -376,8 +376,8 @@ impl SimulatedElectionCluster {
         self.queue.insert((self.now + ms, self.sequence), event);
     }
 
-    /// Sends `message` to the nodes `to`. If two nodes share an ID, the parity of `from` decides which of
-    /// them receives it.
+    /// Sends `message` from node number `from` to the nodes with the IDs in `to`. If two nodes share a
+    /// machine ID, only one of them receives the message, depending on whether `from` is even or odd.
     fn send(&mut self, from: usize, to: &[MachineId], message: ElectionMessage) {
         let packet = Rc::new(ElectionPacket {
             id: self.nodes[from].id,

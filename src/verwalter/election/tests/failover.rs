@@ -1,5 +1,5 @@
-//! Measures how long a cluster has no leader, and no schedule from a live leader, after the leader crashes.
-//! All times are in milliseconds.
+//! Measures the failover time after the leader crashes: the time until the cluster has a new leader, and the
+//! time until it has that leader's schedule. All times are in milliseconds.
 
 use super::cluster::{SimulatedElectionCluster, SimulatedNetworkConditions};
 

@@ -102,7 +102,7 @@ impl LoopbackElectionNode {
     }
 }
 
-/// Run with `cargo test --release idle -- --ignored --nocapture`.
+/// This test is ignored by default. Run it with `cargo test --release idle -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes 20 s"]
 fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {

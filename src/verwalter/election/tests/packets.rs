@@ -200,7 +200,7 @@ fn accepts_address_change_but_rejects_duplicate_id() {
     assert_eq!(filter.check_sender(id(1), one, 6100), Ok(()));
     assert_eq!(filter.check_sender(id(1), one, 6500), Ok(()));
     assert_eq!(filter.duplicate_ids(6500).count(), 0);
-    // A clone starts. The original node remains the accepted one.
+    // A second host starts with the same machine ID. The filter keeps accepting only the original host.
     for now in (7000..70_000).step_by(1000) {
         assert_eq!(
             filter.check_sender(id(1), two, now),
@@ -217,7 +217,8 @@ fn accepts_address_change_but_rejects_duplicate_id() {
     assert_eq!(filter.check_sender(id(2), two, 70_000), Ok(()));
     assert_eq!(filter.check_sender(id(1), one, 85_000), Ok(()));
     assert_eq!(filter.duplicate_ids(85_000).count(), 0);
-    // A follower may receive the clone's packets first.
+    // A follower may receive packets from the second host with the same machine ID before it receives any
+    // from the original host.
     let mut filter = ElectionPacketFilter::default();
     filter.set_listed_addresses([(id(1), one)].into());
     assert_eq!(filter.check_sender(id(1), two, 0), Ok(()));

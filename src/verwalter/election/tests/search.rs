@@ -6,9 +6,9 @@
 //! advances when the node's timer fires, so clocks can drift arbitrarily. A node may crash between any two
 //! actions, and it restarts from its persisted state.
 //!
-//! A pre-vote can only prevent a node from becoming a candidate. The model lets a node become a candidate
-//! whenever its timer fires, which over-approximates the real behaviour and avoids most messages. Pongs that
-//! only acknowledge the current leader are omitted too.
+//! The model omits pre-votes, which can only prevent a node from becoming a candidate. Instead, a node
+//! becomes a candidate whenever its timer fires. This covers every real behaviour and avoids most messages.
+//! Pongs that only acknowledge the current leader are omitted too.
 //!
 //! Node states and messages are interned as integers, and the effect of an event on a node state is computed
 //! only once. A cluster state is therefore a few integers, and millions of states can be visited in seconds.
@@ -43,7 +43,8 @@ struct ModelCheckBounds {
     timers: u8,
     /// The maximum number of restarts in the whole cluster.
     restarts: u8,
-    /// Whether minority leaders are allowed. Timers then fire late enough for such leaders to appear.
+    /// Whether a partition without a quorum may elect a leader. If so, the model's timers fire late enough
+    /// for such a leader to be elected.
     minority: bool,
     fault: InjectedPersistenceFault,
 }
@@ -82,8 +83,8 @@ type ModelTransition = (u32, Vec<u16>, bool);
 struct ModelClusterState {
     nodes: [u32; MAX_NODES],
     sent: [u64; MESSAGE_BITSET_WORDS],
-    /// The quorum leader of each epoch, as the node index plus 1. 0 means that the epoch has had no such
-    /// leader.
+    /// For each epoch, the node that became the leader with a quorum, as its index plus 1. The value 0 means
+    /// that the epoch has had no such leader.
     leaders: [u8; MAX_EPOCHS],
     restarts: u8,
 }
@@ -96,14 +97,16 @@ struct ElectionModelChecker {
     effects: HashMap<(u32, ModelEvent), Vec<ModelTransition>>,
 }
 
-/// The number of visited states, or as the error an epoch that has two leaders.
+/// The result of a model check. `Ok` holds the number of visited states. `Err` holds an epoch that has two
+/// leaders.
 type ModelCheckResult = Result<usize, u64>;
 
 fn search(bounds: ModelCheckBounds) -> ModelCheckResult {
     search_after(bounds, [None; MAX_NODES])
 }
 
-/// Like `search`, but starts after an earlier epoch in which the nodes cast `votes`.
+/// Explores all reachable cluster states, starting after an earlier epoch has ended. `votes` holds the vote
+/// that each node cast in that epoch.
 fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> ModelCheckResult {
     let mut search = ElectionModelChecker {
         bounds,
@@ -177,7 +180,8 @@ impl ElectionModelChecker {
         }
     }
 
-    /// Returns the index of a node state. Fields that cannot affect votes are normalized first.
+    /// Returns the integer that represents the state of `node`, so that equal states share one integer.
+    /// Fields that cannot affect votes are normalized first.
     fn intern_node(&mut self, mut node: ModelNode) -> u32 {
         node.election.random = SeededRng::new(0);
         node.election.attempts = 1;
@@ -374,7 +378,8 @@ fn no_epoch_has_two_leaders() {
     assert!(states > 100_000, "only {states} states");
 }
 
-/// The induction step: if the invariant holds for one epoch, it also holds for the next epoch.
+/// Checks that an epoch has at most one leader even if an earlier election preceded it. This is the induction
+/// step that extends the result for one epoch to all epochs.
 #[test]
 fn no_epoch_has_two_leaders_after_any_previous_epoch() {
     let (a, b, c) = (Some(0), Some(1), Some(2));

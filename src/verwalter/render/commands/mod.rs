@@ -46,7 +46,8 @@ pub enum RenderStep {
         /// The path of a file that lists the names to keep.
         keep_list: String,
     },
-    /// Runs commands only if a directory has changed since before the first command of the render file.
+    /// Runs `steps` only if one of `dirs` has changed. Each directory is compared with its state before the
+    /// first command of the render file ran.
     Condition {
         /// The directories to check. A change in any of them triggers the commands.
         dirs: Vec<String>,

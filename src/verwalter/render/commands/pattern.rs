@@ -64,8 +64,8 @@ impl CapturingGlob {
         captures.get(1).map(|part| part.as_str().to_string())
     }
 
-    /// Returns the path with `part` substituted for the capture group, or `None` if the pattern would not
-    /// capture `part` from that path.
+    /// Builds a path by replacing the pattern's capture group with `part`. Returns `None` if matching the
+    /// pattern against the resulting path would not capture `part` again.
     pub fn substitute(&self, part: &str) -> Option<PathBuf> {
         let path = format!("{}{part}{}", self.prefix_and_suffix.0, self.prefix_and_suffix.1);
         (!part.is_empty() && self.capture(&path)? == part).then(|| path.into())
@@ -138,8 +138,8 @@ fn glob_to_regex(pattern: &str) -> Result<Regex, String> {
                 rest = rest.get(1..).unwrap_or_default();
                 text.push_str("(?:[^/.][^/]*/)*[^/.][^/]*");
             }
-            // Require at least one character, so that a following dot cannot be the first character of the
-            // name.
+            // A `*` at the start of a file name must match at least one character here. Otherwise a dot that
+            // follows it in the pattern could match the leading dot of a hidden file.
             '*' if is_first_char && !rest.trim_start_matches(')').starts_with(char::is_alphanumeric) => {
                 text.push_str("[^/.][^/]*");
             }

@@ -62,7 +62,8 @@ mod built_in {
         daemon.run_until(scheduled_by("lua"));
     }
 
-    /// The module schedules size 1 without an action and size 2 with an action.
+    /// The test module sets the variable `size` of the role `web` to 1 if there is no action, and to 2 if
+    /// there is one.
     #[test]
     fn previews_action_with_wasm_module() {
         let schedule =

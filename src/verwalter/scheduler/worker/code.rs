@@ -164,8 +164,9 @@ impl SchedulerCode {
 /// The scheduler's directory, relative to the configuration directory.
 pub const SCHEDULER_DIR: &str = "scheduler/v1";
 
-/// Converts a `require` name to a module key by dropping the text after the last dot, as the original
-/// verwalter does. A path that escapes the directory matches no key.
+/// Converts a name that was passed to Lua's `require` into the key under which the module's file is stored.
+/// As in the original verwalter, the text after the last dot is dropped. A path that leaves the scheduler's
+/// directory matches no file.
 fn module_key(name: &str) -> String {
     let (dir, file) = name
         .rsplit_once('/')

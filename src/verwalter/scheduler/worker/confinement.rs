@@ -8,8 +8,8 @@ use nix::sys::resource::{setrlimit, Resource};
 use super::outcome::SchedulerLimits;
 use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
-/// The address space allowed in addition to twice the interpreter's memory limit. It covers the executable
-/// and message buffers.
+/// Address space for the worker's executable and message buffers. The worker's address space limit is this
+/// amount plus twice the interpreter's memory limit.
 const EXTRA_ADDRESS_SPACE_BYTES: u64 = 1 << 30;
 
 /// The system calls that the worker may use: those for memory, time, the two pipes and forking a child for
@@ -58,10 +58,12 @@ const NO_EXEC_MAPPING_RULES: &[SeccompRule] = &[
     ),
 ];
 
-/// Limits the address space, disables core dumps and makes the worker the first target of the OOM killer.
+/// Limits the worker's address space, disables core dumps and makes the worker the first target of the OOM
+/// killer.
 ///
-/// The interpreter enforces its own memory limit, and this one catches other growth. Errors are ignored,
-/// because these limits are only a second line of defence.
+/// The interpreter enforces its own memory limit. The address space limit also covers memory that is
+/// allocated outside the interpreter. Errors are ignored, because these limits are only a second line of
+/// defence.
 pub fn limit_resources(limits: SchedulerLimits) {
     let space = (limits.memory as u64)
         .saturating_mul(2)
@@ -73,8 +75,8 @@ pub fn limit_resources(limits: SchedulerLimits) {
 
 /// Installs a seccomp filter that denies access to files, the network and other programs.
 ///
-/// Succeeds without a filter if the kernel does not support seccomp, because the Lua environment exposes none
-/// of these either.
+/// If the kernel does not support seccomp, succeeds without a filter. This is acceptable because the Lua
+/// environment has no functions for such access.
 pub fn install_seccomp_filter() -> io::Result<()> {
     nix::sys::prctl::set_no_new_privs()?;
     match allow_only(&[ALLOWED_SYSCALLS], NO_EXEC_MAPPING_RULES) {

@@ -18,9 +18,11 @@ use super::unhandled_actions::LuaSourceWords;
 use crate::sys::monotonic::thread_cpu_millis;
 use crate::verwalter::schedule::canonical;
 
-/// The number of Lua instructions between two checks of the time limit. They take a few milliseconds.
+/// The number of Lua instructions between two checks of the time limit. This many instructions take a few
+/// milliseconds.
 const INSTRUCTIONS_PER_TIME_CHECK: u32 = 1_000_000;
-/// The maximum number of stack frames that are searched for a line of the operator's code.
+/// The maximum number of Lua stack frames that are searched to find the current line in the operator's
+/// scheduler code.
 const MAX_STACK_FRAMES: usize = 200;
 
 /// A Lua scheduler that is loaded and ready to run.
@@ -191,8 +193,8 @@ fn install_timeout_hook(
     })
 }
 
-/// Returns the file and line of the operator's code that is executing, even while that code is calling
-/// `pairs`, `table.sort` or the toolbox.
+/// Returns the file and line at which the operator's scheduler code is currently executing. If built-in code
+/// such as `pairs`, `table.sort` or the toolbox is running, returns the line that called it.
 fn current_operator_line(lua: &Lua) -> Option<String> {
     let line = |level| {
         lua.inspect_stack(level, |debug| {
@@ -205,7 +207,8 @@ fn current_operator_line(lua: &Lua) -> Option<String> {
     Some(format!("{file}:{line}"))
 }
 
-/// Creates the table of host functions that the Lua prelude needs.
+/// Creates the table of Rust functions that is passed to the prelude, the built-in Lua code that sets up the
+/// scheduler's environment.
 fn create_host_table(
     lua: &Lua,
     code: SchedulerCode,
@@ -294,7 +297,8 @@ fn format_captured_output(log: &Rc<RefCell<SchedulerOutputBuffer>>) -> String {
     }
 }
 
-/// Removes the frames of C functions and of the prelude from the traceback in an error message.
+/// Removes internal stack frames from the traceback in a Lua error message. These are the frames of C
+/// functions and of the prelude, verwalter's built-in Lua setup code.
 fn filter_traceback(text: &str) -> String {
     let Some((message, trace)) = text.split_once("\nstack traceback:\n") else {
         return text.to_string();
@@ -308,8 +312,9 @@ fn filter_traceback(text: &str) -> String {
     }
 }
 
-/// Attributes an error raised in the prelude to the calling line. Also replaces internal names such as
-/// `rawformat` with their standard Lua names.
+/// Rewrites an error that was raised in the prelude (verwalter's built-in Lua code), so that it names the
+/// line that called the prelude. Also replaces internal function names such as `rawformat` with their
+/// standard Lua names.
 fn attribute_to_caller(message: &str, trace: &[&str]) -> Option<String> {
     let (_, description) = message.strip_prefix("environment:")?.split_once(": ")?;
     let description = description.replacen(" to 'raw", " to '", 1);

@@ -131,8 +131,9 @@ impl JsonObjectMetatables {
     }
 }
 
-/// Returns the array length of `table` if all its keys are positive integers with few gaps. An empty table
-/// has length 0.
+/// Returns the length of the JSON array that represents `table`, or `None` if the table must become an
+/// object. A table is an array if all its keys are positive integers with few gaps between them. An empty
+/// table has length 0.
 fn list_length(table: &Table) -> Option<usize> {
     let (mut count, mut largest) = (0, 0);
     for pair in table.pairs::<LuaValue, LuaValue>() {

@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::verwalter::schedule::{canonical, count_json_values, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_VALUES};
 
-/// The number of bytes, and of values, that is reserved for the envelope of a schedule.
+/// The part of the schedule size limits that is reserved for the envelope, which adds the timestamp, hash and
+/// origin. The same number is subtracted from the limit on bytes and from the limit on JSON values.
 const ENVELOPE_RESERVE: usize = 1024;
 /// The maximum combined size of the responses to all actions of one run.
 const MAX_RESPONSES_BYTES: usize = 1 << 20;
@@ -48,7 +49,8 @@ pub struct SchedulerRunOutcome {
     pub log: String,
 }
 
-/// Checks that `value` is an object within the schedule size limits, which every other node enforces.
+/// Checks that `value` is a JSON object within the size limits for schedules. The other nodes would reject a
+/// larger schedule.
 pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
     let Value::Object(schedule) = value else {
         return Err(
@@ -66,7 +68,8 @@ pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
              store less, for example by moving values that all nodes share into the role's variables"
         ));
     }
-    // The envelope also counts towards the value limit.
+    // Leave room for the envelope with the schedule's timestamp, hash and origin, which also counts towards
+    // the limit on JSON values.
     if count > MAX_SCHEDULE_VALUES - ENVELOPE_RESERVE {
         return Err(format!(
             "the schedule has {count} values, which exceeds the limit of {}; make the scheduler store \

@@ -1,5 +1,5 @@
-//! Runs `query.wasm`, with which operators customize how a node's roles are derived from a schedule, and
-//! answer queries from their own web pages.
+//! Runs the operator's optional `query.wasm` module. The module customizes how a node's roles are derived
+//! from a schedule. It also responds to queries from the operator's own web pages.
 //!
 //! Each query runs in its own process, under the same limits as the scheduler.
 

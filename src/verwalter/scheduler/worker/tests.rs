@@ -425,8 +425,11 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
     );
 }
 
-/// Runs the Lua blocks of the reference and checks each `EXPRESSION --> RESULT`. The result may be on the next line.
-/// Blocks that follow a `<!-- test: … -->` comment are fragments or belong to another test, so they are skipped.
+/// Runs the Lua code blocks in the Lua API reference page, and checks each `EXPRESSION --> RESULT` example.
+/// The result may be on the next line.
+///
+/// A block that follows a `<!-- test: … -->` comment is skipped, because it is a fragment or belongs to
+/// another test.
 #[test]
 fn lua_api_reference_examples_are_correct() {
     let page = include_str!("../../../../docs/reference/lua-api.md").replace("\n--> ", " --> ");

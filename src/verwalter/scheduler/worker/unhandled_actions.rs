@@ -1,8 +1,8 @@
 //! Detects the actions that a Lua scheduler ignored, so that their senders receive an error.
 //!
-//! A scheduler may handle an action without returning a response, so a missing response proves nothing. The
-//! decision is based on the operator's source code: if it never refers to the actions, only the actions of
-//! `toolbox/cluster` can have an effect.
+//! A scheduler may handle an action without returning a response, so a missing response proves nothing. This
+//! module therefore inspects the operator's Lua source code. If that code never refers to the actions, only
+//! the actions that the built-in `toolbox/cluster` module handles can have an effect.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::verwalter::schedule::rollout::RolloutState;
 /// The only key in the response to an ignored action. Its value is the error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
 
-/// Names through which a scheduler receives actions: `state.actions`, and the toolbox functions that pass them on.
+/// Words whose presence in a scheduler's source code shows that it reads operator actions. They are the
+/// `actions` field of the input, and the toolbox functions that pass the actions on.
 const ACTION_READERS: [&str; 3] = ["actions", "from_state", "state_by_role"];
 
 /// The identifiers and other words in the operator's Lua files.
@@ -65,7 +66,9 @@ impl LuaSourceWords {
         let unknown_role = button["role"].as_str().filter(|role| !is_known(role));
         let role_error = |role: &str| format!("unknown role {role:?}; `verwalter roles` lists the roles");
         if ACTION_READERS.iter().any(|name| self.mentions(name)) {
-            // A custom action may use a name that is not a role of the schedule.
+            // The scheduler reads actions itself, and its custom actions may use a `role` that is not in the
+            // schedule. Report an unknown role only if the schedule is unchanged and neither the code nor the
+            // metadata mentions that role.
             let is_ignored = |role: &&str| {
                 parent == Some(schedule) && !self.mentions(role) && state["runtime"].get(role).is_none()
             };
@@ -82,11 +85,13 @@ impl LuaSourceWords {
     }
 }
 
-/// Returns an error unless `toolbox/cluster` acts on `button`.
+/// Returns an error message if the built-in `toolbox/cluster` module would ignore an operator action.
+/// `button` holds the parameters of the action.
 fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let role = button["role"].as_str().unwrap_or_default();
     let parent = state["parents"][0].as_object();
-    // An invalid rollout state has no version to retry. `/v1/status` reports the invalid state.
+    // If the role's rollout state cannot be decoded, assume that there is no rolled-back version to retry.
+    // `/v1/status` reports the invalid state.
     let rollout = parent.and_then(|parent| RolloutState::for_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
@@ -108,7 +113,8 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     }
 }
 
-/// Checks the arguments of `action ROLE move` against the daemons that the previous schedule has pinned.
+/// Checks the arguments of the operator command `action ROLE move`, which moves a daemon that is pinned to a
+/// node by its persistent data. The arguments must match the pinned daemons in the previous schedule.
 fn check_move(role: &str, button: &Value, state: &Value) -> Result<(), String> {
     let daemon = button["daemon"].as_str().unwrap_or_default();
     let pin = &state["parents"][0]["pinned"][format!("{role}/{daemon}")];
@@ -154,8 +160,9 @@ mod tests {
         json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}, "pinned": {"shop/db": {"at": {"a": 1}}}})
     }
 
-    /// Returns the error for `button` after a run that turned [`schedule`] into `result`, or an empty string
-    /// if there is none.
+    /// Simulates that the Lua scheduler `source` received the action `button` and changed the sample
+    /// [`schedule`] into `result`. Returns the error that the sender of the action receives, or an empty
+    /// string if there is none.
     fn error(source: &str, button: &Value, result: &Value) -> String {
         let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
         let mut responses = ActionResponses::new();

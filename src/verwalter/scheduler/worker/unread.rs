@@ -18,13 +18,14 @@ struct UnreadMetadataInput {
     parents: Vec<Map<String, Value>>,
 }
 
-/// Copies the entries of roles with unread metadata from the active schedule in `state` to the new
-/// `schedule`.
+/// Prevents unreadable metadata from changing roles. For each role whose metadata this node has never been
+/// able to read, copies the role's entries from the active schedule in `state` to the new `schedule`.
 ///
-/// Metadata belongs to the role that has the name of its directory or file in `runtime/`. If there is no such
-/// role, it belongs to all roles that use the unread version.
+/// A directory or file in `runtime/` belongs to the role with the same name. If there is no such role, it
+/// belongs to all roles that use the version whose files are unreadable.
 pub fn preserve_affected_roles(schedule: &mut Map<String, Value>, state: &str) {
-    // Avoid parsing the input, which takes longer than most scheduler runs.
+    // First search the text for a non-empty `unread` list, because parsing the whole input takes longer than
+    // most scheduler runs.
     if !state.contains("\"unread\":[[") {
         return;
     }
@@ -54,8 +55,9 @@ pub fn preserve_affected_roles(schedule: &mut Map<String, Value>, state: &str) {
     }
 }
 
-/// Returns true if the unread metadata at `keys` affects `role`. A version that the active schedule does not
-/// mention is new and affects no role yet.
+/// Returns whether `role` depends on the unreadable metadata file at the key path `keys`. If the file belongs
+/// to a version that the active schedule `parent` does not mention, that version is new and affects no role
+/// yet.
 fn affects_role(keys: &[String], role: &str, names: &[String], parent: &Map<String, Value>) -> bool {
     let Some(directory) = keys.first() else {
         return true;

@@ -10,8 +10,9 @@ use crate::verwalter::roles;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 impl SimulatedCluster {
-    /// Counts `target` on the running nodes. `ROLE` counts nodes, and `ROLE/DAEMON` counts instances of a
-    /// daemon. A suffix `@NODE` restricts the count to that node.
+    /// Returns a count for `target` across the running nodes. For `ROLE`, it is the number of nodes that have
+    /// the role. For `ROLE/DAEMON`, it is the number of instances of that daemon. A suffix `@NODE` restricts
+    /// the count to one node.
     pub fn count(&self, target: &str) -> u64 {
         let (target, node_filter) = self.split_node_suffix(target);
         self.active_schedules_by_node()
@@ -100,8 +101,8 @@ impl SimulatedCluster {
     }
 }
 
-/// Returns the count of `target` that `schedule` assigns to `node`. `ROLE` counts as 1 if present, and
-/// `ROLE/DAEMON` counts instances.
+/// Returns how much of `target` the schedule assigns to `node`. For `ROLE`, the result is 1 if the node has
+/// the role and 0 otherwise. For `ROLE/DAEMON`, it is the number of instances of that daemon.
 fn scheduled_count(schedule: &Map<String, Value>, node: &str, target: &str) -> u64 {
     let (role, daemon) = target
         .split_once('/')

@@ -1,4 +1,5 @@
-//! Making a process hang in execve(2) requires root and FUSE, so `vm/tests/exec.sh` runs that test in a virtual machine.
+//! Tests of execve(2) detection. Making a process hang in execve(2) requires root and FUSE, so
+//! `vm/tests/exec.sh` runs that test in a virtual machine.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -83,7 +84,8 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     // Start the helper process before the FUSE file is open, because the helper would hang when closing it.
     run_scans(&mut scan);
     let (file, mut server) = open_file_on_hung_fuse_mount(Path::new("/tmp/dead"));
-    // `Command::spawn` waits for execve(2), and would hang with the child on kernels that close files before they replace its memory.
+    // Fork directly, because `Command::spawn` waits for execve(2) to finish. It would hang together with the
+    // child on kernels that close a process's files before replacing its memory.
     let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         let _ = nix::unistd::execv(c"/bin/sleep", &[c"sleep", c"600"]);
         exit_now(127)
@@ -94,7 +96,8 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     assert_eq!(request[4..8], FUSE_FLUSH.to_ne_bytes());
     let reader = std::thread::spawn(move || std::fs::read(format!("/proc/{pid}/io")).unwrap());
     let count = run_scans(&mut scan);
-    // Older kernels hold the lock that protects `io` while they close files. There the process must be counted but not read.
+    // Older kernels hold the lock that protects `/proc/PID/io` while they close files. On those kernels, the
+    // scan must count the process without reading that file.
     let is_locked = !reader.is_finished();
     println!("the kernel locks `io` while execve closes files: {is_locked}");
     assert_eq!(name(&scan, pid).is_none(), is_locked);

@@ -12,7 +12,8 @@ use crate::sys::process::{self, WaitOptions};
 /// user may inspect the service's descriptors.
 pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwner {
     let inspect = || {
-        // Reading a process's descriptors requires all of its capabilities, such as `CAP_NET_BIND_SERVICE`.
+        // Inspecting the descriptors of a process requires every capability that the process has, such as
+        // `CAP_NET_BIND_SERVICE`. Raise the capabilities again after switching the user.
         let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
         switched.map_or(ListenerOwner::Unknown, |()| {
             ready_notification::listener_owner(&address)
@@ -25,8 +26,9 @@ pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwne
     holder.ok().flatten().unwrap_or(ListenerOwner::Unknown)
 }
 
-/// Returns the address to probe. This is `default_address`, unless nothing listens there and `is_service`
-/// accepts another address with the same port.
+/// Returns the address at which to probe the service. This is normally `default_address`. If that is a
+/// loopback address on which nothing listens, the result is another listening address with the same port for
+/// which `is_service` returns true, if there is one.
 pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool) -> SocketAddr {
     // A container with its own IP address must be reachable at that address.
     if !default_address.ip().is_loopback()

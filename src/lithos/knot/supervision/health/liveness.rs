@@ -24,8 +24,8 @@ use crate::sys::fs::FileTimestamp;
 use crate::sys::listeners::ListenerOwner;
 use crate::sys::path::ConfinedRoot;
 
-/// A wakeup that is later than this means that `lithos_knot` was stalled. Ordinary load causes delays of only
-/// a few milliseconds.
+/// If `lithos_knot` wakes up this much later than scheduled, it is assumed to have been suspended or starved.
+/// Ordinary load causes delays of only a few milliseconds.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// A problem that a liveness check reports.
@@ -179,8 +179,8 @@ impl LivenessChecker {
     }
 }
 
-/// Returns `true` if the socket at `address` may belong to the service. An unknown owner counts, so that a
-/// process whose descriptors are unreadable is not stopped for that.
+/// Returns `true` if the socket at `address` may belong to the service. A socket with an unknown owner is
+/// accepted, so that a service is not stopped merely because its descriptors cannot be read.
 fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(
         listen_address::socket_owner(address, ids),
@@ -188,8 +188,8 @@ fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     )
 }
 
-/// Classifies a connection error as a live service (`Ok(true)`), a failed probe (`Ok(false)`), or an
-/// unrelated error.
+/// Converts a connection error into a probe result. `Ok(true)` means that the service is alive, and
+/// `Ok(false)` means that the probe failed. An error that is unrelated to the service is returned unchanged.
 fn classify_connect_error(e: io::Error) -> io::Result<bool> {
     match e.kind() {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => Ok(false),
@@ -255,8 +255,8 @@ mod tests {
         let mut checker = LivenessChecker::start(check_spec(LivenessProbe::Watchdog), start);
         checker.poll(start + seconds(10));
         checker.poll(start + seconds(20));
-        // A third failure would be fatal, but the checker was stalled for a minute, and the service may have
-        // been too.
+        // A third failed probe would mark the service as unhealthy. This probe must not count, because the
+        // checker was stalled for a minute and the service may have been stalled too.
         let back = start + seconds(90);
         assert_eq!(checker.poll(back), None);
         assert_eq!(checker.deadline(), back + seconds(10));

@@ -75,7 +75,7 @@ impl SdNotifySocket {
     }
 
     /// Reads up to `MAX_MESSAGES_PER_POLL` pending messages. Messages from outside the container are ignored.
-    /// Their senders have no PID in its namespace.
+    /// They are recognized by their sender having no PID in the container's PID namespace.
     #[inline(never)]
     pub fn receive(&self) -> SdNotifyBatch {
         let mut notifications = SdNotifyBatch::default();

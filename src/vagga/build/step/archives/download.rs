@@ -34,7 +34,8 @@ impl BuildStep for Download {
         Ok(())
     }
 
-    /// Symlinks in the destination path are resolved inside the root filesystem.
+    /// Downloads the file into the image. Symlinks in the destination path are resolved inside the root
+    /// filesystem.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let source = b.fetch(std::slice::from_ref(&self.url), self.sha256.as_deref())?;
         let mut from = File::open(&source).with_path("open", &source)?;

@@ -33,7 +33,7 @@ impl BuildStep for Tar {
         Ok(())
     }
 
-    /// All unpacked files are owned by root.
+    /// Unpacks the tar archive into the image. All unpacked files are owned by root.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let options = UnpackOptions {
             subdir: self.subdir.clone(),

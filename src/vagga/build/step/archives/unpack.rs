@@ -12,8 +12,8 @@ use crate::vagga::archive::{
 use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError};
 use crate::vagga::fetch::local_path;
 
-/// Fetches an archive and calls `unpack` on it. If a file cached by an earlier build cannot be unpacked, it
-/// is downloaded again, because it may be corrupt or a server's error page.
+/// Fetches an archive and calls `unpack` on it. If the archive came from the download cache and cannot be
+/// unpacked, it is downloaded again. The cached file may be corrupt or may be a server's error page.
 pub fn fetch_and_unpack<T>(
     b: &mut ImageBuilder,
     (url, sha256): (&String, Option<&str>),

@@ -33,7 +33,7 @@ impl BuildStep for Unzip {
         Ok(())
     }
 
-    /// All unpacked files are owned by root.
+    /// Unpacks the zip archive into the image. All unpacked files are owned by root.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let fail = |e: ArchiveError| unpack::to_failure(&e).with_context(&self.url);
         if has_dot_slash_prefix(&self.subdir) {

@@ -36,8 +36,8 @@ keys! {
 impl BuildStep for Build {
     /// Hashes the source container's steps or, with `content-hash`, the files that are taken from its image.
     ///
-    /// For compatibility with existing hashes, `source` and `path` are normally not hashed. They are hashed
-    /// together with `rules` if there are any, because nothing else distinguishes two selections from the
+    /// For compatibility with existing hashes, `source` and `path` are normally not hashed. If the step has
+    /// `rules`, all three are hashed, because nothing else distinguishes two selections of files from the
     /// same container.
     fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         if self.content_hash {

@@ -68,8 +68,8 @@ pub struct Instruction {
     pub op: DockerfileOperation,
     /// The Dockerfile's escape character, which removes the special meaning of the next character.
     pub escape: char,
-    /// File name and line number, for error messages. Not serialized, because moving an instruction does not
-    /// change it.
+    /// The instruction's file name and line number, for error messages. The location is not serialized,
+    /// because moving an instruction to another line does not change its effect.
     #[serde(skip)]
     pub location: String,
     /// Source text of the instruction, shown as the title of the step.
@@ -114,7 +114,8 @@ impl BuildStep for Instruction {
         result.map_err(|e| e.with_context(&self.location))
     }
 
-    /// `FROM` is at revision 1 because earlier vagga versions dropped the volumes of the base image.
+    /// Returns 1 for `FROM`, which invalidates its older cached layers. Earlier vagga versions dropped the
+    /// volumes of the base image.
     fn revision(&self) -> u32 {
         u32::from(matches!(self.op, DockerfileOperation::From { .. }))
     }

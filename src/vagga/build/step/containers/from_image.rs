@@ -65,7 +65,8 @@ impl BuildStep for FromImage {
         b.refresh_resolver()
     }
 
-    /// Earlier vagga versions dropped the image's entry point (revision 0) and its volumes (revision 1).
+    /// Returns the revision of this step, which invalidates older cached layers. Revision 0 dropped the
+    /// image's entry point, and revision 1 dropped its volumes.
     fn revision(&self) -> u32 {
         2
     }
@@ -150,8 +151,8 @@ impl FromImage {
     }
 }
 
-/// Pulls the image from the first candidate that has it. If all fail, returns the error of the last
-/// candidate, which is the image that the user named.
+/// Tries each image reference in `candidates` and pulls the first one that is available. If all fail, returns
+/// the error of the last candidate, which is the reference that the user wrote.
 fn pull_from_registries(
     b: &mut ImageBuilder,
     candidates: &[RegistryImageRef],
@@ -183,7 +184,7 @@ fn pull_from_registry(
     let (manifest, configuration) = match (registry.resolve(platform), &fallback) {
         (Err(e), Some(fallback)) if registry.is_plain_web_server() => {
             registry = OciRegistryClient::new(proxies, fallback);
-            // If the fallback is not a registry either, report the original error.
+            // If the fallback host is not a registry either, report the error from the original host.
             registry
                 .resolve(platform)
                 .map_err(|other| if registry.is_plain_web_server() { e } else { other })?

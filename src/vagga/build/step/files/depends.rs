@@ -39,7 +39,7 @@ impl BuildStep for Depends {
         Ok(())
     }
 
-    /// Validates the filter. Nothing is copied.
+    /// Only validates the step's file filter. The step copies no files.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let selection = FileSelection::new(&self.filter).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {

@@ -46,8 +46,8 @@ impl BuildStep for Remove {
     }
 }
 
-/// Removes a directory tree, except for mounts inside it. The remainder is removed at the end of the build,
-/// after everything has been unmounted.
+/// Removes a directory tree, except for mounts inside it. The mount points and their parent directories are
+/// removed at the end of the build, after everything has been unmounted.
 pub fn remove_except_mounts(root: &ConfinedRoot, path: &Path) -> Result<(), VaggaError> {
     match root.remove_all(path) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(()),
@@ -55,7 +55,8 @@ pub fn remove_except_mounts(root: &ConfinedRoot, path: &Path) -> Result<(), Vagg
     }
 }
 
-/// Returns true if `dir` is on the image's own mount or does not exist.
+/// Returns true if `dir` is part of the image and not of a directory mounted into it, or if `dir` does not
+/// exist.
 pub fn is_in_image(root: &ConfinedRoot, dir: &Path) -> Result<bool, VaggaError> {
     match root.open_dir(dir) {
         Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).with_path("read", dir),

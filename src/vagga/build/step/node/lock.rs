@@ -26,8 +26,8 @@ pub fn has_local_packages(lock: &Value) -> bool {
     linked || members("dependencies").any(|(_, entry)| is_local(entry.get("version")))
 }
 
-/// Removes every package that is not reachable from the root entry, because npm would still install it.
-/// Version 1 lock files have no root entry and are left unchanged.
+/// Removes every package that is not reachable from the lock file's root entry. npm would otherwise install
+/// these unused packages. Version 1 lock files have no root entry and are left unchanged.
 pub fn prune(lock: &mut Value) {
     let Some(packages) = lock.get_mut("packages").and_then(Value::as_object_mut) else {
         return;

@@ -12,8 +12,8 @@ pub type NpmDependencyGroups = [(bool, &'static str)];
 
 /// Returns the names and version specifiers in one dependency group, sorted bytewise.
 ///
-/// An array yields no entries: `bundledDependencies` is an array of names that must also appear in
-/// `dependencies`.
+/// If the group is a JSON array, the result is empty. The array group `bundledDependencies` holds only names,
+/// which must also appear in `dependencies`.
 pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, String> {
     match package.get(group) {
         None | Some(Value::Null | Value::Array(_) | Value::Bool(_)) => Ok(Vec::new()),

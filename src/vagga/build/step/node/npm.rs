@@ -40,7 +40,8 @@ impl NpmInstallation {
         command
     }
 
-    /// Returns false if [`prepare_for_yarn`] skipped npm because it does not work on this base system.
+    /// Returns whether npm is installed. [`prepare_for_yarn`] does not install npm on base systems where npm
+    /// does not work.
     pub fn is_available(&self) -> bool {
         !self.exe.is_empty()
     }
@@ -61,8 +62,9 @@ pub fn install(b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaErr
     b.run(&command)
 }
 
-/// Restores the build state for a derived container. Node.js is already installed, but the first Node.js step
-/// may have set up the default base system.
+/// Replays a Node.js step for a container that is based on an existing image. Node.js is already in the
+/// image. Only the base system must be restored, because the first Node.js step may have set up the default
+/// one.
 pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     match config(b)?.install_node && b.state.distribution.is_none() {
         true => system::replay(b, repository::DEFAULT_VERSION),

@@ -15,7 +15,8 @@ use crate::vagga::failure::{IoContext, VaggaError};
 /// Path of the staging directory in the container.
 const STAGING_DIR: &str = "/tmp/vagga-node";
 
-/// A handle to the staging directory for npm and Yarn installs, which starts out empty.
+/// A handle to the staging directory, in which npm and Yarn install packages before they are moved into
+/// place. The directory starts out empty.
 pub struct NpmStagingDir(());
 
 impl NpmStagingDir {

@@ -21,8 +21,8 @@ const DEFAULT_VERSION: &str = "1.22.22";
 const DEFAULT_INTEGRITY: &str =
     "sha512-prL3kGtyG7o9Z9Sv8IPfBNrWTDmXB4Qbes8A9rEzt6wkJV8mUvoirjU0Mp3GGAU06Y0XQyA3/2/RQFVuK7MTfg==";
 
-/// Installs this version of Yarn, unless it is already installed or the container has a Yarn that vagga did
-/// not install.
+/// Installs Yarn `version`. Does nothing if that version is already installed, or if the container has a Yarn
+/// that vagga did not install.
 pub fn install(b: &mut ImageBuilder, npm: &NpmInstallation, version: &str) -> Result<(), VaggaError> {
     match installed_version(b) {
         Some(current) if current == version => return Ok(()),

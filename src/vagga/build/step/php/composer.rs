@@ -24,8 +24,8 @@ const DEFAULT_PHP_EXE: &str = "/usr/bin/php";
 /// Parent directories of the per-version PHP configuration directories, on Debian and on Alpine.
 const PHP_CONFIG_ROOTS: [&str; 2] = ["/etc/php", "/etc"];
 
-/// Restores Composer's environment variables for a derived container. Everything else is already in the
-/// image.
+/// Restores Composer's environment variables for a container that is based on an existing image. PHP,
+/// Composer and the packages are already in the image.
 pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let config = config(b)?;
     set_environment(b, &config);

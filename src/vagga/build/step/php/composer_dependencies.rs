@@ -66,8 +66,8 @@ impl BuildStep for ComposerDependencies {
         for key in PROJECT_KEYS {
             hash_json_key(e, key, &project, key);
         }
-        // The label does not match the key. The original vagga has this mistake, and every existing hash
-        // depends on it.
+        // The hash label `require-dev` does not match the JSON key `autoload-dev`. The original vagga has
+        // this mistake, and every existing hash depends on it.
         hash_json_key(e, "require-dev", &project, "autoload-dev");
         self.hash_dev_packages_and_options(e)
     }
@@ -111,9 +111,9 @@ impl ComposerDependencies {
     /// Hashes the inputs that the original vagga ignored: the locked development packages and the install
     /// options.
     ///
-    /// Each input is hashed only if it differs from the default, so that other containers keep their hash.
-    /// `require-dev` in `composer.json` is omitted because it matters only until the first build creates the
-    /// lock file.
+    /// Each input is hashed only if it differs from the default, so that containers with default values keep
+    /// their existing hash. `require-dev` in `composer.json` is omitted because it matters only until the
+    /// first build creates the lock file.
     fn hash_dev_packages_and_options(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
         let lock = self.read_lock_file(e)?;
         let pinned = lock

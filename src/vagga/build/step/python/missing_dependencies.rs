@@ -17,7 +17,8 @@ const MAX_ROUNDS: usize = 20;
 /// Temporary pip constraints file that pins the versions that are already installed.
 const CONSTRAINTS_FILE: &str = "/run/vagga/python-versions";
 
-/// Python script that prints the requirements not satisfied by any package that remains in the image.
+/// Python script that prints the unsatisfied requirements. Packages that are removed after the build do not
+/// count as installed.
 ///
 /// The first argument is the constraints file, to which the script writes the installed versions. The second
 /// lists the distribution packages that are removed after the build. The remaining arguments are the
@@ -134,8 +135,8 @@ fn find_missing(b: &mut ImageBuilder, pip: &PipInstallation, requirements: &[Str
         .collect()
 }
 
-/// Warns about missing or conflicting packages, which would otherwise be noticed only when a program imports
-/// them. `dependencies` is the project's `!PipConfig` setting of that name.
+/// Warns about missing or conflicting Python packages, which would otherwise be noticed only when a program
+/// imports them. `dependencies` is the value of the `dependencies` key in `!PipConfig`.
 pub fn warn_about_broken_requirements(
     b: &mut ImageBuilder,
     pip: &PipInstallation,

@@ -278,8 +278,8 @@ fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-/// Python script that runs pip but exits as soon as pip tries to build a package, which it detects by pip
-/// spawning another interpreter process.
+/// Python script that runs pip but exits as soon as pip tries to build a package from source. The script
+/// detects a build when pip spawns another interpreter process.
 ///
 /// No pip option has this effect: with `--only-binary`, pip falls back to older versions.
 const PIP_WITHOUT_BUILDS_SCRIPT: &str = "import os, runpy, subprocess, sys\n\

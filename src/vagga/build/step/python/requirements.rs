@@ -29,7 +29,8 @@ pub struct PipRequirements {
     pub raw_lines: Vec<String>,
     /// The significant lines, with comments removed and continuation lines joined.
     pub lines: Vec<String>,
-    /// Warnings (`FILE, line N: …`) about file references in positions where pip ignores them.
+    /// Warnings about references to other files that pip ignores because of their position in a line. The
+    /// format is `FILE, line N: …`.
     pub warnings: Vec<String>,
     /// The files that are being read, outermost first. Used to detect cycles while still allowing a file to
     /// be included twice.
@@ -89,8 +90,8 @@ impl PipRequirements {
                 self.lines.push(add_line.text.clone());
             }
         }
-        // pip silently ignores these references. The author intended them to apply, so warn and hash the
-        // files that exist.
+        // pip silently ignores these file references, although the author of the requirements file meant them
+        // to apply. Warn about them, and hash the referenced files that exist.
         let ignored = add_line
             .referenced_files()
             .into_iter()
@@ -172,8 +173,8 @@ fn logical_lines(text: &str) -> Vec<RequirementLine<'_>> {
                 .extend(Some(trimmed).filter(|w| !w.is_empty() && !w.starts_with('#')));
             match is_continued {
                 true => line.text.push_str(content.trim_matches('\\')),
-                // A comment line after a continuation is still a comment, so insert the space that `#`
-                // requires.
+                // A comment line that follows a line continuation is still a comment. Insert a space, because
+                // `#` starts a comment only after whitespace.
                 false if is_comment => line.text.extend([" ", content]),
                 false => line.text.push_str(content),
             }

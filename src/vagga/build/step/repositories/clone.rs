@@ -10,11 +10,13 @@ use super::git_command::GitRunner;
 use crate::sys::fs::{lock_waiting, replace, FileLock};
 use crate::vagga::failure::{IoContext, VaggaError};
 
-/// Ref that tracks the remote's `REMOTE_HEAD_REF`. The clone's own `REMOTE_HEAD_REF` is not updated by a fetch.
+/// The ref in the cached clone that tracks the remote's `HEAD`. A separate ref is needed because a fetch does
+/// not update the clone's own `HEAD`.
 const REMOTE_HEAD_REF: &str = "refs/vagga/HEAD";
 /// Git attributes that make `git archive` produce the same files as a checkout.
 const EXPORT_ATTRIBUTES: &str = "* -export-ignore -export-subst\n";
-/// Configuration keys that describe a clone's storage format. They are the only keys that are preserved.
+/// Git configuration keys that describe a clone's storage format. Only these keys are preserved when the
+/// clone's configuration is reset.
 const FORMAT_KEYS: [&str; 2] = ["objectformat", "refstorage"];
 
 /// Creates or updates the clone in `dir` and resolves the requested commit. A full commit ID that is already
@@ -115,7 +117,7 @@ fn create_clone(program: &GitRunner, dir: &Path, clone: &Path) -> Result<(), Vag
             &target,
         ],
     )?;
-    // Ignore a failure, because an empty repository has no `REMOTE_HEAD_REF`.
+    // Ignore a failure, because `HEAD` does not point to a commit in an empty repository.
     program.try_output(&temp_dir, &["update-ref", REMOTE_HEAD_REF, "HEAD"])?;
     let info = temp_dir.join("info");
     fs::create_dir_all(&info).with_path("create", &info)?;

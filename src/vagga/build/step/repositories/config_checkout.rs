@@ -48,7 +48,8 @@ pub fn ensure_checkout(
         &commit,
         &ConfinedRoot::open(&new_checkout).with_path("open", &new_checkout)?,
     )?;
-    // If the process is killed between the removal and the rename, the next build fetches again.
+    // It is safe if the process is killed between the removal and the rename, because the next build fetches
+    // the repository again.
     remove(&dir)?;
     fs::rename(&new_checkout, &dir).with_path("rename", &new_checkout)?;
     Ok(dir)

@@ -12,9 +12,10 @@ use crate::vagga::storage::ProjectStorage;
 /// Name of the cache directory that is used when the regular cache is tracked by Git.
 const FALLBACK_CACHE_DIR: &str = ".cache.own";
 
-/// Returns true if an image is tracked by Git.
+/// Returns true if the image in `dir` is tracked by Git.
 ///
-/// Git does not preserve the sticky bit of `/tmp`, so most images can be ruled out without running Git.
+/// Git does not preserve the sticky bit, so an image whose `/tmp` has that bit did not come from a checkout.
+/// This rules out most images without running Git.
 pub fn is_tracked_image(dir: &Path) -> bool {
     let sticky = |m: fs::Metadata| m.is_dir() && m.mode() & 0o1000 != 0;
     !fs::symlink_metadata(dir.join("root/tmp")).is_ok_and(sticky) && is_tracked(dir)
@@ -46,8 +47,8 @@ pub fn is_tracked(dir: &Path) -> bool {
     git.output().is_ok_and(|listed| !listed.stdout.is_empty())
 }
 
-/// Returns a copy of `storage` whose cache is not tracked by Git. Files in a tracked cache would be trusted
-/// in place of downloads that have no checksum.
+/// Returns a copy of `storage` whose cache directory is not tracked by Git. A repository could otherwise
+/// supply cache files, and vagga would trust them in place of downloads that have no checksum.
 pub fn with_untracked_cache(storage: &ProjectStorage) -> Result<ProjectStorage, VaggaError> {
     let mut checked = storage.clone();
     checked.create_shared_cache();

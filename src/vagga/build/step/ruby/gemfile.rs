@@ -13,8 +13,8 @@ pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the path and contents of the Gemfile, followed by each existing file that it references.
 ///
-/// References are `eval_gemfile "…"` and the `*.gemspec` files of `gemspec` and of gems with a `path`, which
-/// declare the dependencies of those gems.
+/// A Gemfile references other files through `eval_gemfile "…"`, through `gemspec`, and through gems with a
+/// `path`. The last two refer to `*.gemspec` files, which declare the dependencies of those gems.
 pub fn read_gemfiles(project: &ConfinedRoot, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;

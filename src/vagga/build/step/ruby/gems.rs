@@ -101,8 +101,8 @@ pub fn rubygems_version(b: &mut ImageBuilder, gem: &str) -> Result<String, Vagga
     Ok(String::from_utf8_lossy(&text).trim().to_string())
 }
 
-/// Installs Bundler if it is missing: from the distribution, or as a gem if the container provides its own
-/// Ruby. Bundler stays in the image because the binstubs that it generates load it.
+/// Installs Bundler if it is missing. Uses the distribution's package, or the gem if the container provides
+/// its own Ruby. Bundler stays in the image because its generated wrapper scripts (binstubs) load it.
 pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     if guest::find_program(&b.root, Path::new("bundle"), &path).is_ok() {

@@ -14,7 +14,8 @@ fn long_scripts_are_truncated_to_one_line() {
     assert_eq!(Step::UbuntuUniverse.describe(), "!UbuntuUniverse");
 }
 
-/// The fixture lists every step, first with only its required keys and then with all keys.
+/// Compares the JSON form of the steps with a fixture. The fixture lists every step twice: first with only
+/// its required keys, and then with all keys.
 #[test]
 fn step_json_serialization_is_stable() {
     let config: ProjectConfig = load_text("steps.yaml", include_str!("steps.yaml"), &CONFIG).unwrap();

@@ -104,7 +104,8 @@ pub fn mount_operations(
     ));
     let mut ordered: Vec<_> = volumes.iter().collect();
     if !sources.image_volumes.is_empty() {
-        // Configured volumes go on top, because a `VOLUME` may name the same directory through a symbolic link.
+        // Mount the configured volumes after the image's volumes, so that they end up on top. An image's
+        // `VOLUME` may name the same directory through a symbolic link.
         ordered.sort_by_key(|(path, _)| {
             command_volumes.contains_key(*path) || container.volumes.contains_key(*path)
         });
@@ -142,8 +143,9 @@ pub fn mount_operations(
     Ok(ops)
 }
 
-/// Returns the operations that mount `~/.cache` if `path` is the tmpfs of the fallback home directory.
-/// Returns none if the configuration already puts something at that location.
+/// Returns the operations that mount the persistent `~/.cache` inside the volume at `path`. The list is empty
+/// unless that volume is the tmpfs used as the fallback home directory. It is also empty if the configuration
+/// already puts something at the cache's location.
 fn home_cache(
     path: &Path,
     volumes: &BTreeMap<PathBuf, VolumeConfig>,
@@ -389,8 +391,8 @@ fn bind_source(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource,
         dir: dir.into(),
         path: path.into(),
     };
-    // Resolve `/vagga/root/work` to the project too. Binding it through the root would leave out the mounts
-    // inside it.
+    // Resolve `/vagga/root/work` to the project directory too. A bind mount through the container's root
+    // would leave out the mounts inside the project.
     let in_project = [PROJECT_MOUNT_POINT, "/vagga/root/work"].map(|dir| path.strip_prefix(dir));
     if let Some(rest) = in_project.into_iter().find_map(Result::ok) {
         return Ok(beneath(sources.project, rest));

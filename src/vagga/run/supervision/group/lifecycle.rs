@@ -201,9 +201,9 @@ impl GroupStateMachine {
         self.members.get(child).is_some_and(|m| m.rules.job)
     }
 
-    /// Returns a message for each service that keeps the successful exit of `child` from counting as success
-    /// for the group. These are services that never started, and dependents of `child` that were still
-    /// running.
+    /// Returns a message for each service that was unfinished when the service `child` exited successfully. A
+    /// service is unfinished if it never started, or if it depends on `child` and was still running. Any such
+    /// service prevents the group from succeeding.
     fn report_unfinished_services(&self, child: usize) -> Vec<ServiceGroupAction> {
         let exited_name = self.name(child);
         let mut unfinished = Vec::new();

@@ -3,8 +3,8 @@
 //!
 //! | Event | Single command | Service group |
 //! |---|---|---|
-//! | `INT`, `QUIT`, `TERM_VARIABLE` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
-//! | `HUP`, `USR1`, `USR2` | sends `TERM_VARIABLE`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
+//! | `INT`, `QUIT`, `TERM` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
+//! | `HUP`, `USR1`, `USR2` | sends `TERM`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
 //! | `TSTP`, `TTIN`, `TTOU` | sends `TSTP` to the children, then suspends vagga | same |
 //! | `CONT` | resumes the children and returns the terminal to its previous owner | same |
 //! | child suspended by `TTIN` or `TTOU` | the child gets the terminal if vagga is in the foreground; otherwise vagga is suspended | same, but the child waits while another service owns the terminal |
@@ -87,11 +87,11 @@ pub enum ServiceGroupAction {
     GiveTerminal(usize),
     /// Make vagga's process group the terminal's foreground group again.
     TakeTerminal,
-    /// Suspend vagga with this signal. The flag selects vagga's whole process group (`true`) or only this
-    /// process.
+    /// Suspend vagga with this signal. If the boolean is `true`, vagga's whole process group is suspended,
+    /// and otherwise only this process.
     ///
-    /// If the signal has no effect because nothing could resume vagga, the caller must report a `SIGCONT`
-    /// event.
+    /// The kernel ignores the signal if no process could resume vagga. In that case, the caller must report a
+    /// `SIGCONT` event.
     SuspendSelf(i32, bool),
     /// Print a status message about a service.
     Note {
@@ -198,8 +198,9 @@ impl GroupStateMachine {
         }
     }
 
-    /// Starts the shutdown because vagga has to exit. On SIGHUP, the terminal's owner receives SIGHUP as it
-    /// would from the kernel, because shells ignore SIGTERM.
+    /// Starts the shutdown because vagga has to exit. If the cause is SIGHUP, the service that owns the
+    /// terminal receives SIGHUP, as it would from the kernel. SIGTERM is not enough, because shells ignore
+    /// it.
     fn on_terminate(&mut self, signal: i32, now: Instant) -> Vec<ServiceGroupAction> {
         let hangup_target = self.terminal_owner.filter(|_| signal == libc::SIGHUP);
         let initial_signal = hangup_target.map_or(libc::SIGTERM, |_| signal);
@@ -256,7 +257,7 @@ impl GroupStateMachine {
         }
         let single = self.policy == SupervisionPolicy::Single;
         if !single && !wants_terminal && self.terminal_owner != Some(child) {
-            // A single service was suspended deliberately, so the rest of the group keeps running.
+            // Someone deliberately suspended only this service, so the rest of the group keeps running.
             return Vec::new();
         }
         self.suspended_at = Some(now);

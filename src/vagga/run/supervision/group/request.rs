@@ -86,8 +86,8 @@ impl GroupStateMachine {
         })
     }
 
-    /// Marks all waiting services as exited if no other service is left, because their dependencies can never
-    /// become ready.
+    /// If all remaining services are waiting for dependencies, marks them as exited. Their dependencies can
+    /// never become ready.
     pub(super) fn cancel_blocked_services(&mut self) {
         let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecycleState::Waiting;
         if self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {

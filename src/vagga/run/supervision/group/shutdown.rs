@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::{GroupStateMachine, ServiceGroupAction, SupervisionPolicy, DEFAULT_GRACE_PERIOD};
 
-/// Time added to the grace period before a whole container is killed. It lets the container's init process
-/// kill the command and then give the remaining processes their own grace period.
+/// Time added to the grace period before a whole container is killed. During this time, the container's init
+/// process can kill the command and then give the remaining processes their own grace period.
 pub(super) const KILL_MARGIN: Duration = Duration::from_secs(1);
 
 /// The next escalation step of a shutdown, and the time at which it is due.
@@ -18,11 +18,11 @@ pub struct ShutdownTimer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ShutdownEscalationStep {
-    /// Send SIGTERM. The previous signal was one that many programs treat as a key press rather than a
-    /// request to exit.
+    /// Send SIGTERM. This step follows a terminal signal such as SIGINT, which many programs treat as a key
+    /// press and not as a request to exit.
     Terminate,
     Kill,
-    /// Also kill all remaining processes in the containers.
+    /// Kill all remaining processes in the containers, not only the commands.
     KillAll,
 }
 
@@ -59,7 +59,8 @@ impl GroupStateMachine {
     pub(super) fn begin_shutdown(&mut self, exit_code: u8, signal: i32, now: Instant) {
         let timer = ShutdownTimer::after(signal, now, self.grace());
         match self.shutdown_timer {
-            // SIGTERM arrived before the timer would have sent it, so the next step is SIGKILL.
+            // The services received SIGTERM before the shutdown timer would have sent it, so the timer's next
+            // step is SIGKILL.
             Some(ShutdownTimer {
                 next: ShutdownEscalationStep::Terminate,
                 ..

@@ -16,8 +16,8 @@ use super::outcome::{
     SchedulerRunOutcome,
 };
 
-/// The number of instructions allowed per millisecond of the time limit. A typical host is faster, so this
-/// deterministic limit is reached before the timeout.
+/// The number of WebAssembly instructions that a module may execute per millisecond of its time limit. A
+/// typical host runs faster than this, so a module reaches this deterministic limit before the timeout.
 const FUEL_PER_MS: u64 = 200_000;
 /// The maximum number of elements in a module's tables, which hold the targets of indirect calls.
 const MAX_TABLE_ELEMENTS: usize = 1 << 20;

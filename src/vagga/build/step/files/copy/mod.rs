@@ -90,7 +90,8 @@ impl BuildStep for Copy {
         Ok(())
     }
 
-    /// Earlier vagga versions reset preserved timestamps that were later than `source-date-epoch`.
+    /// Returns the revision of this step, which invalidates older cached layers. Earlier vagga versions did
+    /// not preserve timestamps that were later than `source-date-epoch`.
     fn revision(&self) -> u32 {
         u32::from(self.preserve_times)
     }
