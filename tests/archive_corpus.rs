@@ -8,8 +8,10 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use orchestration::sys::path::ConfinedRoot;
-use orchestration::vagga::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, UnpackOptions};
+use orchestration::sys::path::ConfinedRootDir;
+use orchestration::vagga::archive::{
+    decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions,
+};
 use orchestration::vagga::build::alpine::apk::ApkPackageFile;
 use orchestration::vagga::build::alpine::index;
 use orchestration::vagga::build::alpine::keys::ApkKeyring;
@@ -30,7 +32,7 @@ fn for_each_corpus_file(target: &str, mut replay: impl FnMut(&Path)) {
 }
 
 /// Calls `unpack` with a temporary root directory and asserts that nothing was written outside the root.
-fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRoot)) {
+fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRootDir)) {
     // Include the corpus name in the name of the temporary directory. Different corpora have files with the
     // same name, and their tests run in parallel.
     let name = name
@@ -43,7 +45,7 @@ fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRoot)) {
     let dir = std::env::temp_dir().join(format!("archive-corpus-{}-{name}", std::process::id()));
     fs::create_dir_all(dir.join("root")).unwrap();
     fs::write(dir.join("secret"), "secret").unwrap();
-    unpack(&ConfinedRoot::open(dir.join("root")).unwrap());
+    unpack(&ConfinedRootDir::open(dir.join("root")).unwrap());
     assert_eq!(fs::read(dir.join("secret")).unwrap(), b"secret", "{name}");
     assert_eq!(fs::metadata(dir.join("secret")).unwrap().nlink(), 1, "{name}");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "{name}");
@@ -54,7 +56,7 @@ fn with_confined_root(name: &Path, unpack: impl FnOnce(&ConfinedRoot)) {
 fn replays_tar_corpus() {
     for_each_corpus_file("archive_tar", |path| {
         with_confined_root(path, |root| {
-            let options = UnpackOptions::default();
+            let options = ArchiveUnpackOptions::default();
             let writer = ArchiveEntryWriter::new(root, Path::new("/opt"), &options).unwrap();
             if let Ok(stream) = decompress(File::open(path).unwrap()) {
                 let _ = unpack_tar(stream.take(MAX_UNPACKED_BYTES), writer);
@@ -67,7 +69,7 @@ fn replays_tar_corpus() {
 fn replays_zip_corpus() {
     for_each_corpus_file("archive_zip", |path| {
         with_confined_root(path, |root| {
-            let options = UnpackOptions::default();
+            let options = ArchiveUnpackOptions::default();
             let writer = ArchiveEntryWriter::new(root, Path::new("/opt"), &options).unwrap();
             let _ = unpack_zip(File::open(path).unwrap(), writer);
         });

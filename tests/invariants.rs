@@ -86,7 +86,7 @@ fn terminal_output_goes_through_sanitizer() {
 
 /// Source files that may build a host path by appending to the path of the project directory. This is unsafe
 /// in general, because a symlink in the project could point anywhere. Build steps must instead read files
-/// with `VaggaProject::read` or through a `ConfinedRoot`.
+/// with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
         "vagga/build/alpine/system.rs",

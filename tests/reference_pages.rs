@@ -14,19 +14,19 @@ use std::fs;
 use std::path::Path;
 
 use orchestration::config::reference::{key_rows, tag_rows, TABLE_HEADER};
-use orchestration::config::{KeySchema, ValueSchema, YamlTagSchema};
+use orchestration::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
 /// The configuration keys of one table in the reference manual, preceded by a prefix that is printed before
 /// each key name.
-type KeyTable = (&'static str, &'static [KeySchema]);
+type KeyTable = (&'static str, &'static [ConfigKeySchema]);
 
 struct ReferencePage {
     name: &'static str,
     /// The schemas of the configuration values that are selected by a YAML tag, such as `!Tar`, and that this
     /// manual page documents.
-    tagged: &'static [ValueSchema],
+    tagged: &'static [ConfigValueSchema],
     /// Looks up a table by the name that is used in a `<!-- keys: … -->` marker.
     keys: fn(&str) -> Option<KeyTable>,
 }
@@ -38,21 +38,22 @@ fn pages() -> impl Iterator<Item = &'static ReferencePage> {
 mod vagga {
     use super::{KeyTable, ReferencePage};
     use orchestration::config::keys::{split, HasConfigSchema};
-    use orchestration::vagga::config::command::{CapsuleInfo, CommonCommandOptions};
+    use orchestration::vagga::config::command::{CapsuleCommandConfig, CommonCommandOptions};
     use orchestration::vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
     use orchestration::vagga::config::{
-        CommandInfo, ContainerConfig, ProjectConfig, Step, SuperviseInfo, VolumeConfig,
+        ContainerCommandConfig, ProjectConfig, ServiceGroupConfig, SetupStep, VaggaContainerConfig,
+        VaggaVolumeConfig,
     };
 
     pub const PAGES: &[ReferencePage] = &[
         ReferencePage {
             name: "build-steps.md",
-            tagged: &[Step::KIND],
+            tagged: &[SetupStep::KIND],
             keys,
         },
         ReferencePage {
             name: "vagga-yaml.md",
-            tagged: &[VolumeConfig::KIND],
+            tagged: &[VaggaVolumeConfig::KIND],
             keys,
         },
         ReferencePage {
@@ -64,15 +65,15 @@ mod vagga {
 
     /// Returns the configuration keys that the manual lists in the table called `name`.
     fn keys(name: &str) -> Option<KeyTable> {
-        let process = split(CommandInfo::KEYS, "after");
+        let process = split(ContainerCommandConfig::KEYS, "after");
         let keys = match name {
             "file" => ProjectConfig::KEYS,
-            "container" => ContainerConfig::KEYS,
+            "container" => VaggaContainerConfig::KEYS,
             "every-command" => CommonCommandOptions::KEYS,
             "command" => process.0,
             "child" => process.1,
-            "supervise" => SuperviseInfo::KEYS,
-            "capsule" => CapsuleInfo::KEYS,
+            "supervise" => ServiceGroupConfig::KEYS,
+            "capsule" => CapsuleCommandConfig::KEYS,
             "settings" => KEY_GROUPS.0,
             "own" => KEY_GROUPS.1,
             "sites" => USER_ONLY_KEYS,
@@ -87,8 +88,8 @@ mod lithos {
     use orchestration::config::keys::HasConfigSchema;
     use orchestration::config::reference::dashed;
     use orchestration::lithos::config::{
-        IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosVolumeConfig, MasterConfig, ProcessEntry,
-        SandboxConfig, TcpPortConfig, TemplateVariableType,
+        IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig, LithosVolumeConfig,
+        ProcessesFileEntry, SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
 
     pub const PAGES: &[ReferencePage] = &[ReferencePage {
@@ -102,9 +103,9 @@ mod lithos {
     fn keys(name: &str) -> Option<KeyTable> {
         let (name, part) = name.split_once(':').unwrap_or((name, ""));
         let (prefix, keys) = match name {
-            "master" => ("", MasterConfig::KEYS),
+            "master" => ("", LithosMasterConfig::KEYS),
             "sandbox" => ("", SandboxConfig::KEYS),
-            "processes" => ("", ProcessEntry::KEYS),
+            "processes" => ("", ProcessesFileEntry::KEYS),
             "container" => ("", LithosContainerConfig::KEYS),
             "id-map" => ("uid-map: ", IdMappingConfig::KEYS),
             "io-rates" => ("max-io: PATH: ", IoRateLimits::KEYS),
@@ -122,7 +123,7 @@ mod lithos {
 
 fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> {
     page.tagged.iter().flat_map(|kind| match kind {
-        ValueSchema::Tagged { variants, .. } => *variants,
+        ConfigValueSchema::Tagged { variants, .. } => *variants,
         _ => &[],
     })
 }

@@ -6,10 +6,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::schedule::Schedule;
+use orchestration::verwalter::schedule::ClusterSchedule;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Ok(schedule) = Schedule::read(bytes) {
-        assert_eq!(Schedule::read(schedule.to_json().as_bytes()), Ok(schedule));
+    if let Ok(schedule) = ClusterSchedule::read(bytes) {
+        assert_eq!(ClusterSchedule::read(schedule.to_json().as_bytes()), Ok(schedule));
     }
 });

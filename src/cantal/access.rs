@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::scan::ProcessSnapshot;
-use super::state::AgentState;
+use super::state::MonitoringAgentState;
 use crate::cluster::{auth, ClockReading};
 use crate::http::HttpRequest;
 
@@ -21,7 +21,7 @@ impl ProcessListAccess {
     /// authenticate with that key is restricted. Local clients get full access, because they can read `/proc`
     /// anyway.
     pub fn for_request(
-        state: &AgentState,
+        state: &MonitoringAgentState,
         request: &HttpRequest,
         is_local: impl Fn() -> bool,
         now: ClockReading,

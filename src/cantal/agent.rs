@@ -13,23 +13,23 @@ use super::carbon::CarbonExporter;
 use super::events::MonitoringEvent;
 use super::fan_out::QueryFanOut;
 use super::flags::CantalAgentOptions;
-use super::gossip::{GossipIdentity, GossipProtocol, MAX_PACKET_BYTES};
+use super::gossip::{GossipNodeIdentity, GossipProtocolState, MAX_PACKET_BYTES};
 use super::graphql::{CantalGraphqlResolver, SCHEMA};
 use super::history::{self, MetricHistory};
 use super::host::{advertised_addresses, host_name, raise_fd_limit};
-use super::rate_limited_log::RateLimitedLog;
+use super::rate_limited_log::LogRateLimiter;
 use super::scan::MetricScanner;
-use super::state::AgentState;
-use super::storage::AgentStorage;
+use super::state::MonitoringAgentState;
+use super::storage::MonitoringAgentStorage;
 use crate::cli::units;
 use crate::cluster::{
-    AuthChallenges, ClockReading, ClusterKeyring, DualClock, MachineId, MACHINE_ID, MAC_LEN,
+    AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock, MACHINE_ID, MAC_LEN,
 };
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::signals::SignalPipe;
 use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use crate::http::{self, HttpLimits, HttpServer};
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use crate::sys::{hostnames, memory, monotonic, random};
 
 /// Poller token of the gossip UDP socket.
@@ -60,7 +60,7 @@ const WARMUP_SCANS: u64 = 5;
 /// The monitoring daemon, which owns the sockets, the poller and the agent's state.
 pub struct MonitoringAgent {
     options: CantalAgentOptions,
-    clock: DualClock,
+    clock: WallAndMonotonicClock,
     poller: EpollPoller,
     server: HttpServer,
     fan_out: QueryFanOut,
@@ -70,9 +70,9 @@ pub struct MonitoringAgent {
     /// POST requests that are waiting to be handled, one per loop iteration.
     queued_requests: VecDeque<(http::HttpConnectionId, http::HttpRequest)>,
     socket: Option<UdpSocket>,
-    state: AgentState,
+    state: MonitoringAgentState,
     journal: DaemonLogger,
-    log: RateLimitedLog,
+    log: LogRateLimiter,
     /// Start time of the most recent scan.
     last_scan: ClockReading,
     next_scan: u64,
@@ -105,7 +105,7 @@ impl MonitoringAgent {
         if options.bind_localhost && host != local.ip() && !host.is_unspecified() {
             server.listen(local).map_err(listen_error(local))?;
         }
-        let mut clock = DualClock::default();
+        let mut clock = WallAndMonotonicClock::default();
         let now = clock.read();
         let host = host_name();
         let name = options.names.last().unwrap_or(&host).clone();
@@ -113,14 +113,14 @@ impl MonitoringAgent {
         all_names.extend(options.names.iter().cloned());
         let carbon = CarbonExporter::new(options.cluster.as_deref(), &host, &poller, FIRST_CARBON_TOKEN);
         let mut agent = MonitoringAgent {
-            state: AgentState {
+            state: MonitoringAgentState {
                 carbon,
                 names: [host, name],
                 allowed_host_names: all_names,
                 started: now.monotonic,
                 gossip: None,
                 keys: ClusterKeyring::load(options.key_file.as_deref())?,
-                challenges: AuthChallenges::new().map_err(|e| {
+                challenges: AuthChallengeIssuer::new().map_err(|e| {
                     format!(
                         "the agent cannot start: cannot get random numbers from the kernel: {e}; \
                          check that no seccomp filter blocks getrandom(2)"
@@ -128,7 +128,7 @@ impl MonitoringAgent {
                 })?,
                 scan: MetricScanner::new(Path::new("/"), raise_fd_limit() / 3)
                     .map_err(|e| format!("cannot read /proc: {e}"))?,
-                history: MetricHistory::new(history::HistoryLimits {
+                history: MetricHistory::new(history::MetricHistoryLimits {
                     max_age_ms: options.history,
                     max_series: MAX_SERIES,
                     max_bytes: MAX_HISTORY_BYTES,
@@ -149,7 +149,7 @@ impl MonitoringAgent {
             server,
             socket: None,
             journal: DaemonLogger::stderr("info", true),
-            log: RateLimitedLog::default(),
+            log: LogRateLimiter::default(),
             last_scan: now,
             next_scan: now.monotonic,
             next_refresh: now.monotonic + REFRESH_INTERVAL_MS,
@@ -169,7 +169,8 @@ impl MonitoringAgent {
         let Some(dir) = &self.options.storage else {
             return;
         };
-        let (storage, warnings) = AgentStorage::open(dir, STORAGE_TOKEN, &mut self.state.history, now);
+        let (storage, warnings) =
+            MonitoringAgentStorage::open(dir, STORAGE_TOKEN, &mut self.state.history, now);
         if let Some(gossip) = &mut self.state.gossip {
             gossip.restore(storage.loaded_peers(), now);
         }
@@ -198,18 +199,18 @@ impl MonitoringAgent {
         };
         let socket = UdpSocket::bind(self.options.address)?;
         socket.set_nonblocking(true)?;
-        self.poller.add(&socket, GOSSIP_TOKEN, PollInterest::Read)?;
+        self.poller.add(&socket, GOSSIP_TOKEN, EpollInterest::Read)?;
         self.socket = Some(socket);
         let [host, name] = self.state.names.clone();
         let addresses = advertised_addresses(self.options.address);
-        let identity = GossipIdentity {
+        let identity = GossipNodeIdentity {
             id,
             cluster,
             host,
             name,
             addresses,
         };
-        let mut gossip = GossipProtocol::new(identity, u64::from_ne_bytes(random::bytes()?), now)
+        let mut gossip = GossipProtocolState::new(identity, u64::from_ne_bytes(random::bytes()?), now)
             .with_networks(self.options.networks.clone());
         self.options
             .join
@@ -229,7 +230,7 @@ impl MonitoringAgent {
                  files and memory"
             )
         })?;
-        let added = self.poller.add(signals.fd(), SIGNAL_TOKEN, PollInterest::Read);
+        let added = self.poller.add(signals.fd(), SIGNAL_TOKEN, EpollInterest::Read);
         added.map_err(|e| {
             format!(
                 "the agent cannot start: cannot watch for signals: {e}; check free memory and the sysctl \
@@ -240,12 +241,15 @@ impl MonitoringAgent {
             let deadlines = [
                 Some(self.next_scan),
                 Some(self.next_refresh),
-                self.state.gossip.as_ref().map(GossipProtocol::deadline),
+                self.state.gossip.as_ref().map(GossipProtocolState::deadline),
                 self.server.deadline(),
                 (!self.queued_requests.is_empty()).then_some(0),
                 self.state.carbon.deadline(),
                 self.fan_out.deadline(),
-                self.state.storage.as_ref().and_then(AgentStorage::deadline),
+                self.state
+                    .storage
+                    .as_ref()
+                    .and_then(MonitoringAgentStorage::deadline),
             ];
             let deadline = deadlines.into_iter().flatten().min();
             self.poller.wait(&mut events, deadline).map_err(|e| {
@@ -286,7 +290,7 @@ impl MonitoringAgent {
             }
             let history = &self.state.history;
             let gossip = self.state.gossip.as_ref();
-            let peers = || gossip.map(GossipProtocol::saved_peers).unwrap_or_default();
+            let peers = || gossip.map(GossipProtocolState::saved_peers).unwrap_or_default();
             let storage = self.state.storage.as_mut();
             if let Some(line) =
                 storage.and_then(|storage| storage.tick(&self.poller, &events, history, peers, now))
@@ -364,7 +368,7 @@ impl MonitoringAgent {
             .state
             .gossip
             .as_ref()
-            .map(GossipProtocol::saved_peers)
+            .map(GossipProtocolState::saved_peers)
             .unwrap_or_default();
         if let Some(line) = storage.and_then(|storage| storage.finish(&self.state.history, peers, now)) {
             self.journal.warn(&line);
@@ -516,7 +520,7 @@ impl MonitoringAgent {
 
     /// Sends the queued gossip packets and logs the queued gossip warnings.
     fn flush_gossip(&mut self) {
-        let output = self.state.gossip.as_mut().map(GossipProtocol::take_output);
+        let output = self.state.gossip.as_mut().map(GossipProtocolState::take_output);
         let (packets, warnings) = output.unwrap_or_default();
         for mut packet in packets {
             self.state.keys.append_mac(MAC_PURPOSE, &mut packet.bytes);

@@ -10,15 +10,18 @@ use serde_json::{json, Value as Json};
 use super::access::ProcessListAccess;
 use super::alerts::MonitoringAlert;
 use super::cbor;
-use super::fan_out::{FanOutResponseFormat, FanOutTarget};
-use super::gossip::{GossipPeerView, GossipProtocol};
+use super::fan_out::{FanOutResponseFormat, FanOutTargetNode};
+use super::gossip::{GossipPeerView, GossipProtocolState};
 use super::graphql::{CantalGraphqlResolver, SCHEMA};
 use super::page::serve_web_ui;
 use super::prometheus::{self, ExpositionFormat};
-use super::query::{latest_value, list_metrics, LatestState, LatestValue, QueryBudget, QueryRule};
+use super::query::{
+    latest_value, list_metrics, LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget,
+    ParsedMetricQuery,
+};
 use super::routes::{CantalEndpoint, ROUTES};
 use super::scan::{ExitedProcessUsage, ProcessSnapshot};
-use super::state::AgentState;
+use super::state::MonitoringAgentState;
 use super::storage::HistorySaveStats;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{protect, HttpRequest, HttpResponse};
@@ -72,7 +75,7 @@ struct AgentStatusResponse<'a> {
     version: &'a str,
 }
 
-impl AgentState {
+impl MonitoringAgentState {
     /// Routes and handles an API request. `is_local` returns true if the client runs on this node.
     pub fn handle_request(
         &mut self,
@@ -160,7 +163,7 @@ impl AgentState {
     }
 
     /// Returns the live peers to which a query can be forwarded.
-    pub fn fan_out_targets(&self, now: ClockReading) -> Vec<FanOutTarget> {
+    pub fn fan_out_targets(&self, now: ClockReading) -> Vec<FanOutTargetNode> {
         let peers = self
             .gossip
             .iter()
@@ -168,7 +171,7 @@ impl AgentState {
             .filter(|peer| peer.is_alive);
         let to_target = |peer: GossipPeerView<'_>| {
             let (id, name, address) = (peer.id.to_string(), peer.name.to_string(), peer.primary_addr?);
-            Some(FanOutTarget { id, name, address })
+            Some(FanOutTargetNode { id, name, address })
         };
         peers.filter_map(to_target).collect()
     }
@@ -176,7 +179,7 @@ impl AgentState {
     /// Lists the live peers in the response format of cantal 0.5.
     fn remote_peers_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
         let to_json =
-            |node: FanOutTarget| json!({"id": node.id, "current_addr": node.address, "connected": true});
+            |node: FanOutTargetNode| json!({"id": node.id, "current_addr": node.address, "connected": true});
         let peers: Vec<Json> = self.fan_out_targets(now).into_iter().map(to_json).collect();
         HttpResponse::formatted(
             &json!({"enabled": self.gossip.is_some(), "peers": peers}),
@@ -211,7 +214,7 @@ impl AgentState {
             .gossip
             .as_ref()
             .map_or((0, 0), |gossip| gossip.peer_counts(now));
-        let identity = self.gossip.as_ref().map(GossipProtocol::identity);
+        let identity = self.gossip.as_ref().map(GossipProtocolState::identity);
         let usage = self.usage.report(now.wall);
         let (applications, rejected) = self.scan.application_stats();
         let status = AgentStatusResponse {
@@ -228,7 +231,7 @@ impl AgentState {
             networks: self
                 .gossip
                 .iter()
-                .flat_map(GossipProtocol::networks)
+                .flat_map(GossipProtocolState::networks)
                 .map(ToString::to_string)
                 .collect(),
             num_peers,
@@ -276,8 +279,8 @@ impl AgentState {
     fn metrics_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
         #[derive(Serialize)]
         struct PeerListResponse {
-            metrics: Vec<LatestValue>,
-            states: Vec<LatestState>,
+            metrics: Vec<LatestSeriesValue>,
+            states: Vec<LatestStateMetricValue>,
         }
         let times: Vec<u64> = self
             .history
@@ -285,14 +288,14 @@ impl AgentState {
             .map(|at| now.signed_to_wall_time(at))
             .collect();
         let history = &self.history;
-        let metrics: Vec<LatestValue> = history
+        let metrics: Vec<LatestSeriesValue> = history
             .series()
             .filter_map(|view| latest_value(&view, &times))
             .collect();
         let states = history
             .states()
-            .map(|(key, state)| LatestState::new(key, state, now));
-        let states: Vec<LatestState> = states.collect();
+            .map(|(key, state)| LatestStateMetricValue::new(key, state, now));
+        let states: Vec<LatestStateMetricValue> = states.collect();
         match extension {
             "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_metrics(&metrics, &states)),
             extension => HttpResponse::formatted(&PeerListResponse { metrics, states }, extension),
@@ -300,7 +303,7 @@ impl AgentState {
     }
 
     fn prometheus_response(&self, format: ExpositionFormat, now: ClockReading) -> HttpResponse {
-        let node_info = prometheus::ScrapeContext {
+        let node_info = prometheus::PrometheusScrapeContext {
             host: &self.names[0],
             kernel: self.scan.kernel_release(),
             boot_time: self.scan.boot_time(),
@@ -337,9 +340,9 @@ impl AgentState {
                 ),
             );
         };
-        let (mut values, mut budget) = (BTreeMap::new(), QueryBudget::new());
+        let (mut values, mut budget) = (BTreeMap::new(), MetricQueryBudget::new());
         for (name, rule) in rules {
-            let rule = QueryRule::parse(rule, &budget);
+            let rule = ParsedMetricQuery::parse(rule, &budget);
             match rule.and_then(|rule| rule.evaluate(&self.history, now, &mut budget)) {
                 Ok(result) => values.insert(name.as_str(), result),
                 Err(reason) => return HttpResponse::error(400, &format!("{name}: {reason}")),
@@ -363,7 +366,7 @@ impl AgentState {
         }
         let gossip = self.gossip.iter();
         let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
-        let pending = gossip.flat_map(GossipProtocol::pending);
+        let pending = gossip.flat_map(GossipProtocolState::pending);
         let body = PeerListResponse {
             peers: peers.filter(|peer| peer.has_remote || !only_remote).collect(),
             pending: pending
@@ -385,7 +388,7 @@ mod tests {
     use crate::cantal::history::tests::LIMITS;
     use crate::cantal::history::MetricHistory;
     use crate::cantal::scan::MetricScanner;
-    use crate::cantal::storage::AgentStorage;
+    use crate::cantal::storage::MonitoringAgentStorage;
     use crate::http::HttpMethod;
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::poller::EpollPoller;
@@ -395,14 +398,14 @@ mod tests {
         monotonic: 5000,
     };
 
-    fn test_state() -> AgentState {
-        AgentState {
+    fn test_state() -> MonitoringAgentState {
+        MonitoringAgentState {
             names: ["alpha", "alpha.example"].map(String::from),
             allowed_host_names: vec!["alpha".into()],
             started: 1000,
             gossip: None,
             keys: Default::default(),
-            challenges: crate::cluster::AuthChallenges::new().unwrap(),
+            challenges: crate::cluster::AuthChallengeIssuer::new().unwrap(),
             carbon: CarbonExporter::new(None, "alpha", &EpollPoller::new().unwrap(), 100),
             scan: MetricScanner::new(Path::new("/"), 1000).unwrap(),
             history: MetricHistory::new(LIMITS),
@@ -415,7 +418,12 @@ mod tests {
     }
 
     /// Handles a request and returns the status code and body of the response.
-    fn send_request(state: &mut AgentState, method: HttpMethod, path: &str, body: &str) -> (u16, Vec<u8>) {
+    fn send_request(
+        state: &mut MonitoringAgentState,
+        method: HttpMethod,
+        path: &str,
+        body: &str,
+    ) -> (u16, Vec<u8>) {
         let request = HttpRequest {
             method,
             path: path.into(),
@@ -466,7 +474,8 @@ mod tests {
     #[test]
     fn status_keys_are_sorted() {
         let mut state = test_state();
-        state.storage = Some(AgentStorage::open(&TestTempDir::new().0, 1, &mut state.history, NOW).0);
+        state.storage =
+            Some(MonitoringAgentStorage::open(&TestTempDir::new().0, 1, &mut state.history, NOW).0);
         let (_, text) = send_request(&mut state, HttpMethod::Get, "/status.json", "");
         let sorted: Json = serde_json::from_slice(&text).unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), sorted.to_string());

@@ -15,7 +15,9 @@ use std::convert::Infallible;
 use minicbor::encode::Error;
 use minicbor::Encoder;
 
-use super::query::{LatestState, LatestValue, MetricQueryResult, ResultSeries, SampleValue};
+use super::query::{
+    LatestSeriesValue, LatestStateMetricValue, MetricQueryResult, MetricSampleValue, QueryResultSeries,
+};
 
 type CborVecEncoder<'a> = Encoder<&'a mut Vec<u8>>;
 type CborEncodeResult = Result<(), Error<Infallible>>;
@@ -29,7 +31,7 @@ fn encode_to_vec(write: impl FnOnce(&mut CborVecEncoder<'_>) -> CborEncodeResult
 }
 
 /// Encodes the latest values and states as `{"metrics": [[key, ms, value]…]}`.
-pub fn encode_metrics(tips: &[LatestValue], states: &[LatestState]) -> Vec<u8> {
+pub fn encode_metrics(tips: &[LatestSeriesValue], states: &[LatestStateMetricValue]) -> Vec<u8> {
     encode_to_vec(|e| {
         e.map(1)?
             .str("metrics")?
@@ -102,7 +104,7 @@ fn encode_query_result(e: &mut CborVecEncoder<'_>, result: &MetricQueryResult) -
 }
 
 /// Encodes the key, samples and timestamps of `series`. `times` is truncated to the number of samples.
-fn encode_series(e: &mut CborVecEncoder<'_>, series: &ResultSeries, times: &[u64]) -> CborEncodeResult {
+fn encode_series(e: &mut CborVecEncoder<'_>, series: &QueryResultSeries, times: &[u64]) -> CborEncodeResult {
     e.bytes(series.key.as_bytes())?.array(2)?;
     let present = || series.values.iter().flatten();
     let all_have_tag = |kind: u8| present().all(|value| type_tag(*value) == kind);
@@ -121,33 +123,33 @@ fn encode_series(e: &mut CborVecEncoder<'_>, series: &ResultSeries, times: &[u64
     times.iter().try_for_each(|time| e.u64(*time).map(drop))
 }
 
-fn type_tag(number: SampleValue) -> u8 {
+fn type_tag(number: MetricSampleValue) -> u8 {
     match number {
-        SampleValue::Counter(_) => 1,
-        SampleValue::Integer(_) => 2,
-        SampleValue::Float(_) => 3,
+        MetricSampleValue::Counter(_) => 1,
+        MetricSampleValue::Integer(_) => 2,
+        MetricSampleValue::Float(_) => 3,
     }
 }
 
 fn encode_untagged_number<'a, 'b>(
     e: &'a mut CborVecEncoder<'b>,
-    value: SampleValue,
+    value: MetricSampleValue,
     as_float: bool,
 ) -> Result<&'a mut CborVecEncoder<'b>, Error<Infallible>> {
     match value {
         _ if as_float => e.f64(value.to_f64()),
-        SampleValue::Counter(value) => e.u64(value),
-        SampleValue::Integer(value) => e.i64(value),
-        SampleValue::Float(value) => e.f64(value),
+        MetricSampleValue::Counter(value) => e.u64(value),
+        MetricSampleValue::Integer(value) => e.i64(value),
+        MetricSampleValue::Float(value) => e.f64(value),
     }
 }
 
-fn encode_number(e: &mut CborVecEncoder<'_>, value: SampleValue) -> CborEncodeResult {
+fn encode_number(e: &mut CborVecEncoder<'_>, value: MetricSampleValue) -> CborEncodeResult {
     e.array(2)?.u8(type_tag(value))?;
     encode_untagged_number(e, value, false).map(drop)
 }
 
-fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestState) -> CborEncodeResult {
+fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestStateMetricValue) -> CborEncodeResult {
     e.array(2)?.u8(0)?.array(2)?.u64(tip.since)?.str(&tip.text)?;
     Ok(())
 }
@@ -155,13 +157,13 @@ fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestState) -> CborEncodeResu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cantal::history::SeriesKey;
+    use crate::cantal::history::TimeSeriesKey;
 
     #[test]
     fn encoding_matches_cantal_0_6() {
-        let tip = LatestValue {
-            key: SeriesKey::new(&[("metric", "cpu.user")]),
-            value: SampleValue::Counter(137),
+        let tip = LatestSeriesValue {
+            key: TimeSeriesKey::new(&[("metric", "cpu.user")]),
+            value: MetricSampleValue::Counter(137),
             time: 1_700_000_004_000,
             since: None,
         };
@@ -209,8 +211,8 @@ mod tests {
 
     #[test]
     fn series_has_own_timestamps_and_a_single_value_type() {
-        let series = |values| ResultSeries {
-            key: SeriesKey::new(&[]),
+        let series = |values| QueryResultSeries {
+            key: TimeSeriesKey::new(&[]),
             values,
         };
         let result = |values, is_sum| {
@@ -221,12 +223,15 @@ mod tests {
             };
             encode_to_vec(|e| encode_query_result(e, &result))
         };
-        let counters = vec![Some(SampleValue::Counter(5)), None];
+        let counters = vec![Some(MetricSampleValue::Counter(5)), None];
         assert_eq!(
             result(counters, false),
             b"\x82\x18\x65\x81\x83\x40\x82\x01\x82\x05\xf6\x82\x09\x08"
         );
-        let mixed = vec![Some(SampleValue::Counter(5)), Some(SampleValue::Float(0.5))];
+        let mixed = vec![
+            Some(MetricSampleValue::Counter(5)),
+            Some(MetricSampleValue::Float(0.5)),
+        ];
         let float = |bits: &[u8]| [b"\xfb", bits, &[0; 6]].concat();
         let expected = [
             b"\x84\x18\x64\x40\x82\x03\x82".to_vec(),

@@ -52,7 +52,7 @@ pub enum FanOutResponseFormat {
 
 /// A node to which a cluster-wide query is forwarded.
 #[derive(Debug, Clone)]
-pub struct FanOutTarget {
+pub struct FanOutTargetNode {
     pub id: String,
     pub name: String,
     pub address: SocketAddr,
@@ -65,7 +65,7 @@ type NodeQueryResult = Result<Vec<u8>, String>;
 struct PendingFanOutQuery {
     client: HttpConnectionId,
     format: FanOutResponseFormat,
-    waiting: BTreeMap<HttpRequestId, FanOutTarget>,
+    waiting: BTreeMap<HttpRequestId, FanOutTargetNode>,
     results: Vec<(String, String, NodeQueryResult)>,
 }
 
@@ -93,7 +93,7 @@ impl QueryFanOut {
         &mut self,
         client: HttpConnectionId,
         format: FanOutResponseFormat,
-        nodes: Vec<FanOutTarget>,
+        nodes: Vec<FanOutTargetNode>,
         local: (String, String, HttpResponse),
         request: &HttpRequest,
     ) -> Option<HttpResponse> {
@@ -117,7 +117,7 @@ impl QueryFanOut {
         } else {
             "/query.json"
         };
-        let send_to_node = |node: FanOutTarget| {
+        let send_to_node = |node: FanOutTargetNode| {
             let call =
                 OutgoingHttpRequest::new(HttpMethod::Post, node.address, path).header("Connection", "close");
             let call = call

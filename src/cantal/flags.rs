@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use super::gossip::MAX_NAME_BYTES;
-use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use crate::cluster::subnet::IpSubnet;
 use crate::cluster::MachineId;
 use crate::config::duration;
@@ -44,7 +44,7 @@ pub enum CantalAgentFlag {
 }
 
 /// The command-line definition and manual page of `cantal-agent`.
-pub const TOOL: CliDefinition<CantalAgentFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(CantalAgentFlag::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
         CliOption::new(CantalAgentFlag::Port, &["-p", "--port"], "Port for HTTP (TCP) and for gossip between agents (UDP) (default 22682)")
@@ -101,7 +101,7 @@ pub const TOOL: CliDefinition<CantalAgentFlag> = CliDefinition {
         ],
         see_also: &["verwalter(8)", "lithos_tree(8)"],
     },
-    ..CliDefinition::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
+    ..CliProgramSpec::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
 };
 
 /// The validated command-line options of `cantal-agent`.

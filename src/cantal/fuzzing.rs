@@ -9,8 +9,8 @@ use serde_json::Value as Json;
 use super::alerts::config;
 use super::cbor;
 use super::fan_out;
-use super::history::{HistoryLimits, MetricHistory};
-use super::query::{QueryBudget, QueryRule};
+use super::history::{MetricHistory, MetricHistoryLimits};
+use super::query::{MetricQueryBudget, ParsedMetricQuery};
 use crate::cluster::ClockReading;
 use crate::config::YamlDocument;
 use crate::metrics::meta;
@@ -20,7 +20,7 @@ const NOW: ClockReading = ClockReading {
     wall: 1_900_000_000_000,
     monotonic: 1_000_000,
 };
-const LIMITS: HistoryLimits = HistoryLimits {
+const LIMITS: MetricHistoryLimits = MetricHistoryLimits {
     max_age_ms: 100_000,
     max_series: 100,
     max_bytes: 100_000,
@@ -57,8 +57,8 @@ pub fn query(bytes: &[u8]) {
         history.record(&[("state", "web")], MetricValue::State(scan, "sql".into()));
     }
     let rule: Json = serde_json::from_slice(bytes).unwrap_or_default();
-    let mut budget = QueryBudget::new();
-    let rule = QueryRule::parse(&rule, &budget);
+    let mut budget = MetricQueryBudget::new();
+    let rule = ParsedMetricQuery::parse(&rule, &budget);
     if let Ok(result) = rule.and_then(|rule| rule.evaluate(&history, NOW, &mut budget)) {
         assert!(serde_json::to_string(&result).is_ok());
         let result = cbor::encode_query_results(&[("it", result)].into());
@@ -88,7 +88,7 @@ pub fn snapshot(bytes: &[u8]) {
     }
     history.series().for_each(|view| drop(view.samples(1000)));
     let keys: Vec<_> = history.day().keys().collect();
-    let aggregate = super::history::BucketStatistic::Mean;
+    let aggregate = super::history::GaugeBucketStatistic::Mean;
     keys.iter()
         .for_each(|key| drop(history.day().samples(key, aggregate, 1000)));
 }

@@ -3,7 +3,7 @@
 use serde_derive::Deserialize;
 use serde_json::json;
 
-use super::state::AgentState;
+use super::state::MonitoringAgentState;
 use crate::cluster::{auth, ClockReading};
 use crate::http::{HttpRequest, HttpResponse};
 
@@ -19,7 +19,7 @@ struct RemoveHostRequest {
     host: String,
 }
 
-impl AgentState {
+impl MonitoringAgentState {
     /// Handles a request to add a peer address to the cluster. Without a cluster key any client may do this,
     /// for compatibility with earlier versions, and requests from remote clients are logged.
     pub fn add_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {

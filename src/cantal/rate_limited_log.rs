@@ -8,9 +8,9 @@ const MIN_INTERVAL_MS: u64 = 60_000;
 /// Rate limiter for log messages. For each subject, it stores the time of the last message and the number of
 /// messages suppressed since.
 #[derive(Debug, Default)]
-pub struct RateLimitedLog(BTreeMap<&'static str, (u64, u64)>);
+pub struct LogRateLimiter(BTreeMap<&'static str, (u64, u64)>);
 
-impl RateLimitedLog {
+impl LogRateLimiter {
     /// Returns the line to log, or `None` if the message is suppressed. `now` is in milliseconds of the
     /// monotonic clock.
     pub fn filter_message(&mut self, subject: &'static str, text: &str, now: u64) -> Option<String> {
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn logs_one_message_per_minute_and_subject() {
-        let mut log = RateLimitedLog::default();
+        let mut log = LogRateLimiter::default();
         assert_eq!(log.filter_message("a", "one", 5).unwrap(), "one");
         assert_eq!(log.filter_message("a", "two", 6), None);
         assert_eq!(log.filter_message("b", "other", 6).unwrap(), "other");

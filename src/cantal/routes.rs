@@ -2,7 +2,7 @@
 //! OpenAPI document.
 
 use super::fan_out::FanOutResponseFormat;
-use crate::http::{HttpRoute, RouteTable};
+use crate::http::{HttpRoute, HttpRouteTable};
 
 /// An endpoint of the cantal agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum CantalEndpoint {
 }
 
 /// All routes of the agent's HTTP API.
-pub const ROUTES: RouteTable<CantalEndpoint> = RouteTable(&[
+pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
         "/status.*",
         "Version, timestamps and resource usage of the agent.",

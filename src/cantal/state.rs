@@ -2,20 +2,20 @@
 
 use std::cmp::Reverse;
 
-use super::alerts::built_in::AlertInputs;
+use super::alerts::built_in::AlertCheckInputs;
 use super::alerts::AlertManager;
 use super::carbon::CarbonExporter;
 use super::events::{MonitoringEvent, MonitoringEventLog};
-use super::gossip::GossipProtocol;
+use super::gossip::GossipProtocolState;
 use super::history::MetricHistory;
 use super::scan::MetricScanner;
-use super::storage::AgentStorage;
-use crate::cluster::{AuthChallenges, ClockReading, ClusterKeyring};
+use super::storage::MonitoringAgentStorage;
+use crate::cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
 use crate::daemon::usage::ResourceUsageMonitor;
 use crate::metrics::values::MetricValue;
 
 /// The state of the cantal agent: metrics, history, alerts and cluster membership.
-pub struct AgentState {
+pub struct MonitoringAgentState {
     /// The kernel host name of this node, followed by the name that browsers use for it.
     pub names: [String; 2],
     /// All host names under which browsers may access this agent.
@@ -23,11 +23,11 @@ pub struct AgentState {
     /// Start time of the agent, in milliseconds of the monotonic clock.
     pub started: u64,
     /// Cluster membership, or `None` if the agent is not in a cluster.
-    pub gossip: Option<GossipProtocol>,
+    pub gossip: Option<GossipProtocolState>,
     /// Shared secret keys of the cluster.
     pub keys: ClusterKeyring,
     /// Authentication challenges for requests that modify state.
-    pub challenges: AuthChallenges,
+    pub challenges: AuthChallengeIssuer,
     /// Exporter that sends metrics to Carbon (Graphite) servers.
     pub carbon: CarbonExporter,
     /// Collector of node, process and application metrics.
@@ -37,7 +37,7 @@ pub struct AgentState {
     /// Duration of the last scan, in milliseconds.
     pub scan_duration: u64,
     /// On-disk storage for the history, if enabled.
-    pub storage: Option<AgentStorage>,
+    pub storage: Option<MonitoringAgentStorage>,
     pub alerts: AlertManager,
     /// Log of recent events.
     pub events: MonitoringEventLog,
@@ -45,7 +45,7 @@ pub struct AgentState {
     pub usage: ResourceUsageMonitor,
 }
 
-impl AgentState {
+impl MonitoringAgentState {
     /// Returns the ID of this node in the cluster, or the host name if the agent is not in a cluster.
     pub fn id(&self) -> String {
         self.gossip.as_ref().map_or_else(
@@ -67,7 +67,7 @@ impl AgentState {
             || gossip.is_some_and(|gossip| gossip.is_notifier(now)),
             now,
         );
-        let facts = AlertInputs {
+        let facts = AlertCheckInputs {
             history: &self.history,
             disks: self.scan.disks(),
             degraded_arrays: self.scan.degraded_arrays(),

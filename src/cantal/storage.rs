@@ -12,9 +12,9 @@ use serde_derive::Serialize;
 use super::gossip::SavedGossipPeers;
 use super::history::MetricHistory;
 use crate::cluster::ClockReading;
-use crate::daemon::worker::{write_json_line, ForkedWorker};
+use crate::daemon::worker::{write_json_line, ForkedWorkerProcess};
 use crate::sys::fs::replace;
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 
 /// Time between two saves of the history.
 const SAVE_INTERVAL_MS: u64 = 300_000;
@@ -75,7 +75,7 @@ fn history_save_error(file: &Path, reason: &dyn std::fmt::Display) -> String {
 
 /// Saves the agent's history, peer list and alerts to its storage directory.
 #[derive(Debug)]
-pub struct AgentStorage {
+pub struct MonitoringAgentStorage {
     file: PathBuf,
     token: u64,
     next_save_at: u64,
@@ -92,12 +92,12 @@ pub struct AgentStorage {
     alerts_change: u64,
     /// Whether the alerts have changed since they were last saved.
     alerts_dirty: bool,
-    writer: Option<(ForkedWorker, u64)>,
+    writer: Option<(ForkedWorkerProcess, u64)>,
     /// The last successful history save, for `/status`.
     pub last_save: Option<HistorySaveStats>,
 }
 
-impl AgentStorage {
+impl MonitoringAgentStorage {
     /// Creates the directory and loads the saved history and peers. Also returns a log message if the history
     /// cannot be loaded.
     pub fn open(
@@ -105,7 +105,7 @@ impl AgentStorage {
         token: u64,
         history: &mut MetricHistory,
         now: ClockReading,
-    ) -> (AgentStorage, Option<String>) {
+    ) -> (MonitoringAgentStorage, Option<String>) {
         let file = dir.join(HISTORY_FILE);
         let created = std::fs::create_dir_all(dir);
         let loaded = created.and_then(|()| match history.load(&file, now) {
@@ -120,7 +120,7 @@ impl AgentStorage {
         });
         let text = std::fs::read(file.with_file_name(PEERS_FILE)).unwrap_or_default();
         let loaded_peers = serde_json::from_slice(&text).unwrap_or_default();
-        let mut storage = AgentStorage {
+        let mut storage = MonitoringAgentStorage {
             file,
             token,
             next_save_at: now.monotonic + SAVE_INTERVAL_MS,
@@ -258,12 +258,12 @@ impl AgentStorage {
             return None;
         }
         self.peers = peers;
-        let writer = ForkedWorker::start(c"cantal_storage", |output| {
+        let writer = ForkedWorkerProcess::start(c"cantal_storage", |output| {
             write_json_line(output, &self.save(history, now))
         });
         let writer = writer.and_then(|writer| {
             poller
-                .add(writer.fd(), self.token, PollInterest::Read)
+                .add(writer.fd(), self.token, EpollInterest::Read)
                 .map(|()| writer)
         });
         match writer {
@@ -315,7 +315,7 @@ mod tests {
             wall: 1_900_000_000_000 + monotonic::millis(),
             monotonic: monotonic::millis(),
         };
-        let (mut storage, warning) = AgentStorage::open(&dir.0.join("new"), 7, &mut history, now());
+        let (mut storage, warning) = MonitoringAgentStorage::open(&dir.0.join("new"), 7, &mut history, now());
         assert_eq!(
             (warning, storage.loaded_peers()),
             (None, &SavedGossipPeers::default())
@@ -338,7 +338,7 @@ mod tests {
         }
         assert!(storage.deadline() > Some(monotonic::millis()));
         let mut reloaded = MetricHistory::new(LIMITS);
-        let (reopened, _) = AgentStorage::open(&dir.0.join("new"), 7, &mut reloaded, now());
+        let (reopened, _) = MonitoringAgentStorage::open(&dir.0.join("new"), 7, &mut reloaded, now());
         assert_eq!(reopened.loaded_peers(), &peers());
         assert_eq!(reloaded.get(&[("metric", "x")]).unwrap().last(), (5, 0));
         // Finishing without any peers must preserve the peers file.
@@ -355,12 +355,17 @@ mod tests {
     }
 
     impl StorageTestNode {
-        fn start(&mut self) -> AgentStorage {
-            AgentStorage::open(&self.dir.0, 7, &mut self.history, self.now).0
+        fn start(&mut self) -> MonitoringAgentStorage {
+            MonitoringAgentStorage::open(&self.dir.0, 7, &mut self.history, self.now).0
         }
 
         /// Advances the clock by `seconds` with the given peers. Returns the number of saves.
-        fn advance(&mut self, storage: &mut AgentStorage, seconds: u64, peers: &[SocketAddr]) -> u32 {
+        fn advance(
+            &mut self,
+            storage: &mut MonitoringAgentStorage,
+            seconds: u64,
+            peers: &[SocketAddr],
+        ) -> u32 {
             let (mut events, mut written) = (EpollEventBuffer::new(), 0);
             let saved = || SavedGossipPeers {
                 ip_addresses: peers.to_vec(),

@@ -1,12 +1,12 @@
-//! Generates the man page of a [`CliDefinition`] in roff format.
+//! Generates the man page of a [`CliProgramSpec`] in roff format.
 
 use std::fmt::Write;
 
 use super::tool::{HELP_OPTION_HELP, VERSION_HELP};
-use super::{CliDefinition, CliOption, OptionValueKind, PositionalArg, PositionalArity};
+use super::{CliOption, CliProgramSpec, OptionValueKind, PositionalArg, PositionalArgArity};
 
 /// Returns the man page of `tool`. The sections are in the order given in man-pages(7).
-pub fn page<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
+pub fn page<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let (name, section) = (tool.name, tool.manual.section);
     let mut text = format!(
@@ -28,7 +28,7 @@ pub fn page<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     text
 }
 
-fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
     // Add a `COMMAND` placeholder only if the program declares no positional arguments. A program that also
     // accepts subcommands outside its table declares its own positional argument for them.
@@ -43,9 +43,9 @@ fn write_positional_usage(text: &mut String, positionals: &[PositionalArg]) {
     for positional in positionals {
         let name = positional.name.to_uppercase();
         let _ = match positional.arity {
-            PositionalArity::Required => write!(text, " \\fI{name}\\fR"),
-            PositionalArity::Optional => write!(text, " [\\fI{name}\\fR]"),
-            PositionalArity::Rest => write!(text, " [\\fI{name}\\fR ...]"),
+            PositionalArgArity::Required => write!(text, " \\fI{name}\\fR"),
+            PositionalArgArity::Optional => write!(text, " [\\fI{name}\\fR]"),
+            PositionalArgArity::Rest => write!(text, " [\\fI{name}\\fR ...]"),
         };
     }
 }
@@ -58,14 +58,14 @@ fn paragraphs(text: &mut String, paragraphs: &[&str]) {
     let _ = writeln!(text, ".SH DESCRIPTION\n{}", escaped.join("\n.PP\n"));
 }
 
-fn options<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn options<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     item(text, &["-h", "--help"], None, HELP_OPTION_HELP);
     tool.flags.iter().for_each(|f| flag(text, f));
     item(text, tool.version_names, None, VERSION_HELP);
     tool.positionals.iter().for_each(|p| positional(text, p));
 }
 
-fn commands<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn commands<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     if !tool.commands.is_empty() {
         text.push_str(".SH COMMANDS\n");
     }

@@ -1,6 +1,6 @@
 //! Declarative command-line interfaces.
 //!
-//! Each program declares one [`CliDefinition`] table, from which the parser, help text, man page and shell completions
+//! Each program declares one [`CliProgramSpec`] table, from which the parser, help text, man page and shell completions
 //! are generated. This module does not depend on any specific program and does not act on the parsed options.
 
 pub mod columns;
@@ -18,5 +18,5 @@ mod tool;
 pub mod units;
 
 pub use parser::{ArgParseOutcome, CommandLineGrammar, ParsedArgs};
-pub use table::{CliOption, CompletionSource, OptionValueKind, PositionalArg, PositionalArity};
-pub use tool::{help_section, CliCommand, CliDefinition, ManPageContent};
+pub use table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionSource};
+pub use tool::{help_section, CliProgramSpec, CliSubcommandSpec, ManPageContent};

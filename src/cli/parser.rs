@@ -9,7 +9,7 @@ use std::rc::Rc;
 use argparse::action::{Action, IArgAction, IArgsAction, IFlagAction, ParseResult, TypedAction};
 use argparse::ArgumentParser;
 
-use super::table::{CliOption, OptionValueKind, PositionalArg, PositionalArity};
+use super::table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity};
 use crate::config::suggest;
 
 /// The options and positional arguments that a command accepts.
@@ -105,7 +105,7 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
         if self
             .positionals
             .iter()
-            .any(|p| p.arity == PositionalArity::Required)
+            .any(|p| p.arity == PositionalArgArity::Required)
         {
             return None;
         }
@@ -211,11 +211,13 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
             let action = PositionalArgAction(collector.clone());
             let mut argument = parser.refer(slot);
             match positional.arity {
-                PositionalArity::Required => argument
+                PositionalArgArity::Required => argument
                     .add_argument(positional.name, action, positional.help)
                     .required(),
-                PositionalArity::Optional => argument.add_argument(positional.name, action, positional.help),
-                PositionalArity::Rest => argument.add_argument(
+                PositionalArgArity::Optional => {
+                    argument.add_argument(positional.name, action, positional.help)
+                }
+                PositionalArgArity::Rest => argument.add_argument(
                     positional.name,
                     RemainingArgsAction(collector.clone()),
                     positional.help,
@@ -402,9 +404,9 @@ mod tests {
         ],
         positionals: &[PositionalArg {
             name: "args",
-            arity: PositionalArity::Rest,
+            arity: PositionalArgArity::Rest,
             help: "",
-            completion: super::super::CompletionSource::Nothing,
+            completion: super::super::ShellCompletionSource::Nothing,
         }],
         stop_at_first_positional: false,
         keep_double_dash: false,

@@ -3,11 +3,12 @@
 use std::fmt::Write;
 
 use super::{
-    CliCommand, CliDefinition, CliOption, CompletionSource, OptionValueKind, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, CliSubcommandSpec, OptionValueKind, PositionalArg, PositionalArgArity,
+    ShellCompletionSource,
 };
 
 /// Returns a Markdown table of the subcommands, if there are any, and a table of all options.
-pub fn tables<K>(tool: &CliDefinition<K>) -> String {
+pub fn tables<K>(tool: &CliProgramSpec<K>) -> String {
     let mut text = String::new();
     if !tool.commands.is_empty() {
         text += "| Command | Description | Options |\n|---|---|---|\n";
@@ -46,7 +47,7 @@ pub fn tables<K>(tool: &CliDefinition<K>) -> String {
 ///
 /// Positional arguments that the program completes dynamically get no description, because their names are
 /// self-explanatory.
-pub fn rows<K>(command: &CliCommand<K>, common: &[CliOption<K>]) -> String {
+pub fn rows<K>(command: &CliSubcommandSpec<K>, common: &[CliOption<K>]) -> String {
     let words =
         std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(positional_usage));
     let words = code(&words.collect::<Vec<_>>().join(" "));
@@ -55,7 +56,7 @@ pub fn rows<K>(command: &CliCommand<K>, common: &[CliOption<K>]) -> String {
     let explained = command
         .positionals
         .iter()
-        .filter(|p| !matches!(p.completion, CompletionSource::Dynamic(_)));
+        .filter(|p| !matches!(p.completion, ShellCompletionSource::Dynamic(_)));
     let explained: String = explained
         .map(|p| format!("; {}: {}", code(&p.name.to_uppercase()), cell(p.help)))
         .collect();
@@ -88,9 +89,9 @@ fn with_value<K>(name: &str, flag: &CliOption<K>) -> String {
 fn positional_usage(positional: &PositionalArg) -> String {
     let name = positional.name.to_uppercase();
     match positional.arity {
-        PositionalArity::Required => name,
-        PositionalArity::Optional => format!("[{name}]"),
-        PositionalArity::Rest => format!("[{name}…]"),
+        PositionalArgArity::Required => name,
+        PositionalArgArity::Optional => format!("[{name}]"),
+        PositionalArgArity::Rest => format!("[{name}…]"),
     }
 }
 

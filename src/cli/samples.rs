@@ -1,63 +1,65 @@
 //! Sample command-line definitions for the tests of the `cli` module.
 
 use super::{
-    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
+    ShellCompletionSource,
 };
 
 /// Option keys of the sample programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum SampleOptionKey {
+pub enum SampleProgramOptionKey {
     Config,
     Quiet,
 }
 
-const CONFIG: CliOption<SampleOptionKey> = CliOption::new(
-    SampleOptionKey::Config,
+const CONFIG: CliOption<SampleProgramOptionKey> = CliOption::new(
+    SampleProgramOptionKey::Config,
     &["-C", "--config"],
     "Read this file's 'text'",
 )
 .takes("FILE");
-const QUIET: CliOption<SampleOptionKey> = CliOption::new(SampleOptionKey::Quiet, &["--quiet"], "Say nothing");
+const QUIET: CliOption<SampleProgramOptionKey> =
+    CliOption::new(SampleProgramOptionKey::Quiet, &["--quiet"], "Say nothing");
 
 /// A sample program with positional arguments.
-pub const SIMPLE_TOOL: CliDefinition<SampleOptionKey> = CliDefinition {
+pub const SIMPLE_TOOL: CliProgramSpec<SampleProgramOptionKey> = CliProgramSpec {
     flags: &[CONFIG, QUIET],
     positionals: &[
         PositionalArg {
             name: "sandbox",
-            arity: PositionalArity::Required,
+            arity: PositionalArgArity::Required,
             help: "Name of the sandbox",
-            completion: CompletionSource::NamesIn("/etc/sample", ".yaml"),
+            completion: ShellCompletionSource::NamesIn("/etc/sample", ".yaml"),
         },
         PositionalArg {
             name: "args",
-            arity: PositionalArity::Rest,
+            arity: PositionalArgArity::Rest,
             help: "Arguments",
-            completion: CompletionSource::Nothing,
+            completion: ShellCompletionSource::Nothing,
         },
     ],
     stop_at_first_positional: true,
-    value_completions: &[("FILE", CompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionSource::Files)],
     manual: ManPageContent {
         section: 8,
         description: &["First paragraph.", "Second one."],
         lists: &[("EXIT STATUS", &[("0", "All is well.")])],
         see_also: &["sample_many(1)"],
     },
-    ..CliDefinition::new("sample_one", "shows the text of a sandbox")
+    ..CliProgramSpec::new("sample_one", "shows the text of a sandbox")
 };
 
 /// A sample program with subcommands.
-pub const TOOL_WITH_COMMANDS: CliDefinition<SampleOptionKey> = CliDefinition {
+pub const TOOL_WITH_COMMANDS: CliProgramSpec<SampleProgramOptionKey> = CliProgramSpec {
     commands: &[
-        CliCommand {
+        CliSubcommandSpec {
             name: "lock",
             about: "Locks the box",
             flags: &[CONFIG],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "unlock",
             about: "Unlocks the box",
             flags: &[QUIET],
@@ -66,7 +68,7 @@ pub const TOOL_WITH_COMMANDS: CliDefinition<SampleOptionKey> = CliDefinition {
     ],
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[("FILE", CompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionSource::Files)],
     usage_exit: 1,
-    ..CliDefinition::new("sample_many", "locks boxes")
+    ..CliProgramSpec::new("sample_many", "locks boxes")
 };

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use super::output::print_stderr;
 use super::tool::with_key;
-use super::{CliCommand, CliDefinition, CompletionSource, PositionalArg, PositionalArity};
+use super::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::sys::process;
 
 /// The command line of a program that runs as a subcommand.
@@ -27,8 +27,8 @@ pub struct MulticallSubcommand {
     pub name: &'static str,
     /// One-line description for the list of commands, without a final period.
     pub about: &'static str,
-    /// Returns the program's command-line definition (see [`CliDefinition::untyped`]).
-    pub tool: fn() -> CliDefinition<()>,
+    /// Returns the program's command-line definition (see [`CliProgramSpec::untyped`]).
+    pub tool: fn() -> CliProgramSpec<()>,
     /// The program's entry point, which returns the exit code.
     pub main: fn() -> i32,
 }
@@ -75,7 +75,7 @@ impl MulticallSubcommand {
     ///
     /// The subcommand may have its own commands, as in `lithos crypt encrypt`. These are described as one
     /// positional argument, and their options are merged into one list.
-    fn command(&self) -> CliCommand<()> {
+    fn command(&self) -> CliSubcommandSpec<()> {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
         for flag in tool.commands.iter().flat_map(|command| command.flags) {
@@ -88,13 +88,13 @@ impl MulticallSubcommand {
             true => tool.positionals,
             false => vec![PositionalArg {
                 name: "command",
-                arity: PositionalArity::Required,
+                arity: PositionalArgArity::Required,
                 help: format!("One of {}", nested.join(", ")).leak(),
-                completion: CompletionSource::Words(nested.leak()),
+                completion: ShellCompletionSource::Words(nested.leak()),
             }]
             .leak(),
         };
-        CliCommand {
+        CliSubcommandSpec {
             name: self.name,
             about: self.about,
             flags: flags.leak(),
@@ -130,21 +130,21 @@ pub fn requests_documentation(args: &[OsString]) -> bool {
 
 // Command-line definitions hold `'static` slices, so combining definitions leaks a few kilobytes once per
 // process.
-impl<K: Copy + PartialEq> CliDefinition<K> {
+impl<K: Copy + PartialEq> CliProgramSpec<K> {
     /// Returns this definition with its option keys erased, so that definitions of different programs can be
     /// combined.
-    pub fn untyped(&self) -> CliDefinition<()> {
+    pub fn untyped(&self) -> CliProgramSpec<()> {
         let untyped_flags = |flags: &[_]| -> &'static [_] {
             let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
             flags.leak()
         };
-        let commands = self.commands.iter().map(|command| CliCommand {
+        let commands = self.commands.iter().map(|command| CliSubcommandSpec {
             name: command.name,
             about: command.about,
             flags: untyped_flags(command.flags),
             positionals: command.positionals,
         });
-        CliDefinition {
+        CliProgramSpec {
             flags: untyped_flags(self.flags),
             positionals: self.positionals,
             commands: commands.collect::<Vec<_>>().leak(),
@@ -154,15 +154,15 @@ impl<K: Copy + PartialEq> CliDefinition<K> {
             value_completions: self.value_completions,
             usage_exit: self.usage_exit,
             manual: self.manual,
-            ..CliDefinition::new(self.name, self.about)
+            ..CliProgramSpec::new(self.name, self.about)
         }
     }
 }
 
-impl CliDefinition<()> {
+impl CliProgramSpec<()> {
     /// Adds `subcommands` to the help, man page and completions. A subcommand replaces a command of the same
     /// name and keeps that command's options.
-    pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliDefinition<()> {
+    pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliProgramSpec<()> {
         let mut commands = self.commands.to_vec();
         let mut values = self.value_completions.to_vec();
         for subcommand in subcommands {
@@ -173,7 +173,7 @@ impl CliDefinition<()> {
             commands.push(command);
             values.extend((subcommand.tool)().value_completions);
         }
-        CliDefinition {
+        CliProgramSpec {
             commands: commands.leak(),
             value_completions: values.leak(),
             ..self
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(nested.flags.len(), 2);
         assert_eq!(
             nested.positionals[0].completion,
-            CompletionSource::Words(&["lock", "unlock"])
+            ShellCompletionSource::Words(&["lock", "unlock"])
         );
     }
 }

@@ -77,7 +77,7 @@ impl<K: Copy> CliOption<K> {
 
 /// The number of values that a positional argument accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PositionalArity {
+pub enum PositionalArgArity {
     /// Exactly one value.
     Required,
     /// Zero or one value.
@@ -88,7 +88,7 @@ pub enum PositionalArity {
 
 /// The source of shell completions for a command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CompletionSource {
+pub enum ShellCompletionSource {
     /// No completions.
     Nothing,
     /// File names.
@@ -111,9 +111,9 @@ pub struct PositionalArg {
     /// Placeholder name in the help text.
     pub name: &'static str,
     /// The number of values that the argument accepts.
-    pub arity: PositionalArity,
+    pub arity: PositionalArgArity,
     /// Description for the help text.
     pub help: &'static str,
     /// The source of shell completions for the argument.
-    pub completion: CompletionSource,
+    pub completion: ShellCompletionSource,
 }

@@ -9,15 +9,15 @@ use std::fmt::Display;
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
-    completion, manual, ArgParseOutcome, CliOption, CommandLineGrammar, CompletionSource, OptionValueKind,
-    ParsedArgs, PositionalArg, PositionalArity,
+    completion, manual, ArgParseOutcome, CliOption, CommandLineGrammar, OptionValueKind, ParsedArgs,
+    PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 use crate::config::suggest;
 use crate::sys::startup;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
-pub struct CliCommand<K: 'static> {
+pub struct CliSubcommandSpec<K: 'static> {
     pub name: &'static str,
     /// One-sentence description, without a final period.
     pub about: &'static str,
@@ -43,7 +43,7 @@ pub struct ManPageContent {
 
 /// The complete command-line definition of a program.
 #[derive(Debug, Clone, Copy)]
-pub struct CliDefinition<K: 'static> {
+pub struct CliProgramSpec<K: 'static> {
     /// Name of the executable.
     pub name: &'static str,
     /// Description that follows the program name in a sentence, without a final period, such as `lists the
@@ -54,7 +54,7 @@ pub struct CliDefinition<K: 'static> {
     /// The positional arguments. Empty if the program has subcommands.
     pub positionals: &'static [PositionalArg],
     /// The subcommands, if any.
-    pub commands: &'static [CliCommand<K>],
+    pub commands: &'static [CliSubcommandSpec<K>],
     /// Whether option parsing stops at the first positional argument.
     pub stop_at_first_positional: bool,
     /// Names of the option that prints the version.
@@ -63,7 +63,7 @@ pub struct CliDefinition<K: 'static> {
     pub version_includes_name: bool,
     /// Shell completions for option values, by placeholder name. Values that are not listed have no
     /// completions.
-    pub value_completions: &'static [(&'static str, CompletionSource)],
+    pub value_completions: &'static [(&'static str, ShellCompletionSource)],
     /// Exit code for an invalid command line.
     pub usage_exit: i32,
     /// Content that appears only in the man page.
@@ -91,23 +91,23 @@ const HELP_WIDTH: usize = 79;
 const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
     PositionalArg {
         name: "command",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "The command to run",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
     PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Options and arguments for the command",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ];
 
-impl<K: Copy + PartialEq + 'static> CliDefinition<K> {
+impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
     /// Creates the definition of an administration command without options. Set the other fields with struct
     /// update syntax.
-    pub const fn new(name: &'static str, about: &'static str) -> CliDefinition<K> {
-        CliDefinition {
+    pub const fn new(name: &'static str, about: &'static str) -> CliProgramSpec<K> {
+        CliProgramSpec {
             name,
             about,
             flags: &[],
@@ -420,18 +420,21 @@ fn without_builtin_options<K>(parsed: ParsedArgs<BuiltinOrProgramOption<K>>) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{SampleOptionKey, SIMPLE_TOOL, TOOL_WITH_COMMANDS};
+    use super::super::samples::{SampleProgramOptionKey, SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
 
-    fn read(tool: &CliDefinition<SampleOptionKey>, line: &str) -> Result<ParsedArgs<SampleOptionKey>, i32> {
+    fn read(
+        tool: &CliProgramSpec<SampleProgramOptionKey>,
+        line: &str,
+    ) -> Result<ParsedArgs<SampleProgramOptionKey>, i32> {
         tool.parse_args(line.split_whitespace().map(OsString::from).collect())
     }
 
     #[test]
     fn returns_program_options_and_handles_builtin_ones() {
         let parsed = read(&SIMPLE_TOOL, "-C a --quiet shop").unwrap();
-        assert_eq!(parsed.values(SampleOptionKey::Config), ["a"]);
-        assert!(parsed.has(SampleOptionKey::Quiet));
+        assert_eq!(parsed.values(SampleProgramOptionKey::Config), ["a"]);
+        assert!(parsed.has(SampleProgramOptionKey::Quiet));
         assert_eq!(parsed.positionals, ["shop"]);
         for (line, exit) in [
             ("--help", 0),
@@ -456,7 +459,7 @@ mod tests {
     fn subcommands_have_their_own_options() {
         let parsed = read(&TOOL_WITH_COMMANDS, "lock -C x").unwrap();
         assert_eq!(parsed.positionals, ["lock"]);
-        assert_eq!(parsed.values(SampleOptionKey::Config), ["x"]);
+        assert_eq!(parsed.values(SampleProgramOptionKey::Config), ["x"]);
         for (line, exit) in [
             ("-V", 0),
             ("lock --help", 0),

@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 use super::auth::{self, SignedRequestParts};
-use super::ClusterKey;
+use super::ClusterSecretKey;
 use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
@@ -22,7 +22,11 @@ const GET_IDLE_TIMEOUT_MS: u64 = 5000;
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// Adds an `Authorization` header to a GET request for `path`, if there is a key.
-pub fn sign_get(call: OutgoingHttpRequest, key: Option<&ClusterKey>, path: &str) -> OutgoingHttpRequest {
+pub fn sign_get(
+    call: OutgoingHttpRequest,
+    key: Option<&ClusterSecretKey>,
+    path: &str,
+) -> OutgoingHttpRequest {
     let Some(key) = key else {
         return call;
     };
@@ -41,7 +45,7 @@ pub fn sign_get(call: OutgoingHttpRequest, key: Option<&ClusterKey>, path: &str)
 pub struct DaemonApiClient {
     poller: EpollPoller,
     client: HttpClient,
-    key: Option<ClusterKey>,
+    key: Option<ClusterSecretKey>,
     post_timeout_ms: u64,
 }
 
@@ -50,7 +54,7 @@ impl DaemonApiClient {
     /// idle timeout of POST requests.
     ///
     /// Fails if no file descriptor is available.
-    pub fn new(key: Option<ClusterKey>, post_timeout_ms: u64) -> Result<DaemonApiClient, String> {
+    pub fn new(key: Option<ClusterSecretKey>, post_timeout_ms: u64) -> Result<DaemonApiClient, String> {
         let poller = EpollPoller::new().map_err(|e| e.to_string())?;
         Ok(DaemonApiClient {
             client: HttpClient::new(&poller, 1),
@@ -235,7 +239,8 @@ mod tests {
             }
             heads
         });
-        let mut remote = DaemonApiClient::new(Some(ClusterKey::new(b"correct horse battery")), 5000).unwrap();
+        let mut remote =
+            DaemonApiClient::new(Some(ClusterSecretKey::new(b"correct horse battery")), 5000).unwrap();
         assert_eq!(remote.post(address, "/v1/action", &5.into()), Ok(7.into()));
         let heads = daemon.join().unwrap();
         assert!(!heads[0].contains("Authorization"));

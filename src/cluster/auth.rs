@@ -2,7 +2,7 @@
 //!
 //! | header | sent by | valid for |
 //! |---|---|---|
-//! | `Authorization: Cluster CHALLENGE.MAC` | command-line tools | one request, once; the 401 response to the unsigned request supplies the challenge ([`AuthChallenges`]) |
+//! | `Authorization: Cluster CHALLENGE.MAC` | command-line tools | one request, once; the 401 response to the unsigned request supplies the challenge ([`AuthChallengeIssuer`]) |
 //! | `Authorization: Cluster SECONDS.MAC` | command-line tools | requests with the same method, path and body; used for reads, and for writes if the client or daemon is release 0.9 |
 //! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 
 use rustc_serialize::hex::ToHex;
 
-use super::{AuthChallenges, ClockReading, ClusterKey, MAC_LEN};
+use super::{AuthChallengeIssuer, ClockReading, ClusterSecretKey, MAC_LEN};
 use crate::http::{HttpRequest, HttpResponse};
 
 /// The purpose string that is included in the MAC of HTTP requests and logins. Packets and schedule fetches
@@ -45,7 +45,7 @@ pub struct SignedRequestParts<'a> {
 
 /// Returns the `Authorization` header value for one request. `validity` is either a challenge or an expiry as
 /// Unix time in seconds.
-pub fn sign_request(key: &ClusterKey, parts: SignedRequestParts<'_>, validity: &str) -> String {
+pub fn sign_request(key: &ClusterSecretKey, parts: SignedRequestParts<'_>, validity: &str) -> String {
     format!(
         "{AUTH_SCHEME}{validity}.{}",
         key.compute_mac(HTTP_MAC_PURPOSE, &parts.signed_bytes(validity))
@@ -72,12 +72,12 @@ pub fn parse_challenge(value: &str) -> Option<&str> {
 ///
 /// The token has no expiry, so it does not depend on synchronized clocks. A replay only returns a schedule
 /// that was already sent.
-pub fn schedule_token(key: &ClusterKey, hash: &str) -> String {
+pub fn schedule_token(key: &ClusterSecretKey, hash: &str) -> String {
     key.compute_mac(SCHEDULE_MAC_PURPOSE, hash.as_bytes()).to_hex()
 }
 
 /// Returns true if `request` has a valid token for the schedule with the given hash.
-pub fn is_authorized_schedule_fetch(keys: &[ClusterKey], request: &HttpRequest, hash: &str) -> bool {
+pub fn is_authorized_schedule_fetch(keys: &[ClusterSecretKey], request: &HttpRequest, hash: &str) -> bool {
     let mac = request
         .headers
         .get(SCHEDULE_HEADER)
@@ -90,7 +90,7 @@ pub fn is_authorized_schedule_fetch(keys: &[ClusterKey], request: &HttpRequest, 
 
 /// Returns the URL that logs a browser in to the web UI. `/live.js` stores the token from the URL fragment.
 /// `now` is Unix time in seconds.
-pub fn login_url(key: &ClusterKey, address: SocketAddr, now: u64) -> String {
+pub fn login_url(key: &ClusterSecretKey, address: SocketAddr, now: u64) -> String {
     format!(
         "http://{address}/#pass={}",
         login_token(key, now + SESSION_LIFETIME_SECS)
@@ -98,7 +98,7 @@ pub fn login_url(key: &ClusterKey, address: SocketAddr, now: u64) -> String {
 }
 
 /// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`, a Unix time in seconds.
-fn login_token(key: &ClusterKey, expiry: u64) -> String {
+fn login_token(key: &ClusterSecretKey, expiry: u64) -> String {
     let expiry = expiry.to_string();
     format!(
         "{expiry}.{}",
@@ -110,7 +110,7 @@ fn login_token(key: &ClusterKey, expiry: u64) -> String {
 ///
 /// The error is a 401 response that explains how to authenticate.
 pub fn authenticate(
-    keys: &[ClusterKey],
+    keys: &[ClusterSecretKey],
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
@@ -127,8 +127,8 @@ pub fn authenticate(
 /// Call this only once per request, because it consumes the request's challenge. The error is a 401 response
 /// with an explanation and a new challenge.
 pub fn authenticate_write(
-    keys: &[ClusterKey],
-    challenges: &mut AuthChallenges,
+    keys: &[ClusterSecretKey],
+    challenges: &mut AuthChallengeIssuer,
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
@@ -147,7 +147,10 @@ pub fn authenticate_write(
 
 /// Verifies the signature of `request` against `keys` and returns the challenge or expiry that was signed.
 /// The error is a message for the user.
-fn verify_signature<'a>(keys: &[ClusterKey], request: &'a HttpRequest) -> Result<&'a str, &'static str> {
+fn verify_signature<'a>(
+    keys: &[ClusterSecretKey],
+    request: &'a HttpRequest,
+) -> Result<&'a str, &'static str> {
     let authorization = request.headers.get("authorization");
     let header = authorization.and_then(|value| value.strip_prefix(AUTH_SCHEME));
     let token = header.or(request.headers.get(LOGIN_HEADER)).ok_or(
@@ -232,11 +235,11 @@ mod tests {
     #[test]
     fn signature_covers_path_body_and_expiry() {
         let (key, old) = (
-            ClusterKey::new(b"correct horse battery"),
-            ClusterKey::new(b"the key before that"),
+            ClusterSecretKey::new(b"correct horse battery"),
+            ClusterSecretKey::new(b"the key before that"),
         );
         let token = sign_request(&old, REQUEST_PARTS, "100");
-        let is_allowed = |keys: &[ClusterKey], token: &str, body: &[u8], now| {
+        let is_allowed = |keys: &[ClusterSecretKey], token: &str, body: &[u8], now| {
             authenticate(keys, &request(("Authorization", token), body), at_second(now)).is_ok()
         };
         let keys = [key.clone(), old.clone()];
@@ -262,9 +265,9 @@ mod tests {
 
     #[test]
     fn challenge_signature_is_single_use_and_bound_to_one_node() {
-        let keys = [ClusterKey::new(b"correct horse battery")];
-        let [mut local, mut other_node] = [(); 2].map(|()| AuthChallenges::new().unwrap());
-        let is_allowed = |challenges: &mut AuthChallenges, token: &str| {
+        let keys = [ClusterSecretKey::new(b"correct horse battery")];
+        let [mut local, mut other_node] = [(); 2].map(|()| AuthChallengeIssuer::new().unwrap());
+        let is_allowed = |challenges: &mut AuthChallengeIssuer, token: &str| {
             authenticate_write(
                 &keys,
                 challenges,
@@ -306,7 +309,7 @@ mod tests {
 
     #[test]
     fn login_token_is_valid_until_expiry() {
-        let key = ClusterKey::new(b"correct horse battery");
+        let key = ClusterSecretKey::new(b"correct horse battery");
         let is_allowed = |login: &str, now| {
             authenticate(
                 std::slice::from_ref(&key),
@@ -324,7 +327,7 @@ mod tests {
 
     #[test]
     fn schedule_token_is_valid_only_for_its_hash() {
-        let key = ClusterKey::new(b"correct horse battery");
+        let key = ClusterSecretKey::new(b"correct horse battery");
         let is_allowed = |value: &str, hash| {
             let request = HttpRequest {
                 method: crate::http::HttpMethod::Get,

@@ -17,7 +17,7 @@ const MAX_USED_CHALLENGES: usize = 10_000;
 
 /// Issues and redeems the authentication challenges of this process. A challenge has the form `NUMBER-NONCE`.
 #[derive(Debug)]
-pub struct AuthChallenges {
+pub struct AuthChallengeIssuer {
     /// A random value that distinguishes this process from other nodes and from earlier runs on this node.
     process_nonce: String,
     /// Number of the most recently issued challenge. A challenge's number is its monotonic issue time in
@@ -29,11 +29,11 @@ pub struct AuthChallenges {
     expired_up_to: u64,
 }
 
-impl AuthChallenges {
+impl AuthChallengeIssuer {
     /// Creates a challenge issuer with a new nonce. Fails if the system cannot provide random bytes.
-    pub fn new() -> io::Result<AuthChallenges> {
+    pub fn new() -> io::Result<AuthChallengeIssuer> {
         let last = monotonic::millis();
-        Ok(AuthChallenges {
+        Ok(AuthChallengeIssuer {
             process_nonce: random::bytes::<8>()?.to_hex(),
             last_issued: last,
             used: BTreeSet::new(),
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn challenge_is_single_use_expires_and_is_bound_to_its_process() {
-        let mut local = AuthChallenges::new().unwrap();
-        let mut other = AuthChallenges::new().unwrap();
+        let mut local = AuthChallengeIssuer::new().unwrap();
+        let mut other = AuthChallengeIssuer::new().unwrap();
         let start = local.last_issued;
         let at = |later| ClockReading {
             wall: 0,
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn evicted_challenge_cannot_be_replayed() {
-        let mut local = AuthChallenges::new().unwrap();
+        let mut local = AuthChallengeIssuer::new().unwrap();
         let now = ClockReading {
             wall: 0,
             monotonic: local.last_issued,

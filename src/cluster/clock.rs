@@ -47,11 +47,11 @@ impl ClockReading {
 /// Reads the wall clock and the monotonic clock together. The offset between the two returned times stays
 /// constant until the system time is set.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct DualClock {
+pub struct WallAndMonotonicClock {
     last: ClockReading,
 }
 
-impl DualClock {
+impl WallAndMonotonicClock {
     /// Reads both clocks. Retries if the process was preempted between the two reads.
     pub fn read(&mut self) -> ClockReading {
         let mut readings = std::iter::repeat_with(|| {
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn ignores_rounding_jitter_but_follows_clock_changes() {
-        let mut clock = DualClock::default();
+        let mut clock = WallAndMonotonicClock::default();
         let first = clock.combine(1_900_000_000_001, 50_000);
         let second = clock.combine(1_900_000_002_003, 52_000);
         assert_eq!(second.to_wall_time(50_000), first.wall);

@@ -9,7 +9,7 @@ use blake2::digest::consts::U16;
 use blake2::digest::{Digest, Mac};
 use blake2::{Blake2b512, Blake2bMac};
 
-/// Length of the MAC that [`ClusterKey::append_mac`] appends, in bytes.
+/// Length of the MAC that [`ClusterSecretKey::append_mac`] appends, in bytes.
 pub const MAC_LEN: usize = 16;
 /// Minimum length of a secret. A shorter secret could be guessed.
 const MIN_SECRET_BYTES: usize = 16;
@@ -22,19 +22,19 @@ pub const DEFAULT_KEY_PATH: &str = "/etc/orchestration.key";
 ///
 /// The MAC prevents forgery and tampering. It does not prevent eavesdropping or replay.
 #[derive(Clone)]
-pub struct ClusterKey([u8; 64]);
+pub struct ClusterSecretKey([u8; 64]);
 
-impl ClusterKey {
+impl ClusterSecretKey {
     /// Derives a key from arbitrary bytes. Only the hash of `secret` is stored.
-    pub fn new(secret: &[u8]) -> ClusterKey {
-        ClusterKey(Blake2b512::digest(secret).into())
+    pub fn new(secret: &[u8]) -> ClusterSecretKey {
+        ClusterSecretKey(Blake2b512::digest(secret).into())
     }
 
     /// Reads a key file of 16 to 4096 bytes. Whitespace around the secret is ignored.
     ///
     /// Fails if the file is unreadable, too short, too long or accessible to all users. The error includes
     /// the path.
-    pub fn read(path: &Path) -> Result<ClusterKey, String> {
+    pub fn read(path: &Path) -> Result<ClusterSecretKey, String> {
         let path_error = |reason: &str| format!("{}: {reason}", path.display());
         let file = std::fs::File::open(path).map_err(|e| path_error(&e.to_string()))?;
         let mode = file.metadata().map_err(|e| path_error(&e.to_string()))?.mode();
@@ -59,18 +59,18 @@ impl ClusterKey {
                 "a cluster key must be at least 16 bytes long; generate one with openssl rand -hex 32",
             ));
         }
-        Ok(ClusterKey::new(secret))
+        Ok(ClusterSecretKey::new(secret))
     }
 
     /// Loads the key for a command-line tool from `file`, or else from [`DEFAULT_KEY_PATH`].
     ///
     /// Returns `None` if no file is given and the default file cannot be opened. Otherwise fails like
-    /// [`ClusterKey::read`].
-    pub fn load(file: Option<&str>) -> Result<Option<ClusterKey>, String> {
+    /// [`ClusterSecretKey::read`].
+    pub fn load(file: Option<&str>) -> Result<Option<ClusterSecretKey>, String> {
         match file {
-            Some(file) => ClusterKey::read(file.as_ref()).map(Some),
+            Some(file) => ClusterSecretKey::read(file.as_ref()).map(Some),
             None if std::fs::File::open(DEFAULT_KEY_PATH).is_err() => Ok(None),
-            None => ClusterKey::read(DEFAULT_KEY_PATH.as_ref()).map(Some),
+            None => ClusterSecretKey::read(DEFAULT_KEY_PATH.as_ref()).map(Some),
         }
     }
 
@@ -112,7 +112,7 @@ impl ClusterKey {
     }
 }
 
-impl std::fmt::Debug for ClusterKey {
+impl std::fmt::Debug for ClusterSecretKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Key(…)")
     }
@@ -126,13 +126,16 @@ mod tests {
 
     #[test]
     fn verification_requires_same_key_purpose_and_content() {
-        let key = ClusterKey::new(b"correct horse battery");
+        let key = ClusterSecretKey::new(b"correct horse battery");
         let mut packet = b"hello".to_vec();
         key.append_mac("verwalter", &mut packet);
         assert_eq!(packet.len(), 5 + MAC_LEN);
         assert_eq!(key.verify("verwalter", &packet), Some(&b"hello"[..]));
         assert_eq!(key.verify("cantal", &packet), None);
-        assert_eq!(ClusterKey::new(b"another").verify("verwalter", &packet), None);
+        assert_eq!(
+            ClusterSecretKey::new(b"another").verify("verwalter", &packet),
+            None
+        );
         for at in 0..packet.len() {
             let mut changed = packet.clone();
             changed[at] ^= 1;
@@ -149,7 +152,7 @@ mod tests {
         let write = |secret: &[u8], mode| {
             std::fs::write(&path, secret).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-            ClusterKey::read(&path).map(|key| key.compute_mac("t", b""))
+            ClusterSecretKey::read(&path).map(|key| key.compute_mac("t", b""))
         };
         let tag = write(b"0123456789abcdef", 0o640).unwrap();
         assert_eq!(write(b"  0123456789abcdef\n", 0o600).unwrap(), tag);
@@ -161,7 +164,7 @@ mod tests {
             let error = write(secret, mode).unwrap_err();
             assert!(error.contains(reason) && error.contains("key: "), "{error}");
         }
-        assert!(ClusterKey::read(&t.0.join("none"))
+        assert!(ClusterSecretKey::read(&t.0.join("none"))
             .unwrap_err()
             .contains("none: "));
     }

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 
 use rustc_serialize::hex::ToHex;
 
-use super::{ClusterKey, KEY_FILE};
+use super::{ClusterSecretKey, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
 
@@ -30,14 +30,14 @@ pub struct ClusterKeyring {
     /// first time.
     may_be_missing: bool,
     /// The accepted keys. The first key is the signing key.
-    keys: Vec<ClusterKey>,
+    keys: Vec<ClusterSecretKey>,
     mtimes: [Option<SystemTime>; 3],
 }
 
 impl ClusterKeyring {
     /// Loads the keys of a daemon from `file`, or else from the default key file, which may be created later.
     ///
-    /// Fails like `ClusterKey::read`, except that a missing default file is not an error.
+    /// Fails like `ClusterSecretKey::read`, except that a missing default file is not an error.
     pub fn load(file: Option<&str>) -> Result<ClusterKeyring, String> {
         match file {
             Some(file) => ClusterKeyring::read(file.as_ref()),
@@ -56,7 +56,7 @@ impl ClusterKeyring {
     }
 
     /// Reads the key in `file` and its `.new` and `.old` siblings, if they exist. Fails like
-    /// `ClusterKey::read`.
+    /// `ClusterSecretKey::read`.
     pub fn read(file: &Path) -> Result<ClusterKeyring, String> {
         let mut keys = ClusterKeyring {
             file: Some(file.into()),
@@ -68,7 +68,7 @@ impl ClusterKeyring {
 
     /// Creates a keyring that is not backed by files. The first key is the signing key.
     #[cfg(any(test, feature = "internals"))]
-    pub fn from_keys(keys: Vec<ClusterKey>) -> ClusterKeyring {
+    pub fn from_keys(keys: Vec<ClusterSecretKey>) -> ClusterKeyring {
         ClusterKeyring {
             keys,
             ..ClusterKeyring::default()
@@ -76,7 +76,7 @@ impl ClusterKeyring {
     }
 
     /// Returns all accepted keys, with the signing key first. The slice is empty if the cluster has no key.
-    pub fn all(&self) -> &[ClusterKey] {
+    pub fn all(&self) -> &[ClusterSecretKey] {
         &self.keys
     }
 
@@ -98,9 +98,9 @@ impl ClusterKeyring {
         if self.may_be_missing && self.keys.is_empty() && !file.exists() {
             return Ok(false);
         }
-        let mut keys = vec![ClusterKey::read(file)?];
+        let mut keys = vec![ClusterSecretKey::read(file)?];
         for other in siblings.iter().filter(|path| path.exists()) {
-            keys.push(ClusterKey::read(other)?);
+            keys.push(ClusterSecretKey::read(other)?);
         }
         (self.keys, self.mtimes) = (keys, mtimes);
         Ok(true)
@@ -128,7 +128,7 @@ impl ClusterKeyring {
 ///
 /// Fails if `FILE` is not a valid key file or a rotation is already in progress.
 pub fn generate_next_key(file: &Path) -> Result<(), String> {
-    ClusterKey::read(file)?;
+    ClusterSecretKey::read(file)?;
     let [new, old] = rotation_paths(file);
     if let Some(existing) = [&new, &old]
         .into_iter()

@@ -12,9 +12,9 @@ mod machine_id;
 mod random;
 pub mod subnet;
 
-pub use challenge::AuthChallenges;
-pub use clock::{ClockReading, DualClock};
-pub use key::{ClusterKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
+pub use challenge::AuthChallengeIssuer;
+pub use clock::{ClockReading, WallAndMonotonicClock};
+pub use key::{ClusterSecretKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
 pub use keyring::{generate_next_key, ClusterKeyring};
 pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};
 pub use random::SeededRng;

@@ -12,7 +12,10 @@ use super::hints::{example_keys, kind_name, missing_tag_hint, suggest_list};
 use super::number;
 use super::problem::{ConfigDiagnostic, ConfigErrorStage};
 use super::scalar_formats::{duration_millis, file_name_error, has_tag, id_range, is_network, path_error};
-use super::schema::{KeyDefault, KeySchema, MapKeyConstraint, StructSchema, ValueSchema, YamlTagSchema};
+use super::schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint,
+    YamlTagSchema,
+};
 use super::source::{ConfigSourceLocation, ConfigSourceMap};
 use super::suggest::closest;
 use super::value::ValidatedConfigValue;
@@ -55,26 +58,28 @@ impl<'a> SchemaValidator<'a> {
 
     /// Validates `ast` against `kind` and returns the typed value. An invalid value is reported and replaced
     /// with null.
-    pub fn check(&mut self, ast: Ast, kind: &ValueSchema) -> ValidatedConfigValue {
+    pub fn check(&mut self, ast: Ast, kind: &ConfigValueSchema) -> ValidatedConfigValue {
         match kind {
-            ValueSchema::List(element) => self.list(ast, element, false),
-            ValueSchema::NonEmptyList(element) => self.list(ast, element, true),
-            ValueSchema::Map(rule, value) => self.map(ast, *rule, value),
-            ValueSchema::Nullable(_) if is_null(&ast) => ValidatedConfigValue::Null,
-            ValueSchema::Nullable(inner) => self.check(ast, inner),
-            ValueSchema::PathDefault(path) if is_null(&ast) => ValidatedConfigValue::Word(path),
-            ValueSchema::Structure(structure) => self.structure(ast, structure),
-            ValueSchema::Tagged { variants, default } => self.tagged(ast, variants, *default),
-            ValueSchema::Nothing => self.expect_null(ast),
-            ValueSchema::Anything => ValidatedConfigValue::Null,
-            ValueSchema::ShellOrCommand => self.shell_or_command(ast),
-            ValueSchema::Or(_, variants) if has_tag(ast.tag(), variants) => self.tagged(ast, variants, None),
-            ValueSchema::Or(inner, _) => self.check(ast, inner),
+            ConfigValueSchema::List(element) => self.list(ast, element, false),
+            ConfigValueSchema::NonEmptyList(element) => self.list(ast, element, true),
+            ConfigValueSchema::Map(rule, value) => self.map(ast, *rule, value),
+            ConfigValueSchema::Nullable(_) if is_null(&ast) => ValidatedConfigValue::Null,
+            ConfigValueSchema::Nullable(inner) => self.check(ast, inner),
+            ConfigValueSchema::PathDefault(path) if is_null(&ast) => ValidatedConfigValue::Word(path),
+            ConfigValueSchema::Structure(structure) => self.structure(ast, structure),
+            ConfigValueSchema::Tagged { variants, default } => self.tagged(ast, variants, *default),
+            ConfigValueSchema::Nothing => self.expect_null(ast),
+            ConfigValueSchema::Anything => ValidatedConfigValue::Null,
+            ConfigValueSchema::ShellOrCommand => self.shell_or_command(ast),
+            ConfigValueSchema::Or(_, variants) if has_tag(ast.tag(), variants) => {
+                self.tagged(ast, variants, None)
+            }
+            ConfigValueSchema::Or(inner, _) => self.check(ast, inner),
             scalar => match ast {
                 Ast::Scalar(pos, _, _, text) => self.scalar(text, &pos, scalar),
                 other => {
                     let text = match scalar {
-                        ValueSchema::Path(_) => "expected a path",
+                        ConfigValueSchema::Path(_) => "expected a path",
                         // YAML parses an unquoted value that contains `: `, such as `run: echo "Error:
                         // none"`, as a mapping. Suggest quoting the value.
                         _ if matches!(other, Ast::Map(..)) => {
@@ -146,19 +151,21 @@ impl<'a> SchemaValidator<'a> {
         }
     }
 
-    fn scalar(&mut self, text: String, pos: &Pos, kind: &ValueSchema) -> ValidatedConfigValue {
+    fn scalar(&mut self, text: String, pos: &Pos, kind: &ConfigValueSchema) -> ValidatedConfigValue {
         match kind {
-            ValueSchema::Bool => match text.as_str() {
+            ConfigValueSchema::Bool => match text.as_str() {
                 "true" => ValidatedConfigValue::Bool(true),
                 "false" => ValidatedConfigValue::Bool(false),
                 _ => self.decode_error(pos, format!("invalid boolean {text:?}; write true or false")),
             },
-            ValueSchema::Number { min, max } => self.number(number::parse(&text), &text, pos, (*min, *max)),
-            ValueSchema::Mode { max } if number::parse_mode(&text).is_ok_and(|mode| mode > *max) => {
+            ConfigValueSchema::Number { min, max } => {
+                self.number(number::parse(&text), &text, pos, (*min, *max))
+            }
+            ConfigValueSchema::Mode { max } if number::parse_mode(&text).is_ok_and(|mode| mode > *max) => {
                 self.invalid(pos, format!("value must be at most 0o{max:o}"))
             }
-            ValueSchema::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
-            ValueSchema::Integer { min, max } => {
+            ConfigValueSchema::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
+            ConfigValueSchema::Integer { min, max } => {
                 match text.trim_end().trim_end_matches(['i', 'B']).ends_with(['T', 't']) {
                     true => self.invalid(
                         pos,
@@ -167,7 +174,7 @@ impl<'a> SchemaValidator<'a> {
                     false => self.number(number::parse(&text), &text, pos, (*min, *max)),
                 }
             }
-            ValueSchema::Seconds { max } => {
+            ConfigValueSchema::Seconds { max } => {
                 match number::parse_thousandths(&text).or_else(|reason| duration_millis(&text).ok_or(reason))
                 {
                     Ok(n) if n > max * 1000 => self.invalid(pos, format!("value must be at most {max}")),
@@ -176,14 +183,14 @@ impl<'a> SchemaValidator<'a> {
                     Err(reason) => self.invalid(pos, format!("invalid number {text:?}: {reason}")),
                 }
             }
-            ValueSchema::IpAddress if text.parse::<IpAddr>().is_err() => {
+            ConfigValueSchema::IpAddress if text.parse::<IpAddr>().is_err() => {
                 self.invalid(pos, format!("{text:?} is not an IP address"))
             }
-            ValueSchema::IpNetwork if !is_network(&text) => self.invalid(
+            ConfigValueSchema::IpNetwork if !is_network(&text) => self.invalid(
                 pos,
                 format!("{text:?} is not a network in CIDR notation, such as 10.0.0.0/8"),
             ),
-            ValueSchema::Digits => match text.parse::<u64>() {
+            ConfigValueSchema::Digits => match text.parse::<u64>() {
                 Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => {
                     ValidatedConfigValue::Natural(number)
                 }
@@ -192,18 +199,18 @@ impl<'a> SchemaValidator<'a> {
                     format!("invalid number {text:?}: only decimal digits are allowed"),
                 ),
             },
-            ValueSchema::Duration { min, max } => self.duration(&text, pos, *min, *max),
-            ValueSchema::Path(rule) => {
+            ConfigValueSchema::Duration { min, max } => self.duration(&text, pos, *min, *max),
+            ConfigValueSchema::Path(rule) => {
                 if let Some(reason) = path_error(&text, *rule) {
                     self.invalid(pos, reason);
                 }
                 ValidatedConfigValue::Text(text)
             }
-            ValueSchema::IdRange => match id_range(&text) {
+            ConfigValueSchema::IdRange => match id_range(&text) {
                 Ok((start, end)) => ValidatedConfigValue::from_range(start, end),
                 Err(reason) => self.decode_error(pos, format!("invalid range {text:?}: {reason}")),
             },
-            ValueSchema::Choice(words) => self.choice(&text, pos, words),
+            ConfigValueSchema::Choice(words) => self.choice(&text, pos, words),
             _ => ValidatedConfigValue::Text(text),
         }
     }
@@ -271,7 +278,7 @@ impl<'a> SchemaValidator<'a> {
         }
     }
 
-    fn list(&mut self, ast: Ast, element: &ValueSchema, non_empty: bool) -> ValidatedConfigValue {
+    fn list(&mut self, ast: Ast, element: &ConfigValueSchema, non_empty: bool) -> ValidatedConfigValue {
         let location = self.location_of(&ast);
         let items = match ast {
             Ast::Seq(_, _, items) => items,
@@ -303,9 +310,10 @@ impl<'a> SchemaValidator<'a> {
                 let text = "`run` is an empty list; it must contain at least the program to run";
                 self.invalid(&pos, text)
             }
-            Ast::Seq(..) => {
-                ValidatedConfigValue::Tagged("Command", Box::new(self.list(ast, &ValueSchema::Text, false)))
-            }
+            Ast::Seq(..) => ValidatedConfigValue::Tagged(
+                "Command",
+                Box::new(self.list(ast, &ConfigValueSchema::Text, false)),
+            ),
             other => self.invalid_at(self.location_of(&other), "expected a string or a list"),
         }
     }
@@ -320,7 +328,12 @@ impl<'a> SchemaValidator<'a> {
         ValidatedConfigValue::Null
     }
 
-    fn map(&mut self, ast: Ast, rule: MapKeyConstraint, kind: &ValueSchema) -> ValidatedConfigValue {
+    fn map(
+        &mut self,
+        ast: Ast,
+        rule: YamlMappingKeyConstraint,
+        kind: &ConfigValueSchema,
+    ) -> ValidatedConfigValue {
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
@@ -344,15 +357,15 @@ impl<'a> SchemaValidator<'a> {
     fn map_key(
         &mut self,
         key: &str,
-        rule: MapKeyConstraint,
+        rule: YamlMappingKeyConstraint,
         map: &Pos,
         item: &Ast,
     ) -> Option<ValidatedConfigValue> {
         let error = match rule {
-            MapKeyConstraint::Any => None,
-            MapKeyConstraint::Path(rule) => path_error(key, rule),
-            MapKeyConstraint::FileName(taken) => file_name_error(key, taken),
-            MapKeyConstraint::Port => match number::parse(key) {
+            YamlMappingKeyConstraint::Any => None,
+            YamlMappingKeyConstraint::Path(rule) => path_error(key, rule),
+            YamlMappingKeyConstraint::FileName(taken) => file_name_error(key, taken),
+            YamlMappingKeyConstraint::Port => match number::parse(key) {
                 Ok(port @ 1..=65535) => return Some(ValidatedConfigValue::Number(port)),
                 _ => Some(format!("invalid port {key:?}: expected a number from 1 to 65535")),
             },
@@ -369,7 +382,7 @@ impl<'a> SchemaValidator<'a> {
         self.sources.key_location(key, self.sources.location(map), value)
     }
 
-    fn structure(&mut self, ast: Ast, structure: &StructSchema) -> ValidatedConfigValue {
+    fn structure(&mut self, ast: Ast, structure: &ConfigStructSchema) -> ValidatedConfigValue {
         let location = self.location_of(&ast);
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
@@ -409,8 +422,11 @@ impl<'a> SchemaValidator<'a> {
         ValidatedConfigValue::Map(values)
     }
 
-    fn member(&mut self, item: Ast, key: &KeySchema) -> ValidatedConfigValue {
-        let nullable = matches!(key.default, KeyDefault::Null | KeyDefault::TextOrNull(_));
+    fn member(&mut self, item: Ast, key: &ConfigKeySchema) -> ValidatedConfigValue {
+        let nullable = matches!(
+            key.default,
+            ConfigKeyDefault::Null | ConfigKeyDefault::TextOrNull(_)
+        );
         if nullable && (is_null(&item) || is_nil(&item, &key.kind)) {
             return ValidatedConfigValue::Null;
         }
@@ -419,7 +435,7 @@ impl<'a> SchemaValidator<'a> {
 
     /// Reports a missing required key. The message has two lines, and the second line gives the path of the
     /// enclosing mapping instead of a source excerpt.
-    fn report_missing_key(&mut self, key: &KeySchema, location: ConfigSourceLocation) {
+    fn report_missing_key(&mut self, key: &ConfigKeySchema, location: ConfigSourceLocation) {
         let location = self.sources.skip_whitespace(location);
         let lines = [
             (
@@ -441,9 +457,9 @@ impl<'a> SchemaValidator<'a> {
     fn report_unexpected_key(
         &mut self,
         name: &str,
-        duplicate_of: Option<&KeySchema>,
+        duplicate_of: Option<&ConfigKeySchema>,
         item: &Ast,
-        structure: &StructSchema,
+        structure: &ConfigStructSchema,
         map: &Pos,
     ) {
         let location = self.key_location(name, map, item);
@@ -493,7 +509,10 @@ impl<'a> SchemaValidator<'a> {
         };
         if matches!(
             (&ast, &variant.kind),
-            (Ast::Null(..), ValueSchema::Text | ValueSchema::Path(_))
+            (
+                Ast::Null(..),
+                ConfigValueSchema::Text | ConfigValueSchema::Path(_)
+            )
         ) {
             // The parser locates an empty value at the next token, so point at the tag instead.
             let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
@@ -501,7 +520,7 @@ impl<'a> SchemaValidator<'a> {
         }
         let value = self.check(ast, &variant.kind);
         match variant.kind {
-            ValueSchema::Nothing => ValidatedConfigValue::Word(variant.tag),
+            ConfigValueSchema::Nothing => ValidatedConfigValue::Word(variant.tag),
             _ => ValidatedConfigValue::Tagged(variant.tag, Box::new(value)),
         }
     }
@@ -521,6 +540,6 @@ fn is_null(ast: &Ast) -> bool {
 
 /// Returns whether `ast` is `nil` where a boolean is expected. The lithos documentation uses `nil` for an
 /// unset boolean.
-fn is_nil(ast: &Ast, kind: &ValueSchema) -> bool {
-    matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), ValueSchema::Bool) if text == "nil")
+fn is_nil(ast: &Ast, kind: &ConfigValueSchema) -> bool {
+    matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), ConfigValueSchema::Bool) if text == "nil")
 }

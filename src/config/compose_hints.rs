@@ -1,6 +1,6 @@
 //! Hints for Docker Compose keys and Dockerfile instructions that users mistakenly write in `vagga.yaml`.
 
-use super::schema::{StructSchema, YamlTagSchema};
+use super::schema::{ConfigStructSchema, YamlTagSchema};
 
 /// Hints for unknown keys. Each entry has three fields: the unknown key, a valid key of the mapping in which
 /// the hint applies, and the hint. The first matching entry is used.
@@ -53,7 +53,7 @@ const TAG_HINTS: &[(&str, &str, &str)] = &[
 ];
 
 /// Returns the hint for the unknown key `name` in `structure`, if there is one.
-pub fn for_key(name: &str, structure: &StructSchema) -> Option<&'static str> {
+pub fn for_key(name: &str, structure: &ConfigStructSchema) -> Option<&'static str> {
     let name = name.replace('-', "_");
     let found = KEY_HINTS
         .iter()

@@ -16,11 +16,11 @@ use super::guard::{self, YamlPlaceholderTable};
 #[cfg(any(test, feature = "internals"))]
 use super::json_view::json_view;
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
-use super::schema::ValueSchema;
+use super::schema::ConfigValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
 use super::tree;
 use super::value::ValidatedConfigValue;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 
 /// Maximum number of includes in one document. Repeated includes of a file count separately.
 const MAX_INCLUDES: usize = 500;
@@ -78,7 +78,7 @@ impl YamlDocument {
     }
 
     /// Validates only the top-level key `name` and returns its value, or `None` if it is missing or invalid.
-    pub fn top_level_value(&self, name: &str, kind: &ValueSchema) -> Option<ValidatedConfigValue> {
+    pub fn top_level_value(&self, name: &str, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
         let Some(Ast::Map(_, _, map)) = &self.tree else {
             return None;
         };
@@ -94,7 +94,7 @@ impl YamlDocument {
     pub fn try_top_level_value(
         &self,
         name: &str,
-        kind: &ValueSchema,
+        kind: &ConfigValueSchema,
     ) -> Result<Option<ValidatedConfigValue>, &'static str> {
         let map = match &self.tree {
             Some(Ast::Map(_, _, map)) if self.problems.list.is_empty() => map,
@@ -111,7 +111,7 @@ impl YamlDocument {
     pub fn top_level_entries(
         &self,
         name: &str,
-        kind: &ValueSchema,
+        kind: &ConfigValueSchema,
     ) -> Vec<(String, Option<ValidatedConfigValue>)> {
         let section = match &self.tree {
             Some(Ast::Map(_, _, map)) => map.get(name),
@@ -124,7 +124,7 @@ impl YamlDocument {
         entries.iter().map(entry).collect()
     }
 
-    fn validated(&self, ast: &Ast, kind: &ValueSchema) -> Option<ValidatedConfigValue> {
+    fn validated(&self, ast: &Ast, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
         let mut checker = SchemaValidator::new(&self.problems.sources);
         let value = checker.check(tree::copy(ast), kind);
         checker.finish().is_empty().then_some(value)
@@ -202,13 +202,13 @@ impl YamlDocument {
     ///
     /// In the result, keys are spelled with underscores, defaults are filled in and unset keys are omitted.
     /// On failure, returns all errors. Validation is skipped if the document has syntax errors.
-    pub fn check(self, kind: &ValueSchema) -> Result<ValidatedConfigValue, ConfigDiagnosticList> {
+    pub fn check(self, kind: &ConfigValueSchema) -> Result<ValidatedConfigValue, ConfigDiagnosticList> {
         self.check_sources(kind).map(|(value, _)| value)
     }
 
     fn check_sources(
         self,
-        kind: &ValueSchema,
+        kind: &ConfigValueSchema,
     ) -> Result<(ValidatedConfigValue, ConfigSourceMap), ConfigDiagnosticList> {
         let YamlDocument { tree, mut problems } = self;
         let has_syntax_errors = problems.list.iter().any(|p| p.stage != ConfigErrorStage::Version);
@@ -227,7 +227,7 @@ impl YamlDocument {
     }
 
     /// Validates the document against the schema `kind` and deserializes it into `T`.
-    pub fn decode<T: DeserializeOwned>(self, kind: &ValueSchema) -> Result<T, ConfigDiagnosticList> {
+    pub fn decode<T: DeserializeOwned>(self, kind: &ConfigValueSchema) -> Result<T, ConfigDiagnosticList> {
         let (value, sources) = self.check_sources(kind)?;
         value.decode().map_err(|e| {
             // The schema accepted a value that `T` cannot represent. This is a bug, but it is reported
@@ -517,7 +517,7 @@ pub fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
 /// past the size limit, so that the caller can detect an oversized file. Use [`is_escape_error`] to recognize
 /// the error for a file outside `include_root`.
 pub fn read_inside(include_root: &Path, path: &Path) -> io::Result<Vec<u8>> {
-    read_regular_file(ConfinedRoot::open(include_root)?.read_inside(std::path::absolute(path)?)?)
+    read_regular_file(ConfinedRootDir::open(include_root)?.read_inside(std::path::absolute(path)?)?)
 }
 
 /// Returns the error message for a symlink that points outside `include_root`.

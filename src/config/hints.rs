@@ -2,13 +2,14 @@
 
 use quire::ast::Ast;
 
-use super::schema::{KeyDefault, KeySchema, StructSchema};
+use super::schema::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema};
 
 /// Returns up to five keys of `structure` as a comma-separated list, with required keys first.
-pub fn example_keys(structure: &StructSchema) -> String {
+pub fn example_keys(structure: &ConfigStructSchema) -> String {
     const MAX_EXAMPLE_KEYS: usize = 5;
-    let is_required = |key: &&KeySchema| matches!(key.default, KeyDefault::Required);
-    let (first, others): (Vec<&KeySchema>, Vec<&KeySchema>) = structure.iter().partition(is_required);
+    let is_required = |key: &&ConfigKeySchema| matches!(key.default, ConfigKeyDefault::Required);
+    let (first, others): (Vec<&ConfigKeySchema>, Vec<&ConfigKeySchema>) =
+        structure.iter().partition(is_required);
     let keys = first.into_iter().chain(others).take(MAX_EXAMPLE_KEYS);
     let names: Vec<String> = keys.map(|key| key.name.replace('_', "-")).collect();
     names.join(", ")

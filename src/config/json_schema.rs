@@ -8,7 +8,8 @@
 use serde_json::{json, Map, Value as Json};
 
 use super::schema::{
-    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint, YamlTagSchema,
 };
 
 /// JSON types of all non-null scalars, for values that are read verbatim as strings.
@@ -18,7 +19,7 @@ const SCALAR_TYPES: [&str; 3] = ["string", "number", "boolean"];
 const INCLUDED_FILE_PATTERN: &str = "\\.ya?ml$";
 
 /// Returns the JSON Schema for documents of type `kind`, with the URL `id` and the name `title`.
-pub fn json_schema(id: &str, title: &str, kind: &ValueSchema) -> Json {
+pub fn json_schema(id: &str, title: &str, kind: &ConfigValueSchema) -> Json {
     let mut writer = JsonSchemaBuilder::default();
     let mut root = match writer.kind(kind) {
         Json::Object(root) => root,
@@ -43,55 +44,57 @@ struct JsonSchemaBuilder {
 }
 
 impl JsonSchemaBuilder {
-    fn kind(&mut self, kind: &ValueSchema) -> Json {
+    fn kind(&mut self, kind: &ConfigValueSchema) -> Json {
         match kind {
-            ValueSchema::Text => json!({ "type": SCALAR_TYPES }),
-            ValueSchema::Bool => json!({ "enum": [true, false, "true", "false"] }),
-            ValueSchema::Number { min, max } | ValueSchema::Integer { min, max } => number(*min, *max),
-            ValueSchema::IpAddress | ValueSchema::IpNetwork => json!({ "type": "string" }),
-            ValueSchema::Anything => json!({}),
-            ValueSchema::Seconds { max } => {
+            ConfigValueSchema::Text => json!({ "type": SCALAR_TYPES }),
+            ConfigValueSchema::Bool => json!({ "enum": [true, false, "true", "false"] }),
+            ConfigValueSchema::Number { min, max } | ConfigValueSchema::Integer { min, max } => {
+                number(*min, *max)
+            }
+            ConfigValueSchema::IpAddress | ConfigValueSchema::IpNetwork => json!({ "type": "string" }),
+            ConfigValueSchema::Anything => json!({}),
+            ConfigValueSchema::Seconds { max } => {
                 let fraction = json!({ "type": "number", "minimum": 0, "maximum": max });
                 any_of(&[number(0, *max), fraction, string_matching(DURATION_PATTERN)])
             }
             // An editor may read the octal mode `0755` as the decimal number 755. Use the octal digits of
             // `max` as a decimal limit, so that the editor does not flag the mode as too large.
-            ValueSchema::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
-            ValueSchema::Digits => any_of(&[
+            ConfigValueSchema::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
+            ConfigValueSchema::Digits => any_of(&[
                 json!({"type": "integer", "minimum": 0}),
                 string_matching("^[0-9]+$"),
             ]),
-            ValueSchema::Duration { .. } => any_of(&[
+            ConfigValueSchema::Duration { .. } => any_of(&[
                 json!({"type": "integer", "minimum": 0}),
                 string_matching(DURATION_PATTERN),
             ]),
-            ValueSchema::Path(rule) => path(*rule),
-            ValueSchema::PathDefault(default) => {
+            ConfigValueSchema::Path(rule) => path(*rule),
+            ConfigValueSchema::PathDefault(default) => {
                 json!({ "type": [SCALAR_TYPES[0], SCALAR_TYPES[1], SCALAR_TYPES[2], "null"], "default": default })
             }
-            ValueSchema::IdRange => any_of(&[
+            ConfigValueSchema::IdRange => any_of(&[
                 json!({"type": "integer", "minimum": 0, "maximum": u32::MAX - 1}),
                 string_matching("^\\s*[0-9]+\\s*(-\\s*[0-9]+\\s*)?$"),
             ]),
-            ValueSchema::Choice(words) => choice(words),
-            ValueSchema::List(element) => self.list(element, 0),
-            ValueSchema::NonEmptyList(element) => self.list(element, 1),
-            ValueSchema::Map(rule, value) => self.map(*rule, value),
-            ValueSchema::Nullable(kind) => or_null(self.kind(kind)),
-            ValueSchema::ShellOrCommand => {
-                let words = self.list(&ValueSchema::Text, 1);
+            ConfigValueSchema::Choice(words) => choice(words),
+            ConfigValueSchema::List(element) => self.list(element, 0),
+            ConfigValueSchema::NonEmptyList(element) => self.list(element, 1),
+            ConfigValueSchema::Map(rule, value) => self.map(*rule, value),
+            ConfigValueSchema::Nullable(kind) => or_null(self.kind(kind)),
+            ConfigValueSchema::ShellOrCommand => {
+                let words = self.list(&ConfigValueSchema::Text, 1);
                 any_of(&[json!({ "type": SCALAR_TYPES }), words])
             }
-            ValueSchema::Or(kind, variants) => any_of(&[self.kind(kind), self.tagged(variants)]),
-            ValueSchema::Structure(structure) => self.structure(structure),
-            ValueSchema::Tagged { variants, .. } => self.tagged(variants),
-            ValueSchema::Nothing => json!({ "type": "null" }),
+            ConfigValueSchema::Or(kind, variants) => any_of(&[self.kind(kind), self.tagged(variants)]),
+            ConfigValueSchema::Structure(structure) => self.structure(structure),
+            ConfigValueSchema::Tagged { variants, .. } => self.tagged(variants),
+            ConfigValueSchema::Nothing => json!({ "type": "null" }),
         }
     }
 
     /// Returns the schema of a list. Items may be nested lists that `!*Unpack` flattens, and null counts as
     /// an empty list.
-    fn list(&mut self, element: &ValueSchema, min_items: usize) -> Json {
+    fn list(&mut self, element: &ConfigValueSchema, min_items: usize) -> Json {
         let element = self.kind(element);
         let items = any_of(&[element.clone(), json!({ "type": "array", "items": element })]);
         let list = json!({ "type": "array", "items": items });
@@ -101,14 +104,14 @@ impl JsonSchemaBuilder {
         }
     }
 
-    fn map(&mut self, rule: MapKeyConstraint, value: &ValueSchema) -> Json {
+    fn map(&mut self, rule: YamlMappingKeyConstraint, value: &ConfigValueSchema) -> Json {
         let value = self.kind(value);
         let mut map = json!({ "type": "object", "additionalProperties": value });
         let names = match rule {
-            MapKeyConstraint::Any => None,
-            MapKeyConstraint::Path(rule) => path_pattern(rule).map(str::to_string),
-            MapKeyConstraint::FileName(_) => Some("^[^/]+$".to_string()),
-            MapKeyConstraint::Port => Some("^[0-9xa-fA-F_o]+$".to_string()),
+            YamlMappingKeyConstraint::Any => None,
+            YamlMappingKeyConstraint::Path(rule) => path_pattern(rule).map(str::to_string),
+            YamlMappingKeyConstraint::FileName(_) => Some("^[^/]+$".to_string()),
+            YamlMappingKeyConstraint::Port => Some("^[0-9xa-fA-F_o]+$".to_string()),
         };
         if let Some(pattern) = names {
             map["propertyNames"] = json!({ "pattern": format!("{pattern}|^<<$") });
@@ -121,7 +124,7 @@ impl JsonSchemaBuilder {
         ])
     }
 
-    fn structure(&mut self, structure: &'static StructSchema) -> Json {
+    fn structure(&mut self, structure: &'static ConfigStructSchema) -> Json {
         let address = std::ptr::from_ref(structure).cast();
         self.reference("structure", address, |writer| writer.definition(structure))
     }
@@ -155,12 +158,12 @@ impl JsonSchemaBuilder {
         json!({ "$ref": format!("#/$defs/{name}") })
     }
 
-    fn definition(&mut self, structure: &'static StructSchema) -> Json {
+    fn definition(&mut self, structure: &'static ConfigStructSchema) -> Json {
         let mut properties = Map::from_iter([("<<".to_string(), json!({}))]);
         let mut required_keys = Vec::new();
         for key in structure.iter() {
             self.property(key, &mut properties);
-            if key.default == KeyDefault::Required {
+            if key.default == ConfigKeyDefault::Required {
                 required_keys.push(spellings(key));
             }
         }
@@ -197,9 +200,12 @@ impl JsonSchemaBuilder {
 
     /// Adds `key` to `properties` twice, spelled with dashes and with underscores. Editors suggest only the
     /// spelling with dashes.
-    fn property(&mut self, key: &'static KeySchema, properties: &mut Map<String, Json>) {
+    fn property(&mut self, key: &'static ConfigKeySchema, properties: &mut Map<String, Json>) {
         let mut schema = self.kind(&key.kind);
-        if matches!(key.default, KeyDefault::Null | KeyDefault::TextOrNull(_)) {
+        if matches!(
+            key.default,
+            ConfigKeyDefault::Null | ConfigKeyDefault::TextOrNull(_)
+        ) {
             schema = or_null(schema);
         }
         let mut described = match schema.get("$ref") {
@@ -238,7 +244,7 @@ impl JsonSchemaBuilder {
 }
 
 /// Returns the name of `key` with dashes, followed by the name with underscores if that differs.
-fn spellings(key: &KeySchema) -> Vec<String> {
+fn spellings(key: &ConfigKeySchema) -> Vec<String> {
     let dashed = key.name.replace('_', "-");
     match dashed == key.name {
         true => vec![dashed],
@@ -270,20 +276,20 @@ fn number(min: i64, max: i64) -> Json {
     ])
 }
 
-fn path(rule: PathConstraint) -> Json {
+fn path(rule: ConfigPathConstraint) -> Json {
     match path_pattern(rule) {
         None => json!({ "type": SCALAR_TYPES }),
-        Some(pattern) if rule == PathConstraint::Absolute => string_matching(pattern),
+        Some(pattern) if rule == ConfigPathConstraint::Absolute => string_matching(pattern),
         Some(pattern) => any_of(&[string_matching(pattern), json!({ "type": ["number", "boolean"] })]),
     }
 }
 
-fn path_pattern(rule: PathConstraint) -> Option<&'static str> {
+fn path_pattern(rule: ConfigPathConstraint) -> Option<&'static str> {
     match rule {
-        PathConstraint::Any => None,
-        PathConstraint::Absolute => Some("^/"),
-        PathConstraint::Home => Some("^(/|~(/|$))"),
-        PathConstraint::Relative => Some("^(?!/)(?!(.*/)?\\.\\.(/|$))"),
+        ConfigPathConstraint::Any => None,
+        ConfigPathConstraint::Absolute => Some("^/"),
+        ConfigPathConstraint::Home => Some("^(/|~(/|$))"),
+        ConfigPathConstraint::Relative => Some("^(?!/)(?!(.*/)?\\.\\.(/|$))"),
     }
 }
 
@@ -293,17 +299,17 @@ fn choice(words: &[&str]) -> Json {
     json!({ "enum": all })
 }
 
-fn default_value(default: &KeyDefault) -> Option<Json> {
+fn default_value(default: &ConfigKeyDefault) -> Option<Json> {
     Some(match default {
-        KeyDefault::Required | KeyDefault::Null => return None,
-        KeyDefault::Bool(flag) => json!(flag),
-        KeyDefault::Number(number) => json!(number),
-        KeyDefault::Text(text) | KeyDefault::TextOrNull(text) => json!(text),
-        KeyDefault::Tag(word) => json!(word.replace('_', "-")),
-        KeyDefault::Words(words) => json!(words),
-        KeyDefault::List => json!([]),
-        KeyDefault::Map => json!({}),
-        KeyDefault::Ids(end) => json!([format!("0-{}", end.saturating_sub(1))]),
+        ConfigKeyDefault::Required | ConfigKeyDefault::Null => return None,
+        ConfigKeyDefault::Bool(flag) => json!(flag),
+        ConfigKeyDefault::Number(number) => json!(number),
+        ConfigKeyDefault::Text(text) | ConfigKeyDefault::TextOrNull(text) => json!(text),
+        ConfigKeyDefault::Tag(word) => json!(word.replace('_', "-")),
+        ConfigKeyDefault::Words(words) => json!(words),
+        ConfigKeyDefault::List => json!([]),
+        ConfigKeyDefault::Map => json!({}),
+        ConfigKeyDefault::Ids(end) => json!([format!("0-{}", end.saturating_sub(1))]),
     })
 }
 
@@ -312,25 +318,25 @@ mod tests {
     use super::*;
     use crate::config::schema::{optional, required, variant};
 
-    const INNER: StructSchema = StructSchema {
+    const INNER: ConfigStructSchema = ConfigStructSchema {
         keys: &[&[
-            required("run_it", ValueSchema::ShellOrCommand, "What."),
-            optional("size", ValueSchema::Number { min: 1, max: 9 }, "How large."),
+            required("run_it", ConfigValueSchema::ShellOrCommand, "What."),
+            optional("size", ConfigValueSchema::Number { min: 1, max: 9 }, "How large."),
         ]],
         scalar: Some("run_it"),
     };
-    const TAGGED: ValueSchema = ValueSchema::Tagged {
+    const TAGGED: ConfigValueSchema = ConfigValueSchema::Tagged {
         variants: &[
-            variant("A", ValueSchema::Structure(&INNER), "An A."),
-            variant("B", ValueSchema::Text, "A B."),
-            variant("C", ValueSchema::Text, "A C."),
+            variant("A", ConfigValueSchema::Structure(&INNER), "An A."),
+            variant("B", ConfigValueSchema::Text, "A B."),
+            variant("C", ConfigValueSchema::Text, "A C."),
         ],
         default: None,
     };
 
     #[test]
     fn keys_have_both_spellings_and_a_description() {
-        let schema = json_schema("https://x", "X", &ValueSchema::Structure(&INNER));
+        let schema = json_schema("https://x", "X", &ConfigValueSchema::Structure(&INNER));
         let object = &schema["$defs"]["structure1"]["anyOf"][0];
         assert_eq!(object["properties"]["run-it"]["description"], "What.");
         assert_eq!(object["properties"]["run_it"]["doNotSuggest"], true);

@@ -22,108 +22,113 @@ use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 
-use super::schema::{KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, ValueSchema};
+use super::schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigValueSchema, YamlMappingKeyConstraint,
+};
 use super::value::{self, ValidatedConfigValue};
 
 /// A Rust type that has a configuration schema.
 pub trait HasConfigSchema {
     /// The schema of values of this type.
-    const KIND: ValueSchema;
+    const KIND: ConfigValueSchema;
     /// The default for a key of this type whose declaration does not set one.
-    const MISSING: KeyDefault = KeyDefault::Required;
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Required;
     /// One-sentence description of the type, for documentation.
     const ABOUT: &'static str = "";
 }
 
 impl HasConfigSchema for String {
-    const KIND: ValueSchema = ValueSchema::Text;
+    const KIND: ConfigValueSchema = ConfigValueSchema::Text;
 }
 
 impl HasConfigSchema for PathBuf {
-    const KIND: ValueSchema = ValueSchema::Path(PathConstraint::Any);
+    const KIND: ConfigValueSchema = ConfigValueSchema::Path(ConfigPathConstraint::Any);
 }
 
 impl HasConfigSchema for bool {
-    const KIND: ValueSchema = ValueSchema::Bool;
-    const MISSING: KeyDefault = KeyDefault::Bool(false);
+    const KIND: ConfigValueSchema = ConfigValueSchema::Bool;
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Bool(false);
 }
 
 impl HasConfigSchema for u32 {
-    const KIND: ValueSchema = number(u32::MAX as i64);
+    const KIND: ConfigValueSchema = number(u32::MAX as i64);
 }
 
 impl HasConfigSchema for u64 {
-    const KIND: ValueSchema = number(i64::MAX);
+    const KIND: ConfigValueSchema = number(i64::MAX);
 }
 
-const fn number(max: i64) -> ValueSchema {
-    ValueSchema::Number { min: 0, max }
+const fn number(max: i64) -> ConfigValueSchema {
+    ConfigValueSchema::Number { min: 0, max }
 }
 
 /// A port number.
 impl HasConfigSchema for u16 {
-    const KIND: ValueSchema = ValueSchema::Number { min: 1, max: 65535 };
+    const KIND: ConfigValueSchema = ConfigValueSchema::Number { min: 1, max: 65535 };
 }
 
 impl<T: HasConfigSchema> HasConfigSchema for Option<T> {
-    const KIND: ValueSchema = T::KIND;
-    const MISSING: KeyDefault = KeyDefault::Null;
+    const KIND: ConfigValueSchema = T::KIND;
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Null;
 }
 
 impl<T: HasConfigSchema> HasConfigSchema for Box<T> {
-    const KIND: ValueSchema = T::KIND;
+    const KIND: ConfigValueSchema = T::KIND;
 }
 
 impl<T: HasConfigSchema> HasConfigSchema for Vec<T> {
-    const KIND: ValueSchema = ValueSchema::List(&T::KIND);
-    const MISSING: KeyDefault = KeyDefault::List;
+    const KIND: ConfigValueSchema = ConfigValueSchema::List(&T::KIND);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::List;
 }
 
 impl<T: HasConfigSchema> HasConfigSchema for BTreeMap<String, T> {
-    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Any, &T::KIND);
-    const MISSING: KeyDefault = KeyDefault::Map;
+    const KIND: ConfigValueSchema = ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &T::KIND);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Map;
 }
 
 /// A mapping whose keys are absolute paths.
 impl<T: HasConfigSchema> HasConfigSchema for BTreeMap<PathBuf, T> {
-    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute), &T::KIND);
-    const MISSING: KeyDefault = KeyDefault::Map;
+    const KIND: ConfigValueSchema = ConfigValueSchema::Map(
+        YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
+        &T::KIND,
+    );
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Map;
 }
 
 /// A mapping from one port number to another.
 impl HasConfigSchema for BTreeMap<u16, u16> {
-    const KIND: ValueSchema = ValueSchema::Map(MapKeyConstraint::Port, &u16::KIND);
-    const MISSING: KeyDefault = KeyDefault::Map;
+    const KIND: ConfigValueSchema = ConfigValueSchema::Map(YamlMappingKeyConstraint::Port, &u16::KIND);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Map;
 }
 
 /// Wraps the default value of a key in a `keys!` declaration, so that `value` can convert it to a
-/// `KeyDefault`. The wrapped value is either a literal or already a `KeyDefault`.
-pub struct DeclaredKeyDefault<T>(pub T);
+/// `ConfigKeyDefault`. The wrapped value is either a literal or already a `ConfigKeyDefault`.
+pub struct ConfigKeyDefaultConverter<T>(pub T);
 
-impl DeclaredKeyDefault<bool> {
+impl ConfigKeyDefaultConverter<bool> {
     /// Returns the boolean as a key default.
-    pub const fn value(self) -> KeyDefault {
-        KeyDefault::Bool(self.0)
+    pub const fn value(self) -> ConfigKeyDefault {
+        ConfigKeyDefault::Bool(self.0)
     }
 }
 
-impl DeclaredKeyDefault<i64> {
+impl ConfigKeyDefaultConverter<i64> {
     /// Returns the number as a key default.
-    pub const fn value(self) -> KeyDefault {
-        KeyDefault::Number(self.0)
+    pub const fn value(self) -> ConfigKeyDefault {
+        ConfigKeyDefault::Number(self.0)
     }
 }
 
-impl DeclaredKeyDefault<&'static str> {
+impl ConfigKeyDefaultConverter<&'static str> {
     /// Returns the string as a key default.
-    pub const fn value(self) -> KeyDefault {
-        KeyDefault::Text(self.0)
+    pub const fn value(self) -> ConfigKeyDefault {
+        ConfigKeyDefault::Text(self.0)
     }
 }
 
-impl DeclaredKeyDefault<KeyDefault> {
+impl ConfigKeyDefaultConverter<ConfigKeyDefault> {
     /// Returns the wrapped default unchanged.
-    pub const fn value(self) -> KeyDefault {
+    pub const fn value(self) -> ConfigKeyDefault {
         self.0
     }
 }
@@ -131,10 +136,10 @@ impl DeclaredKeyDefault<KeyDefault> {
 /// Returns a `T` in which every key has its default value. Fails if `T` has a required key.
 pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::ConfigDecodeError> {
     let keys = match T::KIND {
-        ValueSchema::Structure(structure) => structure.iter().collect(),
+        ConfigValueSchema::Structure(structure) => structure.iter().collect(),
         _ => Vec::new(),
     };
-    let value = |key: &&KeySchema| {
+    let value = |key: &&ConfigKeySchema| {
         Some((
             ValidatedConfigValue::Word(key.name),
             ValidatedConfigValue::from_default(&key.default)?,
@@ -145,7 +150,10 @@ pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::Con
 
 /// Splits `keys` into the keys before `name` and the keys from `name` onwards. This lets a schema accept only
 /// some of a type's keys.
-pub const fn split(keys: &'static [KeySchema], name: &str) -> (&'static [KeySchema], &'static [KeySchema]) {
+pub const fn split(
+    keys: &'static [ConfigKeySchema],
+    name: &str,
+) -> (&'static [ConfigKeySchema], &'static [ConfigKeySchema]) {
     let mut index = 0;
     while !bytes_equal(keys[index].name.as_bytes(), name.as_bytes()) {
         index += 1;
@@ -155,12 +163,12 @@ pub const fn split(keys: &'static [KeySchema], name: &str) -> (&'static [KeySche
 
 /// Returns a copy of `keys` in which every key is optional and has no default. This suits configuration files
 /// that only extend other files.
-pub const fn without_defaults<const N: usize>(keys: &'static [KeySchema]) -> [KeySchema; N] {
+pub const fn without_defaults<const N: usize>(keys: &'static [ConfigKeySchema]) -> [ConfigKeySchema; N] {
     let mut all = [keys[0]; N];
     let mut index = 0;
     while index < N {
-        all[index] = KeySchema {
-            default: KeyDefault::Null,
+        all[index] = ConfigKeySchema {
+            default: ConfigKeyDefault::Null,
             ..keys[index]
         };
         index += 1;
@@ -211,8 +219,8 @@ macro_rules! keys {
 
         impl $name {
             /// The keys declared directly in this struct, without the keys of flattened structs.
-            pub const KEYS: &'static [$crate::config::KeySchema] = &[
-                $($crate::config::KeySchema {
+            pub const KEYS: &'static [$crate::config::ConfigKeySchema] = &[
+                $($crate::config::ConfigKeySchema {
                     name: stringify!($key),
                     alias: None,
                     kind: $crate::config::keys::keys!(@kind $type $(, $kind)?),
@@ -223,7 +231,7 @@ macro_rules! keys {
         }
 
         impl $crate::config::keys::HasConfigSchema for $name {
-            const KIND: $crate::config::ValueSchema = $crate::config::ValueSchema::Structure(&$crate::config::StructSchema {
+            const KIND: $crate::config::ConfigValueSchema = $crate::config::ConfigValueSchema::Structure(&$crate::config::ConfigStructSchema {
                 keys: &[Self::KEYS $(, <$other>::KEYS)*],
                 scalar: $crate::config::keys::keys!(@scalar $($scalar)?),
             });
@@ -239,7 +247,7 @@ macro_rules! keys {
         pub struct $name(pub $type);
 
         impl $crate::config::keys::HasConfigSchema for $name {
-            const KIND: $crate::config::ValueSchema = $crate::config::keys::keys!(@kind $type $(, $kind)?);
+            const KIND: $crate::config::ConfigValueSchema = $crate::config::keys::keys!(@kind $type $(, $kind)?);
             const ABOUT: &'static str = concat!($($about),+).trim_ascii();
         }
     };
@@ -256,7 +264,7 @@ macro_rules! keys {
         }
 
         impl $crate::config::keys::HasConfigSchema for $name {
-            const KIND: $crate::config::ValueSchema = $crate::config::ValueSchema::Tagged {
+            const KIND: $crate::config::ConfigValueSchema = $crate::config::ConfigValueSchema::Tagged {
                 variants: &[$($crate::config::YamlTagSchema {
                     tag: stringify!($tag),
                     kind: $crate::config::keys::keys!(@kind $($type $(, $kind)?)?),
@@ -281,16 +289,16 @@ macro_rules! keys {
         }
 
         impl $crate::config::keys::HasConfigSchema for $name {
-            const KIND: $crate::config::ValueSchema =
-                $crate::config::ValueSchema::Choice(&[stringify!($first) $(, stringify!($other))+]);
-            const MISSING: $crate::config::KeyDefault = $crate::config::KeyDefault::Tag(stringify!($first));
+            const KIND: $crate::config::ConfigValueSchema =
+                $crate::config::ConfigValueSchema::Choice(&[stringify!($first) $(, stringify!($other))+]);
+            const MISSING: $crate::config::ConfigKeyDefault = $crate::config::ConfigKeyDefault::Tag(stringify!($first));
         }
     };
-    (@kind) => { $crate::config::ValueSchema::Nothing };
+    (@kind) => { $crate::config::ConfigValueSchema::Nothing };
     (@kind $type:ty) => { <$type as $crate::config::keys::HasConfigSchema>::KIND };
     (@kind $type:ty, $kind:ident) => { $kind };
     (@default $type:ty) => { <$type as $crate::config::keys::HasConfigSchema>::MISSING };
-    (@default $type:ty, $default:expr) => { $crate::config::keys::DeclaredKeyDefault($default).value() };
+    (@default $type:ty, $default:expr) => { $crate::config::keys::ConfigKeyDefaultConverter($default).value() };
     (@scalar) => { None };
     (@scalar $scalar:ident) => { Some(stringify!($scalar)) };
 }

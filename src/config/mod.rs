@@ -41,13 +41,16 @@ use serde::de::DeserializeOwned;
 
 pub use document::YamlDocument;
 pub use problem::{ConfigDiagnostic, ConfigDiagnosticList};
-pub use schema::{KeyDefault, KeySchema, PathConstraint, StructSchema, ValueSchema, YamlTagSchema};
+pub use schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlTagSchema,
+};
 pub use value::ValidatedConfigValue;
 
 /// Reads, validates and deserializes the YAML file at `path`.
 ///
 /// On failure, returns all errors in the file, in display order.
-pub fn load<T: DeserializeOwned>(path: &Path, kind: &ValueSchema) -> Result<T, ConfigDiagnosticList> {
+pub fn load<T: DeserializeOwned>(path: &Path, kind: &ConfigValueSchema) -> Result<T, ConfigDiagnosticList> {
     YamlDocument::read(path).decode(kind)
 }
 
@@ -56,7 +59,7 @@ pub fn load<T: DeserializeOwned>(path: &Path, kind: &ValueSchema) -> Result<T, C
 pub fn load_text<T: DeserializeOwned>(
     name: &str,
     text: &str,
-    kind: &ValueSchema,
+    kind: &ConfigValueSchema,
 ) -> Result<T, ConfigDiagnosticList> {
     YamlDocument::parse(name, text).decode(kind)
 }

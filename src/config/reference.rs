@@ -1,78 +1,87 @@
 //! Describes configuration keys for users: short descriptions of types and defaults, and the Markdown tables
 //! of the reference pages.
 
-use super::schema::{KeyDefault, KeySchema, PathConstraint, ValueSchema};
+use super::schema::{ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigValueSchema};
 #[cfg(any(test, feature = "internals"))]
-use super::schema::{MapKeyConstraint, YamlTagSchema};
+use super::schema::{YamlMappingKeyConstraint, YamlTagSchema};
 
 /// Header rows of every Markdown table of keys.
 #[cfg(any(test, feature = "internals"))]
 pub const TABLE_HEADER: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
 
 /// Returns a short description of the type `kind`, such as "list of string".
-pub fn describe_type(kind: &ValueSchema) -> String {
+pub fn describe_type(kind: &ConfigValueSchema) -> String {
     match kind {
-        ValueSchema::Text => "string".into(),
-        ValueSchema::Bool => "true or false".into(),
-        ValueSchema::Number { .. }
-        | ValueSchema::Integer { .. }
-        | ValueSchema::Seconds { .. }
-        | ValueSchema::Digits => "number".into(),
-        ValueSchema::Mode { .. } => "mode".into(),
-        ValueSchema::IpAddress => "IP address".into(),
-        ValueSchema::IpNetwork => "IP address with prefix".into(),
-        ValueSchema::Anything => "anything".into(),
-        ValueSchema::Duration { .. } => "duration".into(),
-        ValueSchema::Path(PathConstraint::Absolute) => "absolute path".into(),
-        ValueSchema::Path(PathConstraint::Home) => "absolute path, or path starting with ~/".into(),
-        ValueSchema::Path(PathConstraint::Relative) => "relative path".into(),
-        ValueSchema::Path(PathConstraint::Any) | ValueSchema::PathDefault(_) => "path".into(),
-        ValueSchema::IdRange => "N or N-M".into(),
-        ValueSchema::Choice(words) => {
+        ConfigValueSchema::Text => "string".into(),
+        ConfigValueSchema::Bool => "true or false".into(),
+        ConfigValueSchema::Number { .. }
+        | ConfigValueSchema::Integer { .. }
+        | ConfigValueSchema::Seconds { .. }
+        | ConfigValueSchema::Digits => "number".into(),
+        ConfigValueSchema::Mode { .. } => "mode".into(),
+        ConfigValueSchema::IpAddress => "IP address".into(),
+        ConfigValueSchema::IpNetwork => "IP address with prefix".into(),
+        ConfigValueSchema::Anything => "anything".into(),
+        ConfigValueSchema::Duration { .. } => "duration".into(),
+        ConfigValueSchema::Path(ConfigPathConstraint::Absolute) => "absolute path".into(),
+        ConfigValueSchema::Path(ConfigPathConstraint::Home) => {
+            "absolute path, or path starting with ~/".into()
+        }
+        ConfigValueSchema::Path(ConfigPathConstraint::Relative) => "relative path".into(),
+        ConfigValueSchema::Path(ConfigPathConstraint::Any) | ConfigValueSchema::PathDefault(_) => {
+            "path".into()
+        }
+        ConfigValueSchema::IdRange => "N or N-M".into(),
+        ConfigValueSchema::Choice(words) => {
             let words: Vec<String> = words.iter().map(|word| dashed(word)).collect();
             words.join(" | ")
         }
-        ValueSchema::List(kind) | ValueSchema::NonEmptyList(kind) => {
+        ConfigValueSchema::List(kind) | ConfigValueSchema::NonEmptyList(kind) => {
             format!("list of {}", describe_type(kind))
         }
-        ValueSchema::Map(_, kind) => format!("mapping to {}", describe_type(kind)),
-        ValueSchema::Nullable(kind) => format!("{}, or null", describe_type(kind)),
-        ValueSchema::ShellOrCommand => "string or list of strings".into(),
-        ValueSchema::Or(kind, variants) => {
+        ConfigValueSchema::Map(_, kind) => format!("mapping to {}", describe_type(kind)),
+        ConfigValueSchema::Nullable(kind) => format!("{}, or null", describe_type(kind)),
+        ConfigValueSchema::ShellOrCommand => "string or list of strings".into(),
+        ConfigValueSchema::Or(kind, variants) => {
             let tags = variants.iter().map(|variant| format!(", or !{}", variant.tag));
             describe_type(kind) + &tags.collect::<String>()
         }
-        ValueSchema::Structure(structure) => match structure.scalar {
+        ConfigValueSchema::Structure(structure) => match structure.scalar {
             Some(key) => format!("mapping, or just the value of {}", dashed(key)),
             None => "mapping".into(),
         },
-        ValueSchema::Tagged { .. } => "tag".into(),
-        ValueSchema::Nothing => "nothing".into(),
+        ConfigValueSchema::Tagged { .. } => "tag".into(),
+        ConfigValueSchema::Nothing => "nothing".into(),
     }
 }
 
 /// Returns the default of `key` as a user would write it, or `None` if the default is absent or empty.
-pub fn describe_default(key: &KeySchema) -> Option<String> {
+pub fn describe_default(key: &ConfigKeySchema) -> Option<String> {
     Some(match &key.default {
-        KeyDefault::Number(number) => match key.kind {
-            ValueSchema::Duration { .. } | ValueSchema::Seconds { .. } if number % 1000 == 0 => {
+        ConfigKeyDefault::Number(number) => match key.kind {
+            ConfigValueSchema::Duration { .. } | ConfigValueSchema::Seconds { .. } if number % 1000 == 0 => {
                 format!("{}s", number / 1000)
             }
-            ValueSchema::Duration { .. } | ValueSchema::Seconds { .. } => format!("{number}ms"),
-            ValueSchema::Mode { .. } => format!("0o{number:o}"),
+            ConfigValueSchema::Duration { .. } | ConfigValueSchema::Seconds { .. } => format!("{number}ms"),
+            ConfigValueSchema::Mode { .. } => format!("0o{number:o}"),
             _ => quantity(*number),
         },
-        KeyDefault::Text("") => return None,
+        ConfigKeyDefault::Text("") => return None,
         // Join the lines so that the default fits into a table cell.
-        KeyDefault::Text(text) | KeyDefault::TextOrNull(text) => text.trim_end().replace('\n', "; "),
-        KeyDefault::Tag(word) => match key.kind {
-            ValueSchema::Tagged { .. } => format!("!{word}"),
+        ConfigKeyDefault::Text(text) | ConfigKeyDefault::TextOrNull(text) => {
+            text.trim_end().replace('\n', "; ")
+        }
+        ConfigKeyDefault::Tag(word) => match key.kind {
+            ConfigValueSchema::Tagged { .. } => format!("!{word}"),
             _ => dashed(word),
         },
-        KeyDefault::Bool(flag) => flag.to_string(),
-        KeyDefault::Ids(end) => format!("[0-{}]", end.saturating_sub(1)),
-        KeyDefault::Words(words) => format!("[{}]", words.join(", ")),
-        KeyDefault::Required | KeyDefault::Null | KeyDefault::List | KeyDefault::Map => return None,
+        ConfigKeyDefault::Bool(flag) => flag.to_string(),
+        ConfigKeyDefault::Ids(end) => format!("[0-{}]", end.saturating_sub(1)),
+        ConfigKeyDefault::Words(words) => format!("[{}]", words.join(", ")),
+        ConfigKeyDefault::Required
+        | ConfigKeyDefault::Null
+        | ConfigKeyDefault::List
+        | ConfigKeyDefault::Map => return None,
     })
 }
 
@@ -95,13 +104,13 @@ pub fn dashed(name: &str) -> String {
 #[cfg(any(test, feature = "internals"))]
 pub fn tag_rows(variant: &YamlTagSchema) -> String {
     let default = match variant.kind {
-        ValueSchema::PathDefault(path) => format!("`{path}`"),
+        ConfigValueSchema::PathDefault(path) => format!("`{path}`"),
         _ => String::new(),
     };
     let name = format!("**`!{}`**", variant.tag);
     let tag_row = row(&name, &variant.kind, &default, variant.doc);
     match &variant.kind {
-        ValueSchema::Structure(structure) => tag_row + &key_rows("", structure.iter()),
+        ConfigValueSchema::Structure(structure) => tag_row + &key_rows("", structure.iter()),
         _ => tag_row,
     }
 }
@@ -109,17 +118,17 @@ pub fn tag_rows(variant: &YamlTagSchema) -> String {
 /// Returns a Markdown table row for each key and its nested keys. `prefix` is prepended to the names, as in
 /// `ready: `.
 #[cfg(any(test, feature = "internals"))]
-pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static KeySchema>) -> String {
+pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static ConfigKeySchema>) -> String {
     keys.map(|key| {
         let name = format!("{prefix}{}", dashed(key.name));
         let default = match (&key.default, describe_default(key)) {
-            (KeyDefault::Required, _) => "required".into(),
-            (KeyDefault::Bool(_) | KeyDefault::Number(_), Some(text))
+            (ConfigKeyDefault::Required, _) => "required".into(),
+            (ConfigKeyDefault::Bool(_) | ConfigKeyDefault::Number(_), Some(text))
                 if !text.contains(char::is_alphabetic) =>
             {
                 text
             }
-            (KeyDefault::Bool(_), Some(text)) => text,
+            (ConfigKeyDefault::Bool(_), Some(text)) => text,
             (_, Some(text)) => format!("`{text}`"),
             (_, None) => String::new(),
         };
@@ -131,14 +140,14 @@ pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static KeySchema>) ->
 /// Returns the Markdown table rows for the keys or tags that are nested in the value of the key `name`. Only
 /// nested keys and tags that no other reference table documents get a row.
 #[cfg(any(test, feature = "internals"))]
-fn inner_rows(name: &str, kind: &ValueSchema) -> String {
+fn inner_rows(name: &str, kind: &ConfigValueSchema) -> String {
     match kind {
-        ValueSchema::Structure(structure) => key_rows(&format!("{name}: "), structure.iter()),
-        ValueSchema::Map(
-            MapKeyConstraint::Path(PathConstraint::Relative),
-            ValueSchema::Structure(structure),
+        ConfigValueSchema::Structure(structure) => key_rows(&format!("{name}: "), structure.iter()),
+        ConfigValueSchema::Map(
+            YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+            ConfigValueSchema::Structure(structure),
         ) => key_rows(&format!("{name}: NAME: "), structure.iter()),
-        ValueSchema::Tagged { variants, .. } => variants
+        ConfigValueSchema::Tagged { variants, .. } => variants
             .iter()
             .map(|v| row(&format!("`{name}: !{}`", v.tag), &v.kind, "", v.doc))
             .collect(),
@@ -147,7 +156,7 @@ fn inner_rows(name: &str, kind: &ValueSchema) -> String {
 }
 
 #[cfg(any(test, feature = "internals"))]
-fn row(name: &str, kind: &ValueSchema, default: &str, meaning: &str) -> String {
+fn row(name: &str, kind: &ConfigValueSchema, default: &str, meaning: &str) -> String {
     let value = describe_type(kind).replace('|', "\\|");
     format!("| {name} | {value} | {default} | {meaning} |\n")
 }

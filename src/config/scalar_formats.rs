@@ -6,18 +6,18 @@ use std::net::IpAddr;
 use quire::ast::Tag;
 
 use super::duration;
-use super::schema::{PathConstraint, YamlTagSchema};
+use super::schema::{ConfigPathConstraint, YamlTagSchema};
 
 /// Returns an error message if the path `text` violates `rule`.
-pub fn path_error(text: &str, rule: PathConstraint) -> Option<String> {
+pub fn path_error(text: &str, rule: ConfigPathConstraint) -> Option<String> {
     let absolute = text.starts_with('/');
     match rule {
-        PathConstraint::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
-        PathConstraint::Home if !absolute && text != "~" && !text.starts_with("~/") => {
+        ConfigPathConstraint::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
+        ConfigPathConstraint::Home if !absolute && text != "~" && !text.starts_with("~/") => {
             Some(format!("path must be absolute: {text:?}"))
         }
-        PathConstraint::Relative if absolute => Some(format!("path must be relative: {text:?}")),
-        PathConstraint::Relative if text.split('/').any(|part| part == "..") => {
+        ConfigPathConstraint::Relative if absolute => Some(format!("path must be relative: {text:?}")),
+        ConfigPathConstraint::Relative if text.split('/').any(|part| part == "..") => {
             Some(format!("path must not contain `..`: {text:?}"))
         }
         _ => None,

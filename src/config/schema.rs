@@ -5,7 +5,7 @@
 
 /// A syntactic constraint on a path in a configuration file. The file system is not accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PathConstraint {
+pub enum ConfigPathConstraint {
     /// Any string is accepted.
     Any,
     /// The path must start with `/`.
@@ -18,11 +18,11 @@ pub enum PathConstraint {
 
 /// A constraint on the keys of a mapping with user-defined keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MapKeyConstraint {
+pub enum YamlMappingKeyConstraint {
     /// Any string is accepted.
     Any,
     /// The key must be a path that satisfies the constraint.
-    Path(PathConstraint),
+    Path(ConfigPathConstraint),
     /// The key must be a valid file name and must not be one of the listed reserved names.
     FileName(&'static [&'static str]),
     /// The key must be a port number from 1 to 65535.
@@ -31,7 +31,7 @@ pub enum MapKeyConstraint {
 
 /// The expected type and constraints of a configuration value.
 #[derive(Debug, Clone, Copy)]
-pub enum ValueSchema {
+pub enum ConfigValueSchema {
     /// Any scalar, read verbatim as a string.
     Text,
     /// Exactly `true` or `false`.
@@ -68,7 +68,7 @@ pub enum ValueSchema {
         max: i64,
     },
     /// A path that satisfies the constraint.
-    Path(PathConstraint),
+    Path(ConfigPathConstraint),
     /// An unconstrained path. A null value is replaced with the given default path.
     PathDefault(&'static str),
     /// An ID or an inclusive ID range, `N` or `N-M`. Decoded as a half-open range with `start` and `end`.
@@ -76,19 +76,19 @@ pub enum ValueSchema {
     /// One of the given keywords. Dashes and underscores are interchangeable.
     Choice(&'static [&'static str]),
     /// A list whose items have the given schema.
-    List(&'static ValueSchema),
+    List(&'static ConfigValueSchema),
     /// A list with at least one item.
-    NonEmptyList(&'static ValueSchema),
+    NonEmptyList(&'static ConfigValueSchema),
     /// A mapping with user-defined keys.
-    Map(MapKeyConstraint, &'static ValueSchema),
+    Map(YamlMappingKeyConstraint, &'static ConfigValueSchema),
     /// A value of the given schema, or null.
-    Nullable(&'static ValueSchema),
+    Nullable(&'static ConfigValueSchema),
     /// A string (decoded as `Shell`) or a non-empty list of strings (decoded as `Command`).
     ShellOrCommand,
     /// A value of the given schema, or a value with one of the given tags.
-    Or(&'static ValueSchema, &'static [YamlTagSchema]),
+    Or(&'static ConfigValueSchema, &'static [YamlTagSchema]),
     /// A mapping with a fixed set of keys.
-    Structure(&'static StructSchema),
+    Structure(&'static ConfigStructSchema),
     /// A value with one of the tags in `variants`.
     Tagged {
         /// The allowed tags.
@@ -101,39 +101,39 @@ pub enum ValueSchema {
 }
 
 /// Schema of an absolute path.
-pub const ABSOLUTE: ValueSchema = ValueSchema::Path(PathConstraint::Absolute);
+pub const ABSOLUTE: ConfigValueSchema = ConfigValueSchema::Path(ConfigPathConstraint::Absolute);
 /// Schema of a relative path that does not contain `..`.
-pub const RELATIVE: ValueSchema = ValueSchema::Path(PathConstraint::Relative);
+pub const RELATIVE: ConfigValueSchema = ConfigValueSchema::Path(ConfigPathConstraint::Relative);
 /// Schema of file permission bits, including the sticky bit.
-pub const MODE: ValueSchema = ValueSchema::Mode { max: 0o1777 };
+pub const MODE: ConfigValueSchema = ConfigValueSchema::Mode { max: 0o1777 };
 
 /// The schema of a mapping with a fixed set of keys.
 #[derive(Debug)]
-pub struct StructSchema {
+pub struct ConfigStructSchema {
     /// The keys, in groups so that several schemas can share a group.
-    pub keys: &'static [&'static [KeySchema]],
+    pub keys: &'static [&'static [ConfigKeySchema]],
     /// If set, a bare scalar is shorthand for a mapping that contains only this key.
     pub scalar: Option<&'static str>,
 }
 
 /// The name, type, default and description of a configuration key.
 #[derive(Debug, Clone, Copy)]
-pub struct KeySchema {
+pub struct ConfigKeySchema {
     /// The key name with underscores. Configuration files may also use dashes.
     pub name: &'static str,
     /// An alternative name for the key, as used in older documentation.
     pub alias: Option<&'static str>,
     /// Schema of the key's value.
-    pub kind: ValueSchema,
+    pub kind: ConfigValueSchema,
     /// The value to use if the key is missing.
-    pub default: KeyDefault,
+    pub default: ConfigKeyDefault,
     /// One-line description for the manual.
     pub doc: &'static str,
 }
 
 /// The default value of a configuration key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyDefault {
+pub enum ConfigKeyDefault {
     /// The key has no default and must be present.
     Required,
     /// The key is unset by default. An explicit null is also accepted.
@@ -161,19 +161,19 @@ pub struct YamlTagSchema {
     /// The tag name without the leading `!`.
     pub tag: &'static str,
     /// Schema of the tagged value.
-    pub kind: ValueSchema,
+    pub kind: ConfigValueSchema,
     /// One-line description for the manual.
     pub doc: &'static str,
 }
 
-impl StructSchema {
+impl ConfigStructSchema {
     /// Returns all keys in declaration order.
-    pub fn iter(&self) -> impl Iterator<Item = &'static KeySchema> {
+    pub fn iter(&self) -> impl Iterator<Item = &'static ConfigKeySchema> {
         self.keys.iter().flat_map(|group| group.iter())
     }
 
     /// Returns the key whose name or alias is `name`, spelled with dashes or underscores.
-    pub fn find(&self, name: &str) -> Option<&'static KeySchema> {
+    pub fn find(&self, name: &str) -> Option<&'static ConfigKeySchema> {
         self.iter().find(|key| {
             matches_key_name(key.name, name) || key.alias.is_some_and(|alias| matches_key_name(alias, name))
         })
@@ -186,32 +186,32 @@ fn matches_key_name(key: &str, name: &str) -> bool {
     key.len() == name.len() && bytes.all(|(k, n)| k == n || (k == b'_' && n == b'-'))
 }
 
-impl KeySchema {
+impl ConfigKeySchema {
     /// Returns this key with an alternative name.
-    pub const fn with_alias(mut self, alias: &'static str) -> KeySchema {
+    pub const fn with_alias(mut self, alias: &'static str) -> ConfigKeySchema {
         self.alias = Some(alias);
         self
     }
 }
 
 /// Declares a required key.
-pub const fn required(name: &'static str, kind: ValueSchema, doc: &'static str) -> KeySchema {
-    with_default(name, kind, KeyDefault::Required, doc)
+pub const fn required(name: &'static str, kind: ConfigValueSchema, doc: &'static str) -> ConfigKeySchema {
+    with_default(name, kind, ConfigKeyDefault::Required, doc)
 }
 
 /// Declares an optional key. A missing key and a null value both mean "not set".
-pub const fn optional(name: &'static str, kind: ValueSchema, doc: &'static str) -> KeySchema {
-    with_default(name, kind, KeyDefault::Null, doc)
+pub const fn optional(name: &'static str, kind: ConfigValueSchema, doc: &'static str) -> ConfigKeySchema {
+    with_default(name, kind, ConfigKeyDefault::Null, doc)
 }
 
 /// Declares a key with a default value.
 pub const fn with_default(
     name: &'static str,
-    kind: ValueSchema,
-    default: KeyDefault,
+    kind: ConfigValueSchema,
+    default: ConfigKeyDefault,
     doc: &'static str,
-) -> KeySchema {
-    KeySchema {
+) -> ConfigKeySchema {
+    ConfigKeySchema {
         name,
         alias: None,
         kind,
@@ -221,16 +221,21 @@ pub const fn with_default(
 }
 
 /// Declares a boolean key that is `false` by default.
-pub const fn flag(name: &'static str, doc: &'static str) -> KeySchema {
-    with_default(name, ValueSchema::Bool, KeyDefault::Bool(false), doc)
+pub const fn flag(name: &'static str, doc: &'static str) -> ConfigKeySchema {
+    with_default(name, ConfigValueSchema::Bool, ConfigKeyDefault::Bool(false), doc)
 }
 
 /// Declares a key with a list of strings that is empty by default.
-pub const fn strings(name: &'static str, doc: &'static str) -> KeySchema {
-    with_default(name, ValueSchema::List(&ValueSchema::Text), KeyDefault::List, doc)
+pub const fn strings(name: &'static str, doc: &'static str) -> ConfigKeySchema {
+    with_default(
+        name,
+        ConfigValueSchema::List(&ConfigValueSchema::Text),
+        ConfigKeyDefault::List,
+        doc,
+    )
 }
 
 /// Declares a YAML tag and the schema of its value.
-pub const fn variant(tag: &'static str, kind: ValueSchema, doc: &'static str) -> YamlTagSchema {
+pub const fn variant(tag: &'static str, kind: ConfigValueSchema, doc: &'static str) -> YamlTagSchema {
     YamlTagSchema { tag, kind, doc }
 }

@@ -7,7 +7,7 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
-use super::schema::KeyDefault;
+use super::schema::ConfigKeyDefault;
 
 /// An error from deserializing a validated value. It indicates that the schema and the Rust type disagree.
 pub type ConfigDecodeError = serde::de::value::Error;
@@ -40,24 +40,24 @@ impl ValidatedConfigValue {
     }
 
     /// Returns the value to use for a missing key, or `None` if the key is required.
-    pub fn from_default(default: &KeyDefault) -> Option<ValidatedConfigValue> {
+    pub fn from_default(default: &ConfigKeyDefault) -> Option<ValidatedConfigValue> {
         Some(match default {
-            KeyDefault::Required => return None,
-            KeyDefault::Null => ValidatedConfigValue::Null,
-            KeyDefault::Bool(flag) => ValidatedConfigValue::Bool(*flag),
-            KeyDefault::Number(number) => ValidatedConfigValue::Number(*number),
-            KeyDefault::Text(text) | KeyDefault::TextOrNull(text) | KeyDefault::Tag(text) => {
-                ValidatedConfigValue::Word(text)
-            }
-            KeyDefault::Words(words) => ValidatedConfigValue::List(
+            ConfigKeyDefault::Required => return None,
+            ConfigKeyDefault::Null => ValidatedConfigValue::Null,
+            ConfigKeyDefault::Bool(flag) => ValidatedConfigValue::Bool(*flag),
+            ConfigKeyDefault::Number(number) => ValidatedConfigValue::Number(*number),
+            ConfigKeyDefault::Text(text)
+            | ConfigKeyDefault::TextOrNull(text)
+            | ConfigKeyDefault::Tag(text) => ValidatedConfigValue::Word(text),
+            ConfigKeyDefault::Words(words) => ValidatedConfigValue::List(
                 words
                     .iter()
                     .map(|word| ValidatedConfigValue::Word(word))
                     .collect(),
             ),
-            KeyDefault::List => ValidatedConfigValue::List(Vec::new()),
-            KeyDefault::Map => ValidatedConfigValue::Map(Vec::new()),
-            KeyDefault::Ids(end) => {
+            ConfigKeyDefault::List => ValidatedConfigValue::List(Vec::new()),
+            ConfigKeyDefault::Map => ValidatedConfigValue::Map(Vec::new()),
+            ConfigKeyDefault::Ids(end) => {
                 ValidatedConfigValue::List(vec![ValidatedConfigValue::from_range(0, *end)])
             }
         })

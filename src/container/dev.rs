@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::plan::{MountOp, OwnerOverride};
+use super::plan::{FileOwnerOverride, MountOperation};
 
 /// Directory for files that vagga generates for a container. It is under `/dev` because every container has
 /// that directory.
@@ -24,34 +24,34 @@ const DEV_SYMLINKS: [(&str, &str); 5] = [
 ];
 
 /// Returns the operations that create a minimal `/dev`. The image must already contain the directory.
-pub fn minimal() -> Vec<MountOp> {
+pub fn minimal() -> Vec<MountOperation> {
     let dev = PathBuf::from("/dev");
-    let dir = |path: &str, mode| MountOp::Dir {
+    let dir = |path: &str, mode| MountOperation::Dir {
         path: dev.join(path),
         mode,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     };
-    let device = |name: &str, optional| MountOp::Device {
+    let device = |name: &str, optional| MountOperation::Device {
         path: dev.join(name),
         source: None,
         optional,
     };
-    let mut ops = vec![MountOp::Tmpfs {
+    let mut ops = vec![MountOperation::Tmpfs {
         target: dev.clone(),
         size: None,
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }];
     ops.extend(REQUIRED_DEVICES.map(|name| device(name, false)));
     ops.extend(OPTIONAL_DEVICES.map(|name| device(name, true)));
     ops.extend([dir("net", 0o755), dir("shm", 0o1777), dir("pts", 0o755)]);
-    ops.extend(DEV_SYMLINKS.map(|(name, to)| MountOp::Symlink {
+    ops.extend(DEV_SYMLINKS.map(|(name, to)| MountOperation::Symlink {
         path: dev.join(name),
         to: to.into(),
     }));
     // Keep entries of the same directory adjacent, so that the directory is opened only once.
     ops.push(device("net/tun", true));
-    ops.push(MountOp::Devpts {
+    ops.push(MountOperation::Devpts {
         target: dev.join("pts"),
         tty: true,
     });

@@ -10,15 +10,15 @@ use crate::sys::mount::MountFlags;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountPlan {
     /// The file system mounted at `/`.
-    pub base: RootfsBase,
+    pub base: RootfsBaseFilesystem,
     /// The operations, in execution order. Targets are paths in the new root, and parents come before their
     /// children.
-    pub ops: Vec<MountOp>,
+    pub ops: Vec<MountOperation>,
 }
 
 /// The file system mounted at `/` of the new root.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RootfsBase {
+pub enum RootfsBaseFilesystem {
     /// A recursive bind mount of a host directory.
     Bind {
         source: MountOpSource,
@@ -62,7 +62,7 @@ pub enum MountOpSource {
 /// The user and group to assign to a new file, or to all files in a copy. A field that is `None` keeps the
 /// kernel's default for a new file, or the original ID for a copied file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct OwnerOverride {
+pub struct FileOwnerOverride {
     /// User ID inside the user namespace.
     pub uid: Option<u32>,
     /// Group ID inside the user namespace.
@@ -74,7 +74,7 @@ pub struct OwnerOverride {
 ///
 /// A missing mount point is created as an empty file or directory if its file system is writable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MountOp {
+pub enum MountOperation {
     /// A recursive bind mount of a directory or file.
     Bind {
         source: MountOpSource,
@@ -108,7 +108,7 @@ pub enum MountOp {
         /// The mode of the root directory of the tmpfs.
         mode: u32,
         /// The owner of the root directory of the tmpfs.
-        owner: OwnerOverride,
+        owner: FileOwnerOverride,
     },
     /// A procfs for the current PID namespace.
     Proc {
@@ -129,7 +129,7 @@ pub enum MountOp {
         path: PathBuf,
         /// The exact mode. The umask is not applied.
         mode: u32,
-        owner: OwnerOverride,
+        owner: FileOwnerOverride,
     },
     /// Creates a file, replacing any existing regular file.
     File {
@@ -162,7 +162,7 @@ pub enum MountOp {
         /// The size limit in bytes, including the copied files.
         size: u64,
         /// The owner of every copied entry and of the top directory of the copy.
-        owner: OwnerOverride,
+        owner: FileOwnerOverride,
     },
     /// A host device, bind-mounted on a new file with the same name. See [`super::dev`].
     Device {
@@ -175,29 +175,29 @@ pub enum MountOp {
     },
 }
 
-impl MountOp {
+impl MountOperation {
     /// Returns the path in the new root that the operation mounts on or creates.
     pub fn target(&self) -> &Path {
         match self {
-            MountOp::Bind { target, .. }
-            | MountOp::Volume { target, .. }
-            | MountOp::Sysfs { target, .. }
-            | MountOp::Mask { target }
-            | MountOp::Tmpfs { target, .. }
-            | MountOp::Proc { target, .. }
-            | MountOp::Devpts { target, .. }
-            | MountOp::Empty { target, .. }
-            | MountOp::Snapshot { target, .. } => target,
-            MountOp::Dir { path, .. }
-            | MountOp::File { path, .. }
-            | MountOp::Symlink { path, .. }
-            | MountOp::Device { path, .. } => path,
+            MountOperation::Bind { target, .. }
+            | MountOperation::Volume { target, .. }
+            | MountOperation::Sysfs { target, .. }
+            | MountOperation::Mask { target }
+            | MountOperation::Tmpfs { target, .. }
+            | MountOperation::Proc { target, .. }
+            | MountOperation::Devpts { target, .. }
+            | MountOperation::Empty { target, .. }
+            | MountOperation::Snapshot { target, .. } => target,
+            MountOperation::Dir { path, .. }
+            | MountOperation::File { path, .. }
+            | MountOperation::Symlink { path, .. }
+            | MountOperation::Device { path, .. } => path,
         }
     }
 
     /// Returns a read-only bind mount of a host path.
-    pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOp {
-        MountOp::Bind {
+    pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOperation {
+        MountOperation::Bind {
             source: MountOpSource::Host(source.into()),
             target: target.into(),
             write: false,
@@ -205,8 +205,8 @@ impl MountOp {
     }
 
     /// Returns a writable bind mount of a host path.
-    pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOp {
-        MountOp::Bind {
+    pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOperation {
+        MountOperation::Bind {
             source: MountOpSource::Host(source.into()),
             target: target.into(),
             write: true,
@@ -222,14 +222,16 @@ impl fmt::Display for MountPlan {
     }
 }
 
-impl fmt::Display for RootfsBase {
+impl fmt::Display for RootfsBaseFilesystem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RootfsBase::Bind { source, write } => write!(f, "bind {source} / {}", access_label(*write)),
-            RootfsBase::Overlay { lower, upper, work } => {
+            RootfsBaseFilesystem::Bind { source, write } => {
+                write!(f, "bind {source} / {}", access_label(*write))
+            }
+            RootfsBaseFilesystem::Overlay { lower, upper, work } => {
                 write!(f, "overlay / lower={lower} upper={upper} work={work}")
             }
-            RootfsBase::Tmpfs => write!(f, "tmpfs / mode=755"),
+            RootfsBaseFilesystem::Tmpfs => write!(f, "tmpfs / mode=755"),
         }
     }
 }
@@ -247,7 +249,7 @@ impl fmt::Display for MountOpSource {
     }
 }
 
-impl fmt::Display for OwnerOverride {
+impl fmt::Display for FileOwnerOverride {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(uid) = self.uid {
             write!(f, " uid={uid}")?;
@@ -259,15 +261,17 @@ impl fmt::Display for OwnerOverride {
     }
 }
 
-impl fmt::Display for MountOp {
+impl fmt::Display for MountOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.target().display();
         match self {
-            MountOp::Bind { source, write, .. } => write!(f, "bind {source} {at} {}", access_label(*write)),
-            MountOp::Volume { source, flags, .. } => write!(f, "bind {source} {at} {flags}"),
-            MountOp::Sysfs { .. } => write!(f, "sysfs {at} ro"),
-            MountOp::Mask { .. } => write!(f, "mask {at}"),
-            MountOp::Tmpfs {
+            MountOperation::Bind { source, write, .. } => {
+                write!(f, "bind {source} {at} {}", access_label(*write))
+            }
+            MountOperation::Volume { source, flags, .. } => write!(f, "bind {source} {at} {flags}"),
+            MountOperation::Sysfs { .. } => write!(f, "sysfs {at} ro"),
+            MountOperation::Mask { .. } => write!(f, "mask {at}"),
+            MountOperation::Tmpfs {
                 size, mode, owner, ..
             } => {
                 write!(f, "tmpfs {at}")?;
@@ -276,15 +280,17 @@ impl fmt::Display for MountOp {
                 }
                 write!(f, " mode={mode:o}{owner}")
             }
-            MountOp::Proc { guard, .. } => write!(f, "proc {at}{}", if *guard { " guarded" } else { "" }),
-            MountOp::Devpts { .. } => write!(f, "devpts {at}"),
-            MountOp::Dir { mode, owner, .. } => write!(f, "dir {at} mode={mode:o}{owner}"),
-            MountOp::File { mode, content, .. } => {
+            MountOperation::Proc { guard, .. } => {
+                write!(f, "proc {at}{}", if *guard { " guarded" } else { "" })
+            }
+            MountOperation::Devpts { .. } => write!(f, "devpts {at}"),
+            MountOperation::Dir { mode, owner, .. } => write!(f, "dir {at} mode={mode:o}{owner}"),
+            MountOperation::File { mode, content, .. } => {
                 write!(f, "file {at} mode={mode:o} bytes={}", content.len())
             }
-            MountOp::Symlink { to, .. } => write!(f, "symlink {at} -> {}", to.display()),
-            MountOp::Empty { .. } => write!(f, "empty {at}"),
-            MountOp::Snapshot {
+            MountOperation::Symlink { to, .. } => write!(f, "symlink {at} -> {}", to.display()),
+            MountOperation::Empty { .. } => write!(f, "empty {at}"),
+            MountOperation::Snapshot {
                 from, size, owner, ..
             } => {
                 write!(f, "snapshot {at} size={size}{owner}")?;
@@ -293,7 +299,7 @@ impl fmt::Display for MountOp {
                     None => Ok(()),
                 }
             }
-            MountOp::Device { optional, .. } => {
+            MountOperation::Device { optional, .. } => {
                 write!(f, "device {at}{}", if *optional { " optional" } else { "" })
             }
         }
@@ -319,22 +325,22 @@ mod tests {
     #[test]
     fn plan_prints_one_line_per_operation() {
         let plan = MountPlan {
-            base: RootfsBase::Bind {
+            base: RootfsBaseFilesystem::Bind {
                 source: MountOpSource::Host("/p/root".into()),
                 write: false,
             },
             ops: vec![
-                MountOp::Proc {
+                MountOperation::Proc {
                     target: "/proc".into(),
                     guard: false,
                 },
-                MountOp::Tmpfs {
+                MountOperation::Tmpfs {
                     target: "/tmp".into(),
                     size: Some(1024),
                     mode: 0o1777,
-                    owner: OwnerOverride::default(),
+                    owner: FileOwnerOverride::default(),
                 },
-                MountOp::Bind {
+                MountOperation::Bind {
                     source: MountOpSource::Beneath {
                         dir: "/p".into(),
                         path: "/a/b".into(),
@@ -342,7 +348,7 @@ mod tests {
                     target: "/mnt".into(),
                     write: true,
                 },
-                MountOp::read_only("/etc/hosts", "/etc/hosts"),
+                MountOperation::read_only("/etc/hosts", "/etc/hosts"),
             ],
         };
         assert_eq!(

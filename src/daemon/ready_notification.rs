@@ -5,9 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::sys::listeners::{self, ListenerOwner};
-use crate::sys::path::ConfinedRoot;
-use crate::sys::proc::ProcReader;
+use crate::sys::listeners::{self, ListenSocketOwnership};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::proc::ProcfsReader;
 
 /// Returns whether any of `addresses` accepts a TCP connection. `timeout` applies to each address.
 pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
@@ -17,9 +17,9 @@ pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
 
 /// Determines whether the socket that listens on `address` belongs to a process in this container. Every
 /// process that is visible in the container's own `/proc` is assumed to belong to the container.
-pub fn listener_owner(address: &SocketAddr) -> ListenerOwner {
-    let find_owner = || -> io::Result<ListenerOwner> {
-        let mut proc = ProcReader::open(Path::new("/proc"))?;
+pub fn listener_owner(address: &SocketAddr) -> ListenSocketOwnership {
+    let find_owner = || -> io::Result<ListenSocketOwnership> {
+        let mut proc = ProcfsReader::open(Path::new("/proc"))?;
         // A container that could not mount its own procfs also sees outside processes. In that case the owner
         // of the socket cannot be determined.
         let has_own_procfs = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
@@ -27,17 +27,17 @@ pub fn listener_owner(address: &SocketAddr) -> ListenerOwner {
         if has_own_procfs {
             listeners::listener_owner(&mut proc, address, &container_pids)
         } else {
-            Ok(ListenerOwner::Unknown)
+            Ok(ListenSocketOwnership::Unknown)
         }
     };
-    find_owner().unwrap_or(ListenerOwner::Unknown)
+    find_owner().unwrap_or(ListenSocketOwnership::Unknown)
 }
 
 /// Returns the inodes of all sockets that listen on `address`, whichever process owns them. The list is empty
 /// if the socket tables cannot be read.
 pub fn listening_sockets(address: &SocketAddr) -> Vec<u64> {
     let sockets =
-        ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::listener_inodes(&proc, address));
+        ProcfsReader::open(Path::new("/proc")).and_then(|proc| listeners::listener_inodes(&proc, address));
     sockets.unwrap_or_default()
 }
 
@@ -45,7 +45,7 @@ pub fn listening_sockets(address: &SocketAddr) -> Vec<u64> {
 /// the socket tables cannot be read.
 pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
     let addresses =
-        ProcReader::open(Path::new("/proc")).and_then(|proc| listeners::addresses_on_port(&proc, port));
+        ProcfsReader::open(Path::new("/proc")).and_then(|proc| listeners::addresses_on_port(&proc, port));
     addresses.unwrap_or_default()
 }
 
@@ -53,7 +53,7 @@ pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
 /// process has open are excluded, because it may pass them to the service.
 pub fn foreign_sockets(address: &SocketAddr) -> Vec<u64> {
     let mut sockets = listening_sockets(address);
-    let proc = ProcReader::open(Path::new("/proc"));
+    let proc = ProcfsReader::open(Path::new("/proc"));
     let is_held_by_self = |socket: &u64| {
         let proc = proc.as_ref().ok()?;
         listeners::has_socket_open(proc, std::process::id(), &[*socket]).ok()
@@ -64,7 +64,9 @@ pub fn foreign_sockets(address: &SocketAddr) -> Vec<u64> {
 
 /// Returns whether `path` exists. Symlinks cannot escape the root of this process.
 pub fn exists(path: &Path) -> bool {
-    ConfinedRoot::open("/").and_then(|root| root.stat(path)).is_ok()
+    ConfinedRootDir::open("/")
+        .and_then(|root| root.stat(path))
+        .is_ok()
 }
 
 #[cfg(test)]

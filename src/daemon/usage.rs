@@ -10,7 +10,8 @@ use serde_json::{json, Value};
 
 use crate::sys::monotonic;
 use crate::sys::proc::{
-    find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcReader, ProcessStat,
+    find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcPidStatFields,
+    ProcfsReader,
 };
 
 /// Minimum time between samples. Rates over a shorter period are unreliable, so the previous report is
@@ -104,7 +105,7 @@ impl ResourceUsageMonitor {
 /// Samples the counters and the memory usage. Returns `None` if `/proc` is unavailable. Values from files
 /// that cannot be read are 0.
 fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUsageSample, Value)> {
-    let mut proc = ProcReader::open(Path::new("/proc")).ok()?;
+    let mut proc = ProcfsReader::open(Path::new("/proc")).ok()?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK);
     let ticks = u64::try_from(ticks.ok().flatten().unwrap_or(100))
         .unwrap_or(100)
@@ -115,7 +116,7 @@ fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUs
         uptime: monotonic::boot_time_millis(),
         ..ResourceUsageSample::default()
     };
-    let stat = ProcessStat::parse(proc.read_all("self/stat").ok()?)?;
+    let stat = ProcPidStatFields::parse(proc.read_all("self/stat").ok()?)?;
     let millis = |count: u64| count.saturating_mul(1000) / ticks;
     sample.start = millis(stat.start_ticks);
     sample.process_cpu = stat.cpu_ticks.map(millis);
@@ -142,7 +143,7 @@ fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUs
 }
 
 /// Returns the busy and total time of all CPUs, read from `/proc/stat`.
-fn host_cpu_times(proc: &mut ProcReader) -> Option<[u64; 2]> {
+fn host_cpu_times(proc: &mut ProcfsReader) -> Option<[u64; 2]> {
     // The first eight columns are user, nice, system, idle, iowait, irq, softirq and steal.
     let cpu_times: Vec<u64> = parse_numbers(find_field(proc.read_all("stat").ok()?, "cpu")?)
         .take(8)

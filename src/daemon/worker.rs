@@ -11,7 +11,7 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::sys::descriptors::close_all_but;
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::sys::{pidfd, poll};
 
 /// Maximum time to wait for a worker to exit after SIGKILL.
@@ -19,21 +19,24 @@ const KILL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A forked child process that runs a closure and sends its output through a pipe.
 #[derive(Debug)]
-pub struct ForkedWorker {
+pub struct ForkedWorkerProcess {
     child: ChildProcess,
     output: File,
     /// The output received from the worker so far.
     pub received: Vec<u8>,
 }
 
-impl ForkedWorker {
+impl ForkedWorkerProcess {
     /// Forks a worker that runs `work`. The worker keeps only the standard descriptors and its output pipe
     /// open.
     ///
     /// `name` becomes the worker's process name (at most 15 bytes), so that the worker is not mistaken for
     /// the daemon. Fails if the process or file descriptor limit is reached.
-    pub fn start(name: &CStr, work: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<ForkedWorker> {
-        ForkedWorker::start_with_fd(None, name, work)
+    pub fn start(
+        name: &CStr,
+        work: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<ForkedWorkerProcess> {
+        ForkedWorkerProcess::start_with_fd(None, name, work)
     }
 
     /// Forks a worker that runs `work`. In addition to the standard descriptors and its output pipe, the
@@ -42,7 +45,7 @@ impl ForkedWorker {
         fd: Option<BorrowedFd<'_>>,
         name: &CStr,
         work: impl FnOnce(&mut File) -> io::Result<()>,
-    ) -> io::Result<ForkedWorker> {
+    ) -> io::Result<ForkedWorkerProcess> {
         let (read, write) = process::pipe()?;
         let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
@@ -54,7 +57,7 @@ impl ForkedWorker {
             process::exit_now(i32::from(result.is_err()));
         };
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        Ok(ForkedWorker {
+        Ok(ForkedWorkerProcess {
             child,
             output: read.into(),
             received: Vec::new(),
@@ -95,9 +98,9 @@ impl ForkedWorker {
             let _ = pidfd::send_signal(fd.as_fd(), libc::SIGKILL);
             let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT));
         }
-        let nohang = WaitOptions {
+        let nohang = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         let _ = process::wait(Some(self.child.pid), nohang);
     }
@@ -133,14 +136,14 @@ mod tests {
     #[test]
     fn receives_output_without_blocking_on_hung_worker() {
         let mut completing =
-            ForkedWorker::start(c"a_helper", |output| write_json_line(output, &"word")).unwrap();
+            ForkedWorkerProcess::start(c"a_helper", |output| write_json_line(output, &"word")).unwrap();
         while !completing.read_output() {
             poll::wait(&[completing.fd()], None).unwrap();
         }
         assert_eq!(completing.received, b"\"word\"\n");
         let _file = File::open("/dev/null").unwrap();
         let open_fd_count = |pid: i32| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        let mut hanging = ForkedWorker::start(c"a_helper", |output| {
+        let mut hanging = ForkedWorkerProcess::start(c"a_helper", |output| {
             write_json_line(output, &1)?;
             std::thread::sleep(Duration::from_secs(1000));
             Ok(())

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use serde_json::Value as Json;
 
-use super::plan::{QueryPlan, SelectedField};
+use super::plan::{GraphqlQueryPlan, SelectedGraphqlField};
 use super::schema::GraphqlSchema;
-use super::{FieldResolver, GraphqlError};
+use super::{GraphqlError, GraphqlFieldResolver};
 
 /// Maximum response size. This is several times the size of the process list of a large host.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
@@ -14,8 +14,8 @@ const MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// Returns the JSON text of the response's `data` member. Fails if the response is too large.
 pub fn execute_plan(
     schema: &GraphqlSchema,
-    plan: &QueryPlan,
-    source: &dyn FieldResolver,
+    plan: &GraphqlQueryPlan,
+    source: &dyn GraphqlFieldResolver,
 ) -> Result<String, GraphqlError> {
     let mut writer = GraphqlResponseWriter {
         schema,
@@ -38,16 +38,16 @@ pub fn execute_plan(
 
 struct GraphqlResponseWriter<'a> {
     schema: &'a GraphqlSchema,
-    source: &'a dyn FieldResolver,
+    source: &'a dyn GraphqlFieldResolver,
     out: String,
 }
 
 impl GraphqlResponseWriter<'_> {
     fn write_object(
         &mut self,
-        fields: &[SelectedField],
+        fields: &[SelectedGraphqlField],
         type_name: &str,
-        mut write_field: impl FnMut(&mut Self, &SelectedField) -> Result<(), GraphqlError>,
+        mut write_field: impl FnMut(&mut Self, &SelectedGraphqlField) -> Result<(), GraphqlError>,
     ) -> Result<(), GraphqlError> {
         for (index, field) in fields.iter().enumerate() {
             // GraphQL names never need JSON escaping.
@@ -62,7 +62,11 @@ impl GraphqlResponseWriter<'_> {
         Ok(())
     }
 
-    fn write_value(&mut self, selected: &SelectedField, write_value: &Json) -> Result<(), GraphqlError> {
+    fn write_value(
+        &mut self,
+        selected: &SelectedGraphqlField,
+        write_value: &Json,
+    ) -> Result<(), GraphqlError> {
         if self.out.len() > MAX_RESPONSE_BYTES {
             let limit = MAX_RESPONSE_BYTES >> 20;
             return Err(format!("the response is larger than {limit} MiB; request fewer fields").into());
@@ -99,7 +103,7 @@ impl GraphqlResponseWriter<'_> {
 
     /// Replaces a reference to a `__Type` with its full description. Types refer to each other cyclically, so
     /// each type is looked up only when the query reaches it.
-    fn expand_type_reference<'b>(&self, selected: &SelectedField, value: &'b Json) -> &'b Json
+    fn expand_type_reference<'b>(&self, selected: &SelectedGraphqlField, value: &'b Json) -> &'b Json
     where
         Self: 'b,
     {

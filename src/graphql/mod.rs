@@ -41,15 +41,15 @@ use serde_json::{json, Value as Json};
 
 use crate::http::{HttpRequest, HttpResponse};
 
-pub use plan::SelectedField;
+pub use plan::SelectedGraphqlField;
 pub use schema::GraphqlSchema;
 pub use subscriptions::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 
 /// Provides the values of the top-level fields of a GraphQL schema.
-pub trait FieldResolver {
+pub trait GraphqlFieldResolver {
     /// Returns the value of a top-level field. Subfields that the client did not select may be omitted (see
-    /// `SelectedField::selects`).
-    fn resolve(&self, selected: &SelectedField) -> Json;
+    /// `SelectedGraphqlField::selects`).
+    fn resolve(&self, selected: &SelectedGraphqlField) -> Json;
 
     /// Returns whether a list item matches the filter arguments of its field.
     fn matches_filter(&self, _item: &Json, _arguments: &Json) -> bool {
@@ -86,7 +86,7 @@ impl GraphqlError {
 impl GraphqlSchema {
     /// Executes the request `{"query": TEXT, "variables": …, "operationName": …}`. Returns `{"data": …}` on
     /// success and `{"errors": […]}` on failure.
-    pub fn execute(&self, query_request: &Json, source: &dyn FieldResolver) -> Result<String, String> {
+    pub fn execute(&self, query_request: &Json, source: &dyn GraphqlFieldResolver) -> Result<String, String> {
         let data =
             plan::plan(self, query_request).and_then(|plan| execution::execute_plan(self, &plan, source));
         match data {
@@ -97,7 +97,7 @@ impl GraphqlSchema {
 
     /// Handles a POST request. An invalid query always gets status 400, even where the "GraphQL over HTTP"
     /// specification asks for 200, because scripts rely on the status.
-    pub fn respond(&self, request: &HttpRequest, source: &dyn FieldResolver) -> HttpResponse {
+    pub fn respond(&self, request: &HttpRequest, source: &dyn GraphqlFieldResolver) -> HttpResponse {
         let query_request = serde_json::from_slice(&request.body).unwrap_or_default();
         let (status, text) = match self.execute(&query_request, source) {
             Ok(text) => (200, text),

@@ -23,7 +23,7 @@ const MAX_TOP_LEVEL_FIELDS: usize = 100;
 
 /// A field that a GraphQL query selects.
 #[derive(Debug)]
-pub struct SelectedField {
+pub struct SelectedGraphqlField {
     /// The key in the response: the field's alias, or its name if there is no alias.
     pub key: String,
     /// The name of the field in the schema.
@@ -33,10 +33,10 @@ pub struct SelectedField {
     /// The name of the field's type, without list and non-null wrappers.
     pub type_name: &'static str,
     /// The selected subfields. An empty list selects the whole value.
-    pub subfields: Vec<SelectedField>,
+    pub subfields: Vec<SelectedGraphqlField>,
 }
 
-impl SelectedField {
+impl SelectedGraphqlField {
     /// Returns whether the subfield `subfield` is selected.
     pub fn selects(&self, subfield: &str) -> bool {
         self.subfields.is_empty() || self.subfields.iter().any(|field| field.name == subfield)
@@ -45,24 +45,24 @@ impl SelectedField {
 
 /// A validated GraphQL operation that is ready to be executed.
 #[derive(Debug)]
-pub struct QueryPlan {
+pub struct GraphqlQueryPlan {
     /// The name of the root type: `Query`, `Mutation` or `Subscription`.
     pub root: &'static str,
     /// The selected top-level fields.
-    pub fields: Vec<SelectedField>,
+    pub fields: Vec<SelectedGraphqlField>,
 }
 
-impl QueryPlan {
+impl GraphqlQueryPlan {
     pub fn is_subscription(&self) -> bool {
         self.root == SUBSCRIPTION
     }
 }
 
-type QueryDocument<'a> = Document<'a, &'a str>;
-type QuerySelectionSet<'a> = SelectionSet<'a, &'a str>;
+type GraphqlQueryDocument<'a> = Document<'a, &'a str>;
+type GraphqlSelectionSet<'a> = SelectionSet<'a, &'a str>;
 
 /// Parses and validates the request `{"query": TEXT, "variables": …, "operationName": …}`.
-pub fn plan(schema: &GraphqlSchema, query_request: &Json) -> Result<QueryPlan, GraphqlError> {
+pub fn plan(schema: &GraphqlSchema, query_request: &Json) -> Result<GraphqlQueryPlan, GraphqlError> {
     let text = query_request["query"]
         .as_str()
         .ok_or("the request must have the form {\"query\": TEXT}")?;
@@ -84,7 +84,7 @@ pub fn plan(schema: &GraphqlSchema, query_request: &Json) -> Result<QueryPlan, G
             Some(name) => format!("unknown operation \"{name}\""),
             None => "the query has no operation; add a query, mutation or subscription".into(),
         })?;
-    let mut planner = QueryPlanner {
+    let mut planner = GraphqlQueryPlanner {
         schema,
         document: &document,
         variables: coerce_variables(schema, declared, &query_request["variables"])?,
@@ -97,10 +97,10 @@ pub fn plan(schema: &GraphqlSchema, query_request: &Json) -> Result<QueryPlan, G
         )
         .into());
     }
-    Ok(QueryPlan { root, fields })
+    Ok(GraphqlQueryPlan { root, fields })
 }
 
-fn parse(text: &str) -> Result<QueryDocument<'_>, GraphqlError> {
+fn parse(text: &str) -> Result<GraphqlQueryDocument<'_>, GraphqlError> {
     if max_nesting_depth(text) > MAX_QUERY_DEPTH {
         return Err(too_deep());
     }
@@ -155,7 +155,7 @@ type GraphqlOperationParts<'a> = (
     &'static str,
     Option<&'a str>,
     &'a [VariableDefinition<'a, &'a str>],
-    &'a QuerySelectionSet<'a>,
+    &'a GraphqlSelectionSet<'a>,
 );
 
 /// Returns the root type, name, variable definitions and selection set of `operation`.
@@ -203,9 +203,9 @@ fn coerce_variables<'a>(
     Ok(values)
 }
 
-struct QueryPlanner<'a> {
+struct GraphqlQueryPlanner<'a> {
     schema: &'a GraphqlSchema,
-    document: &'a QueryDocument<'a>,
+    document: &'a GraphqlQueryDocument<'a>,
     variables: GraphqlVariables,
     /// The number of fields and fragments visited so far.
     selection_count: usize,
@@ -214,15 +214,15 @@ struct QueryPlanner<'a> {
 /// Fields grouped by their key in the response.
 type FieldsByResponseKey<'a> = Vec<(&'a str, Vec<&'a Field<'a, &'a str>>)>;
 
-impl<'a> QueryPlanner<'a> {
+impl<'a> GraphqlQueryPlanner<'a> {
     /// Resolves the selection sets `sets` on the type `type_name`. Fields with the same response key are
     /// merged.
     fn select(
         &mut self,
         type_name: &'static str,
-        sets: &[&'a QuerySelectionSet<'a>],
+        sets: &[&'a GraphqlSelectionSet<'a>],
         depth: usize,
-    ) -> Result<Vec<SelectedField>, GraphqlError> {
+    ) -> Result<Vec<SelectedGraphqlField>, GraphqlError> {
         let mut groups = Vec::new();
         for set in sets {
             self.collect_fields(type_name, set, depth, &mut groups)?;
@@ -237,7 +237,7 @@ impl<'a> QueryPlanner<'a> {
     fn collect_fields(
         &mut self,
         type_name: &'static str,
-        set: &'a QuerySelectionSet<'a>,
+        set: &'a GraphqlSelectionSet<'a>,
         depth: usize,
         groups: &mut FieldsByResponseKey<'a>,
     ) -> Result<(), GraphqlError> {
@@ -315,7 +315,7 @@ impl<'a> QueryPlanner<'a> {
         key: &str,
         fields: &[&'a Field<'a, &'a str>],
         depth: usize,
-    ) -> Result<SelectedField, GraphqlError> {
+    ) -> Result<SelectedGraphqlField, GraphqlError> {
         let Some(field) = fields.first() else {
             return Err("the selection has no fields; list at least one field between the braces".into());
         };
@@ -328,7 +328,7 @@ impl<'a> QueryPlanner<'a> {
                 "the fields named \"{key}\" conflict; give one of them an alias"
             )));
         }
-        let selected = |arguments, type_name, subfields| SelectedField {
+        let selected = |arguments, type_name, subfields| SelectedGraphqlField {
             key: key.to_string(),
             name: field.name.to_string(),
             arguments,
@@ -371,7 +371,7 @@ impl<'a> QueryPlanner<'a> {
             .map_err(error_at)?;
         let type_name = base_type_name(&definition.field_type);
         let sets = fields.iter().map(|field| &field.selection_set);
-        let sets: Vec<&QuerySelectionSet<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
+        let sets: Vec<&GraphqlSelectionSet<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
         if !sets.is_empty() && self.schema.object(type_name).is_none() {
             return Err(error_at(format!(
                 "field \"{}\" has no subfields; remove the braces after it",

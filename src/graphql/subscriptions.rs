@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use serde_json::{json, Value as Json};
 
 use super::execution::execute_plan;
-use super::plan::{plan, QueryPlan};
-use super::{FieldResolver, GraphqlError, GraphqlSchema};
+use super::plan::{plan, GraphqlQueryPlan};
+use super::{GraphqlError, GraphqlFieldResolver, GraphqlSchema};
 use crate::http::{HttpConnectionId, HttpRequest, HttpServer, WebSocketMessage};
 
 /// Maximum number of active subscriptions on one connection.
@@ -33,29 +33,29 @@ mod code {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SubscriptionProtocol {
+enum GraphqlWebSocketProtocol {
     /// The `graphql-ws` protocol from 2018.
     Legacy,
     TransportWs,
 }
 
-impl SubscriptionProtocol {
-    const ALL: [(&'static str, SubscriptionProtocol); 2] = [
-        ("graphql-transport-ws", SubscriptionProtocol::TransportWs),
-        ("graphql-ws", SubscriptionProtocol::Legacy),
+impl GraphqlWebSocketProtocol {
+    const ALL: [(&'static str, GraphqlWebSocketProtocol); 2] = [
+        ("graphql-transport-ws", GraphqlWebSocketProtocol::TransportWs),
+        ("graphql-ws", GraphqlWebSocketProtocol::Legacy),
     ];
 
     /// Selects the first supported protocol that the client offers. Defaults to the legacy protocol.
-    fn negotiate(offered: &str) -> (&'static str, SubscriptionProtocol) {
+    fn negotiate(offered: &str) -> (&'static str, GraphqlWebSocketProtocol) {
         let find_supported = |offer: &str| {
-            SubscriptionProtocol::ALL
+            GraphqlWebSocketProtocol::ALL
                 .into_iter()
                 .find(|(name, _)| *name == offer.trim())
         };
         offered
             .split(',')
             .find_map(find_supported)
-            .unwrap_or(SubscriptionProtocol::ALL[1])
+            .unwrap_or(GraphqlWebSocketProtocol::ALL[1])
     }
 }
 
@@ -72,7 +72,7 @@ pub enum SubscriptionUpdatePolicy {
 #[derive(Debug)]
 pub struct GraphqlSubscriptions {
     schema: &'static GraphqlSchema,
-    clients: BTreeMap<HttpConnectionId, SubscriptionClient>,
+    clients: BTreeMap<HttpConnectionId, GraphqlSubscriberState>,
 }
 
 impl GraphqlSubscriptions {
@@ -97,9 +97,9 @@ impl GraphqlSubscriptions {
             .headers
             .get_joined("sec-websocket-protocol")
             .unwrap_or_default();
-        let (name, protocol) = SubscriptionProtocol::negotiate(&offered);
+        let (name, protocol) = GraphqlWebSocketProtocol::negotiate(&offered);
         if server.upgrade(id, Some(name)) {
-            self.clients.insert(id, SubscriptionClient::new(protocol));
+            self.clients.insert(id, GraphqlSubscriberState::new(protocol));
         }
     }
 
@@ -114,7 +114,7 @@ impl GraphqlSubscriptions {
         server: &mut HttpServer,
         id: HttpConnectionId,
         message: &WebSocketMessage,
-        source: &dyn FieldResolver,
+        source: &dyn GraphqlFieldResolver,
     ) {
         let total: usize = self
             .clients
@@ -148,7 +148,7 @@ impl GraphqlSubscriptions {
         &mut self,
         server: &mut HttpServer,
         policy: SubscriptionUpdatePolicy,
-        source: &dyn FieldResolver,
+        source: &dyn GraphqlFieldResolver,
     ) {
         for (id, client) in &mut self.clients {
             if !server.has_pending_output(*id) {
@@ -165,24 +165,24 @@ fn send(server: &mut HttpServer, id: HttpConnectionId, text: String) {
 
 /// The protocol state of one WebSocket connection. It performs no I/O.
 #[derive(Debug)]
-struct SubscriptionClient {
-    protocol: SubscriptionProtocol,
+struct GraphqlSubscriberState {
+    protocol: GraphqlWebSocketProtocol,
     /// True once the client has sent `connection_init`.
     is_initialized: bool,
-    subscriptions: Vec<ActiveSubscription>,
+    subscriptions: Vec<ActiveGraphqlSubscription>,
 }
 
 #[derive(Debug)]
-struct ActiveSubscription {
+struct ActiveGraphqlSubscription {
     id: Json,
-    plan: QueryPlan,
+    plan: GraphqlQueryPlan,
     /// The most recently sent result, used to detect changes.
     last_result: String,
 }
 
-impl SubscriptionClient {
-    fn new(protocol: SubscriptionProtocol) -> SubscriptionClient {
-        SubscriptionClient {
+impl GraphqlSubscriberState {
+    fn new(protocol: GraphqlWebSocketProtocol) -> GraphqlSubscriberState {
+        GraphqlSubscriberState {
             protocol,
             is_initialized: false,
             subscriptions: Vec::new(),
@@ -195,25 +195,25 @@ impl SubscriptionClient {
         &mut self,
         text: &str,
         schema: &GraphqlSchema,
-        source: &dyn FieldResolver,
+        source: &dyn GraphqlFieldResolver,
         remaining_capacity: usize,
     ) -> Result<Vec<String>, u16> {
         let message: Json = serde_json::from_str(text).unwrap_or_default();
         let kind = message["type"].as_str().unwrap_or_default();
         match (self.protocol, kind) {
-            (SubscriptionProtocol::TransportWs, "connection_init") if self.is_initialized => {
+            (GraphqlWebSocketProtocol::TransportWs, "connection_init") if self.is_initialized => {
                 Err(code::DUPLICATE_INIT)
             }
             (_, "connection_init") => {
                 self.is_initialized = true;
                 Ok(vec![json!({"type": "connection_ack"}).to_string()])
             }
-            (SubscriptionProtocol::Legacy, "start") => {
+            (GraphqlWebSocketProtocol::Legacy, "start") => {
                 // In the legacy protocol, reusing an ID replaces the earlier subscription.
                 self.stop(&message["id"]);
                 Ok(self.start(&message, schema, source, remaining_capacity))
             }
-            (SubscriptionProtocol::TransportWs, "subscribe") => {
+            (GraphqlWebSocketProtocol::TransportWs, "subscribe") => {
                 let is_duplicate = self
                     .subscriptions
                     .iter()
@@ -225,15 +225,16 @@ impl SubscriptionClient {
                     true => Ok(self.start(&message, schema, source, remaining_capacity)),
                 }
             }
-            (SubscriptionProtocol::Legacy, "stop") | (SubscriptionProtocol::TransportWs, "complete") => {
+            (GraphqlWebSocketProtocol::Legacy, "stop")
+            | (GraphqlWebSocketProtocol::TransportWs, "complete") => {
                 self.stop(&message["id"]);
                 Ok(Vec::new())
             }
-            (SubscriptionProtocol::Legacy, "connection_terminate") => Err(code::NORMAL),
-            (SubscriptionProtocol::TransportWs, "ping") => Ok(vec![json!({"type": "pong"}).to_string()]),
-            (SubscriptionProtocol::TransportWs, "pong") => Ok(Vec::new()),
-            (SubscriptionProtocol::TransportWs, _) => Err(code::INVALID_MESSAGE),
-            (SubscriptionProtocol::Legacy, _) => {
+            (GraphqlWebSocketProtocol::Legacy, "connection_terminate") => Err(code::NORMAL),
+            (GraphqlWebSocketProtocol::TransportWs, "ping") => Ok(vec![json!({"type": "pong"}).to_string()]),
+            (GraphqlWebSocketProtocol::TransportWs, "pong") => Ok(Vec::new()),
+            (GraphqlWebSocketProtocol::TransportWs, _) => Err(code::INVALID_MESSAGE),
+            (GraphqlWebSocketProtocol::Legacy, _) => {
                 let reason = "unexpected message type; expected connection_init, start or stop";
                 let reply = json!({"type": "connection_error", "payload": {"message": reason}});
                 Ok(vec![reply.to_string()])
@@ -249,7 +250,7 @@ impl SubscriptionClient {
         &mut self,
         message: &Json,
         schema: &GraphqlSchema,
-        source: &dyn FieldResolver,
+        source: &dyn GraphqlFieldResolver,
         remaining_capacity: usize,
     ) -> Vec<String> {
         let id = &message["id"];
@@ -271,7 +272,7 @@ impl SubscriptionClient {
                     return vec![data, complete_message(id)];
                 }
                 let id = id.clone();
-                self.subscriptions.push(ActiveSubscription {
+                self.subscriptions.push(ActiveGraphqlSubscription {
                     id,
                     plan,
                     last_result,
@@ -284,7 +285,7 @@ impl SubscriptionClient {
     fn collect_updates(
         &mut self,
         schema: &GraphqlSchema,
-        source: &dyn FieldResolver,
+        source: &dyn GraphqlFieldResolver,
         policy: SubscriptionUpdatePolicy,
     ) -> Vec<String> {
         let mut messages = Vec::new();
@@ -309,19 +310,19 @@ impl SubscriptionClient {
 
     fn data_message(&self, id: &Json, data_message: &str) -> String {
         let kind = match self.protocol {
-            SubscriptionProtocol::Legacy => "data",
-            SubscriptionProtocol::TransportWs => "next",
+            GraphqlWebSocketProtocol::Legacy => "data",
+            GraphqlWebSocketProtocol::TransportWs => "next",
         };
         format!("{{\"type\":\"{kind}\",\"id\":{id},\"payload\":{{\"data\":{data_message}}}}}")
     }
 
     fn error_messages(&self, id: &Json, problem: &GraphqlError) -> Vec<String> {
         match self.protocol {
-            SubscriptionProtocol::Legacy => {
+            GraphqlWebSocketProtocol::Legacy => {
                 let errors = json!({"type": "data", "id": id, "payload": {"errors": [problem.to_json()]}});
                 vec![errors.to_string(), complete_message(id)]
             }
-            SubscriptionProtocol::TransportWs => {
+            GraphqlWebSocketProtocol::TransportWs => {
                 let error = json!({"type": "error", "id": id, "payload": [problem.to_json()]});
                 vec![error.to_string()]
             }
@@ -338,7 +339,7 @@ mod tests {
     use super::super::tests::{schema, FakeClusterResolver};
     use super::*;
 
-    fn send_json(client: &mut SubscriptionClient, message: Json) -> Result<Vec<Json>, u16> {
+    fn send_json(client: &mut GraphqlSubscriberState, message: Json) -> Result<Vec<Json>, u16> {
         let replies = client.handle_message(&message.to_string(), schema(), &FakeClusterResolver, 2)?;
         Ok(replies
             .iter()
@@ -348,7 +349,7 @@ mod tests {
 
     #[test]
     fn supports_legacy_protocol() {
-        let mut client = SubscriptionClient::new(SubscriptionProtocol::Legacy);
+        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::Legacy);
         let mut exchange = |message| send_json(&mut client, message).unwrap();
         assert_eq!(
             exchange(json!({"type": "connection_init", "payload": {}})),
@@ -388,7 +389,7 @@ mod tests {
 
     #[test]
     fn supports_graphql_transport_ws_protocol() {
-        let mut client = SubscriptionClient::new(SubscriptionProtocol::TransportWs);
+        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::TransportWs);
         let subscribe =
             |id: Json, query: &str| json!({"type": "subscribe", "id": id, "payload": {"query": query}});
         let names = "subscription { status { name } }";
@@ -444,7 +445,7 @@ mod tests {
 
     #[test]
     fn limits_number_of_subscriptions() {
-        let mut client = SubscriptionClient::new(SubscriptionProtocol::Legacy);
+        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::Legacy);
         let start =
             json!({"type": "start", "id": "1", "payload": {"query": "subscription { status { name } }"}});
         let replies = client
@@ -465,7 +466,7 @@ mod tests {
 
     #[test]
     fn selects_first_supported_protocol() {
-        let choose = |offered| SubscriptionProtocol::negotiate(offered).0;
+        let choose = |offered| GraphqlWebSocketProtocol::negotiate(offered).0;
         assert_eq!(choose("graphql-ws"), "graphql-ws");
         assert_eq!(
             choose("other, graphql-transport-ws,graphql-ws"),

@@ -6,7 +6,9 @@ use std::sync::LazyLock;
 
 use serde_json::{json, Value as Json};
 
-use super::{FieldResolver, GraphqlSchema, GraphqlSubscriptions, SelectedField, SubscriptionUpdatePolicy};
+use super::{
+    GraphqlFieldResolver, GraphqlSchema, GraphqlSubscriptions, SelectedGraphqlField, SubscriptionUpdatePolicy,
+};
 use crate::http::{HttpLimits, HttpServer, HttpServerEvent};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 
@@ -31,8 +33,8 @@ pub fn schema() -> &'static GraphqlSchema {
     &SCHEMA
 }
 
-impl FieldResolver for FakeClusterResolver {
-    fn resolve(&self, selected: &SelectedField) -> Json {
+impl GraphqlFieldResolver for FakeClusterResolver {
+    fn resolve(&self, selected: &SelectedGraphqlField) -> Json {
         match &*selected.name {
             "status" => {
                 json!({"name": "alpha", "state": "GOOD", "more": selected.selects("more").then(|| json!([{"a": 1}]))})
@@ -331,8 +333,8 @@ fn handles_mutated_fuzz_corpus() {
 #[test]
 fn skips_updates_for_slow_client() {
     struct LargeResponseResolver;
-    impl FieldResolver for LargeResponseResolver {
-        fn resolve(&self, _: &SelectedField) -> Json {
+    impl GraphqlFieldResolver for LargeResponseResolver {
+        fn resolve(&self, _: &SelectedGraphqlField) -> Json {
             json!({ "name": "x".repeat(200_000) })
         }
     }

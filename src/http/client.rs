@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
 use super::server::is_retryable;
 use super::HttpMethod;
-use crate::sys::poller::{self, EpollPoller, PollInterest};
+use crate::sys::poller::{self, EpollInterest, EpollPoller};
 use crate::sys::{connect, monotonic};
 
 const MAX_IDLE_CONNECTIONS: usize = 64;
@@ -107,7 +107,7 @@ struct HttpClientConnection {
     token: u64,
     address: SocketAddr,
     stream: TcpStream,
-    interest: PollInterest,
+    interest: EpollInterest,
     /// The request in progress, or `None` if the connection is idle.
     pending: Option<InFlightHttpRequest>,
 }
@@ -220,7 +220,7 @@ impl HttpClient {
         let token = self.token_prefix | self.last_id;
         let added = connect::begin(address).and_then(|stream| {
             stream.set_nodelay(true)?;
-            self.poller.add(&stream, token, PollInterest::Both)?;
+            self.poller.add(&stream, token, EpollInterest::Both)?;
             Ok(stream)
         });
         match added {
@@ -229,7 +229,7 @@ impl HttpClient {
                 token,
                 address,
                 stream,
-                interest: PollInterest::Both,
+                interest: EpollInterest::Both,
                 pending: Some(pending),
             }),
         }
@@ -277,7 +277,7 @@ impl HttpClient {
     }
 
     fn retain_connection(&mut self, mut connection: HttpClientConnection, wants_write: bool) {
-        let interest = PollInterest::from_flags(true, wants_write);
+        let interest = EpollInterest::from_flags(true, wants_write);
         if interest != connection.interest {
             // This cannot fail, because the socket is already registered with the poller.
             let _ = self.poller.modify(&connection.stream, connection.token, interest);

@@ -25,7 +25,7 @@
 //!
 //! The program can add its own descriptors to the same poller, with tokens below 2⁵⁶, and must wait only
 //! until the earliest of all deadlines. An `HttpClient` is driven in the same way, with `send`,
-//! `process_events` and `next_result`. A `RouteTable` defines the API of a tool and generates its API page.
+//! `process_events` and `next_result`. A `HttpRouteTable` defines the API of a tool and generates its API page.
 //! [`protect`] rejects cross-site requests.
 //!
 //! | Modules | Contents |
@@ -67,12 +67,13 @@ pub use protect::{is_forwarded, protect};
 pub use request::{HttpMethod, HttpRequest};
 pub use response::{CachedHttpBody, HttpResponse};
 pub use response_parser::ReceivedHttpResponse;
-pub use routes::{HttpRoute, RouteMatch, RouteTable};
+pub use routes::{HttpRoute, HttpRouteMatch, HttpRouteTable};
 pub use server::{HttpConnectionId, HttpServer};
 pub use websocket::WebSocketMessage;
 #[cfg(feature = "internals")]
 pub use {
-    connection::ConnectionInterest, connection::HttpServerConnection, response_parser::HttpResponseParser,
+    connection::HttpConnectionIoInterest, connection::HttpServerConnection,
+    response_parser::HttpResponseParser,
 };
 
 /// The status code and error message with which an invalid HTTP message is rejected.

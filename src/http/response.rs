@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::headers::parse_decimal;
 use super::output::{HttpOutputQueue, HttpOutputSegment, OutputSegmentSource};
-use super::request::ResponseNegotiation;
+use super::request::HttpResponseNegotiation;
 
 /// The Content Security Policy for HTML responses that do not set their own. It allows only same-origin
 /// resources and no inline code.
@@ -173,7 +173,7 @@ impl HttpResponse {
     }
 
     /// Serializes the response and appends it to the output queue.
-    pub(super) fn write_to(mut self, negotiation: &ResponseNegotiation, out: &mut HttpOutputQueue) {
+    pub(super) fn write_to(mut self, negotiation: &HttpResponseNegotiation, out: &mut HttpOutputQueue) {
         let body = std::mem::replace(&mut self.body, HttpResponseBody::Bytes(Vec::new()));
         let mut segment = match body {
             HttpResponseBody::Bytes(bytes) => {
@@ -213,7 +213,7 @@ impl HttpResponse {
     /// refer to the uncompressed body, so that a resumed download gets the same bytes.
     fn negotiate_cached_body(
         &mut self,
-        negotiation: &ResponseNegotiation,
+        negotiation: &HttpResponseNegotiation,
         cached: &CachedHttpBodyInner,
     ) -> HttpOutputSegment {
         let compressed = cached
@@ -249,7 +249,7 @@ impl HttpResponse {
     /// multiple ranges, or refers to another version of the body (RFC 9110 §14.2).
     fn apply_range(
         &mut self,
-        negotiation: &ResponseNegotiation,
+        negotiation: &HttpResponseNegotiation,
         mut segment: HttpOutputSegment,
         etag: Option<&str>,
     ) -> HttpOutputSegment {
@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     /// Returns the serialized head and body of `response`.
-    fn serialize(response: HttpResponse, negotiation: &ResponseNegotiation) -> (String, Vec<u8>) {
+    fn serialize(response: HttpResponse, negotiation: &HttpResponseNegotiation) -> (String, Vec<u8>) {
         let mut out = HttpOutputQueue::default();
         response.write_to(negotiation, &mut out);
         let mut all = Vec::new();
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn prevents_header_injection() {
         let response = HttpResponse::text(200, "a").header("X", "b\r\nSet-Cookie: c");
-        let (head, _) = serialize(response, &ResponseNegotiation::default());
+        let (head, _) = serialize(response, &HttpResponseNegotiation::default());
         assert_eq!(header_value(&head, "X"), Some("b  Set-Cookie: c"));
         assert_eq!(header_value(&head, "Connection"), Some("close"));
     }
@@ -378,7 +378,7 @@ mod tests {
     fn error_body_is_json_object() {
         let (head, body) = serialize(
             HttpResponse::error(404, "no \"x\""),
-            &ResponseNegotiation::default(),
+            &HttpResponseNegotiation::default(),
         );
         assert!(head.starts_with("HTTP/1.1 404 Not Found\r\n"));
         assert_eq!(body, br#"{"error":"no \"x\""}"#);
@@ -388,9 +388,9 @@ mod tests {
     fn cached_body_supports_gzip_etag_and_head() {
         let text = "abc".repeat(1000);
         let cached = CachedHttpBody::new("text/html", text.clone().into_bytes()).with_gzip();
-        let mut negotiation = ResponseNegotiation {
+        let mut negotiation = HttpResponseNegotiation {
             accepts_gzip: true,
-            ..ResponseNegotiation::default()
+            ..HttpResponseNegotiation::default()
         };
         let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
         assert_eq!(header_value(&head, "Content-Encoding"), Some("gzip"));
@@ -420,9 +420,9 @@ mod tests {
         assert!(header_value(&head, "Content-Length") == Some("3000") && body.is_empty());
 
         let short = CachedHttpBody::new("text/plain", &b"a"[..]).with_gzip();
-        let gzip = ResponseNegotiation {
+        let gzip = HttpResponseNegotiation {
             accepts_gzip: true,
-            ..ResponseNegotiation::default()
+            ..HttpResponseNegotiation::default()
         };
         assert_eq!(
             serialize(HttpResponse::from_cached(&short), &gzip).1,
@@ -435,10 +435,10 @@ mod tests {
     fn serves_byte_ranges() {
         let cached = CachedHttpBody::new("text/plain", &b"0123456789"[..]);
         let part = |range: &str, if_range: Option<&str>| {
-            let negotiation = ResponseNegotiation {
+            let negotiation = HttpResponseNegotiation {
                 range: Some(range.into()),
                 if_range: if_range.map(str::to_owned),
-                ..ResponseNegotiation::default()
+                ..HttpResponseNegotiation::default()
             };
             let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
             let range = header_value(&head, "Content-Range")
@@ -463,7 +463,7 @@ mod tests {
         assert_eq!(part("bytes=0-0", Some("\"old\"")).0, "200");
         let (head, _) = serialize(
             HttpResponse::from_cached(&cached),
-            &ResponseNegotiation::default(),
+            &HttpResponseNegotiation::default(),
         );
         assert_eq!(part("bytes=0-0", header_value(&head, "ETag")).0, "206");
     }

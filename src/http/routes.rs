@@ -74,11 +74,11 @@ impl<H> HttpRoute<H> {
 
 /// All routes of a tool's HTTP API, in matching order.
 #[derive(Debug)]
-pub struct RouteTable<H: 'static>(pub &'static [HttpRoute<H>]);
+pub struct HttpRouteTable<H: 'static>(pub &'static [HttpRoute<H>]);
 
 /// The route that matched a request, with the values captured from the path.
 #[derive(Debug)]
-pub struct RouteMatch<'a, H: 'static> {
+pub struct HttpRouteMatch<'a, H: 'static> {
     /// The handler of the matched route.
     pub handler: &'static H,
     /// The extension that matched `.*`, without the dot. Empty if the path has none.
@@ -86,7 +86,7 @@ pub struct RouteMatch<'a, H: 'static> {
     params: Vec<(&'static str, &'a str)>,
 }
 
-impl<'a, H> RouteMatch<'a, H> {
+impl<'a, H> HttpRouteMatch<'a, H> {
     /// Returns the path parameter `name`, or an empty string if the pattern has no such parameter.
     pub fn param(&self, name: &str) -> &'a str {
         let found = self.params.iter().find(|(param_name, _)| *param_name == name);
@@ -94,10 +94,10 @@ impl<'a, H> RouteMatch<'a, H> {
     }
 }
 
-impl<H> RouteTable<H> {
+impl<H> HttpRouteTable<H> {
     /// Finds the route for `request`. The error is a 404 response for an unknown path, or a 405 response with
     /// an `Allow` header for an unsupported method.
-    pub fn find<'a>(&self, request: &'a HttpRequest) -> Result<RouteMatch<'a, H>, HttpResponse> {
+    pub fn find<'a>(&self, request: &'a HttpRequest) -> Result<HttpRouteMatch<'a, H>, HttpResponse> {
         let mut allowed = String::new();
         for route in self.0 {
             let mut params = Vec::new();
@@ -108,7 +108,7 @@ impl<H> RouteTable<H> {
                 || (route.method, request.method) == (HttpMethod::Get, HttpMethod::Head)
             {
                 let handler = &route.handler;
-                return Ok(RouteMatch {
+                return Ok(HttpRouteMatch {
                     handler,
                     extension,
                     params,
@@ -209,7 +209,7 @@ fn match_path<'a>(
 mod tests {
     use super::*;
 
-    const TABLE: RouteTable<char> = RouteTable(&[
+    const TABLE: HttpRouteTable<char> = HttpRouteTable(&[
         HttpRoute::get("/", "Tells.", "HTML", 'i'),
         HttpRoute::get("/status.*", "Tells.", "JSON", 's'),
         HttpRoute::post("/status.*", "Does.", "a number", "JSON", 'p'),

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use super::connection::{ConnectionInterest, HttpServerConnection, HttpServerEvent};
+use super::connection::{HttpConnectionIoInterest, HttpServerConnection, HttpServerEvent};
 use super::websocket::WebSocketMessage;
 use super::{HttpLimits, HttpResponse};
-use crate::sys::poller::{self, EpollPoller, PollInterest};
+use crate::sys::poller::{self, EpollInterest, EpollPoller};
 use crate::sys::{listen, listeners, monotonic, stream};
 
 /// Maximum number of connections accepted per poll iteration. The rest wait for the next iteration.
@@ -36,7 +36,7 @@ struct HttpConnectionSlot {
     id: HttpConnectionId,
     stream: TcpStream,
     connection: HttpServerConnection,
-    interest: PollInterest,
+    interest: EpollInterest,
 }
 
 /// A non-blocking HTTP and WebSocket server that is driven by a poller. See [`crate::http`] for usage.
@@ -114,7 +114,7 @@ impl HttpServer {
         stream::set_nodelay(&listener)?;
         let address = listener.local_addr()?;
         let token = self.token_prefix | self.listeners.len() as u64;
-        self.poller.add(&listener, token, PollInterest::Read)?;
+        self.poller.add(&listener, token, EpollInterest::Read)?;
         self.listeners.push(listener);
         // Treat `::` as all addresses, including IPv4, as the UDP sockets do. If another program has the IPv4
         // port, listen on IPv6 only.
@@ -153,7 +153,7 @@ impl HttpServer {
         }
         if self.accept_paused_until.is_some_and(|until| until <= now) {
             self.accept_paused_until = None;
-            self.set_listener_interest(PollInterest::Read);
+            self.set_listener_interest(EpollInterest::Read);
         }
         for index in 0..self.deadlines.len() {
             if self.deadlines.get(index).is_some_and(|at| *at <= now) {
@@ -326,13 +326,13 @@ impl HttpServer {
         let id = HttpConnectionId(self.token_prefix | generation_bits | index as u64);
         let connection =
             HttpServerConnection::new(self.limits, now).with_date_header(crate::sys::calendar::now);
-        let added = self.poller.add(&stream, id.0, PollInterest::Read).is_ok();
+        let added = self.poller.add(&stream, id.0, EpollInterest::Read).is_ok();
         if let (Some(slot), true) = (self.slots.get_mut(index), added) {
             *slot = Some(HttpConnectionSlot {
                 id,
                 stream,
                 connection,
-                interest: PollInterest::Read,
+                interest: EpollInterest::Read,
             });
             self.deadlines[index] = now + self.limits.head_timeout_ms;
         } else {
@@ -360,10 +360,10 @@ impl HttpServer {
     /// connections in a busy loop.
     fn pause_accepting(&mut self, now: u64) {
         self.accept_paused_until = Some(now + ACCEPT_BACKOFF_MS);
-        self.set_listener_interest(PollInterest::Nothing);
+        self.set_listener_interest(EpollInterest::Nothing);
     }
 
-    fn set_listener_interest(&self, interest: PollInterest) {
+    fn set_listener_interest(&self, interest: EpollInterest) {
         for (index, listener) in self.listeners.iter().enumerate() {
             // This cannot fail, because the listener is already registered with the poller.
             let _ = self
@@ -372,7 +372,7 @@ impl HttpServer {
         }
     }
 
-    fn handle_io_event(&mut self, index: usize, event: poller::ReadinessEvent, now: u64) {
+    fn handle_io_event(&mut self, index: usize, event: poller::EpollReadinessEvent, now: u64) {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
         };
@@ -381,7 +381,9 @@ impl HttpServer {
             return;
         }
         match slot.connection.interest() {
-            ConnectionInterest::Read | ConnectionInterest::Both | ConnectionInterest::Linger
+            HttpConnectionIoInterest::Read
+            | HttpConnectionIoInterest::Both
+            | HttpConnectionIoInterest::Linger
                 if event.readable =>
             {
                 match slot.stream.read(&mut self.buffer) {
@@ -424,16 +426,16 @@ impl HttpServer {
         }
         let reads = slot.interest.includes_read();
         match slot.connection.interest() {
-            ConnectionInterest::Read => slot.set_interest(&self.poller, true, false),
-            ConnectionInterest::Both => slot.set_interest(&self.poller, true, true),
-            ConnectionInterest::Write => slot.set_interest(&self.poller, reads, true),
-            ConnectionInterest::Wait => slot.set_interest(&self.poller, reads, false),
-            ConnectionInterest::Linger => {
+            HttpConnectionIoInterest::Read => slot.set_interest(&self.poller, true, false),
+            HttpConnectionIoInterest::Both => slot.set_interest(&self.poller, true, true),
+            HttpConnectionIoInterest::Write => slot.set_interest(&self.poller, reads, true),
+            HttpConnectionIoInterest::Wait => slot.set_interest(&self.poller, reads, false),
+            HttpConnectionIoInterest::Linger => {
                 // This fails only if the client has disconnected, which the poller reports.
                 let _ = slot.stream.shutdown(std::net::Shutdown::Write);
                 slot.set_interest(&self.poller, true, false);
             }
-            ConnectionInterest::Close => {
+            HttpConnectionIoInterest::Close => {
                 self.slots[index] = None;
                 self.deadlines[index] = u64::MAX;
                 self.free_slots.push(index);
@@ -446,7 +448,7 @@ impl HttpServer {
 
 impl HttpConnectionSlot {
     fn set_interest(&mut self, poller: &EpollPoller, read: bool, write: bool) {
-        let interest = PollInterest::from_flags(read, write);
+        let interest = EpollInterest::from_flags(read, write);
         if interest != self.interest && poller.modify(&self.stream, self.id.0, interest).is_ok() {
             self.interest = interest;
         }

@@ -33,7 +33,7 @@ type Blake3ChainingValue = [u32; 8];
 
 /// The input to one call of the BLAKE3 compression function.
 #[derive(Debug, Clone, Copy)]
-struct Blake3Node {
+struct Blake3CompressionInput {
     chaining: Blake3ChainingValue,
     words: [u32; 16],
     counter: u64,
@@ -41,15 +41,20 @@ struct Blake3Node {
     flags: u32,
 }
 
-impl Blake3Node {
-    fn from_block(chaining: Blake3ChainingValue, block: &[u8], counter: u64, flags: u32) -> Blake3Node {
+impl Blake3CompressionInput {
+    fn from_block(
+        chaining: Blake3ChainingValue,
+        block: &[u8],
+        counter: u64,
+        flags: u32,
+    ) -> Blake3CompressionInput {
         let mut words = [0; 16];
         for (word, bytes) in words.iter_mut().zip(block.chunks(4)) {
             for (at, byte) in bytes.iter().enumerate() {
                 *word |= u32::from(*byte) << (8 * at);
             }
         }
-        Blake3Node {
+        Blake3CompressionInput {
             chaining,
             words,
             counter,
@@ -58,12 +63,12 @@ impl Blake3Node {
         }
     }
 
-    fn from_children(left: &Blake3ChainingValue, right: &Blake3ChainingValue) -> Blake3Node {
+    fn from_children(left: &Blake3ChainingValue, right: &Blake3ChainingValue) -> Blake3CompressionInput {
         let mut words = [0; 16];
         for (word, value) in words.iter_mut().zip(left.iter().chain(right)) {
             *word = *value;
         }
-        Blake3Node {
+        Blake3CompressionInput {
             chaining: IV,
             words,
             counter: 0,
@@ -149,7 +154,7 @@ impl Blake3Hasher {
     pub fn digest(&self) -> [u8; 32] {
         let mut node = self.last_chunk();
         for left in self.subtrees.iter().rev() {
-            node = Blake3Node::from_children(left, &node.compress(0));
+            node = Blake3CompressionInput::from_children(left, &node.compress(0));
         }
         let mut out = [0; 32];
         for (bytes, word) in out.chunks_exact_mut(4).zip(node.compress(ROOT)) {
@@ -159,18 +164,24 @@ impl Blake3Hasher {
     }
 
     /// Compresses all but the last block of the current chunk and returns the node for that last block.
-    fn last_chunk(&self) -> Blake3Node {
+    fn last_chunk(&self) -> Blake3CompressionInput {
         let mut chaining = IV;
         let mut blocks = self.chunk.chunks(BLOCK_BYTES).peekable();
         let mut flags = CHUNK_START;
         while let Some(block) = blocks.next() {
             if blocks.peek().is_none() {
-                return Blake3Node::from_block(chaining, block, self.completed_chunks, flags | CHUNK_END);
+                return Blake3CompressionInput::from_block(
+                    chaining,
+                    block,
+                    self.completed_chunks,
+                    flags | CHUNK_END,
+                );
             }
-            chaining = Blake3Node::from_block(chaining, block, self.completed_chunks, flags).compress(0);
+            chaining =
+                Blake3CompressionInput::from_block(chaining, block, self.completed_chunks, flags).compress(0);
             flags = 0;
         }
-        Blake3Node::from_block(chaining, &[], self.completed_chunks, flags | CHUNK_END)
+        Blake3CompressionInput::from_block(chaining, &[], self.completed_chunks, flags | CHUNK_END)
     }
 
     /// Pushes the full chunk onto the subtree stack and merges subtrees of equal size. The number of merges
@@ -181,7 +192,7 @@ impl Blake3Hasher {
         self.completed_chunks += 1;
         for _ in 0..self.completed_chunks.trailing_zeros() {
             if let Some(left) = self.subtrees.pop() {
-                chaining = Blake3Node::from_children(&left, &chaining).compress(0);
+                chaining = Blake3CompressionInput::from_children(&left, &chaining).compress(0);
             }
         }
         self.subtrees.push(chaining);

@@ -29,19 +29,19 @@ use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use crate::sys::path::ConfinedRootDir;
 
 const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The prefix that is hashed before the contents of a single-file image.
 pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
-pub fn digest_tree(root: &ConfinedRoot) -> io::Result<String> {
+pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
     let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     walk(root, &mut |visit| {
-        if visit.event == WalkEvent::LeaveDir {
+        if visit.event == DirWalkEvent::LeaveDir {
             return Ok(());
         }
         let record = entry_record(visit, &mut buffer)
@@ -60,7 +60,7 @@ pub fn digest_file(file: &File) -> io::Result<String> {
 }
 
 /// Returns the part of an entry's record that follows the path.
-fn entry_record(visit: &WalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
+fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();
     let device = || format!("{}:{}", libc::major(stat.rdev), libc::minor(stat.rdev));
@@ -116,7 +116,7 @@ mod tests {
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
     fn tree_digest(t: &TestTempDir) -> String {
-        digest_tree(&ConfinedRoot::open(&t.0).unwrap()).unwrap()
+        digest_tree(&ConfinedRootDir::open(&t.0).unwrap()).unwrap()
     }
 
     /// Creates a tree with a directory, a file and a symlink. Their modes do not depend on the umask.
@@ -172,7 +172,7 @@ mod tests {
         changed("directory");
         fs::rename(t.0.join("bin/x"), t.0.join("empty/x")).unwrap();
         changed("place");
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         if root.set_xattr("bin", "user.x".as_ref(), b"1").is_ok() {
             changed("attribute");
         }

@@ -140,8 +140,8 @@ impl ImageDescriptionWriter {
     }
 
     /// Returns the finished description.
-    pub fn finish(self) -> ImageDescription {
-        let mut description = ImageDescription {
+    pub fn finish(self) -> ImageIndexAndAttributes {
+        let mut description = ImageIndexAndAttributes {
             index: self.index.finish(None),
             attributes: self.attributes,
             exceeded_limit: self.exceeded_limit,
@@ -167,7 +167,7 @@ fn file_name(path: &Path) -> &OsStr {
 
 /// The index and the attribute list that together describe an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageDescription {
+pub struct ImageIndexAndAttributes {
     /// The index, in the format of an `index.ds1` file.
     pub index: String,
     /// The attribute list, in the `ATTRIBUTES.v1` format.
@@ -177,7 +177,7 @@ pub struct ImageDescription {
     pub exceeded_limit: Option<&'static str>,
 }
 
-impl ImageDescription {
+impl ImageIndexAndAttributes {
     /// Returns the image ID: 64 hex digits that uniquely identify the contents.
     pub fn id(&self) -> String {
         let hasher = Blake2b::<U32>::new_with_prefix(&self.index).chain_update(&self.attributes);
@@ -203,7 +203,7 @@ mod tests {
         }
     }
 
-    fn sample(change: impl FnOnce(&mut ImageEntryAttributes)) -> ImageDescription {
+    fn sample(change: impl FnOnce(&mut ImageEntryAttributes)) -> ImageIndexAndAttributes {
         let mut writer = ImageDescriptionWriter::default();
         writer.dir(Path::new(""), &attributes(0o755));
         let mut file_attributes = attributes(0o755);

@@ -1,4 +1,4 @@
-//! Parses an untrusted `ImageDescription` into the information needed to assemble an image from blocks.
+//! Parses an untrusted `ImageIndexAndAttributes` into the information needed to assemble an image from blocks.
 //!
 //! The parser accepts only the exact bytes that `ImageDescriptionWriter` would write. As a result, each path
 //! appears once and after its parent directory, and the same contents always have the same ID.
@@ -13,8 +13,8 @@ use rustc_serialize::hex::{FromHex, ToHex};
 use sha2::{Digest as _, Sha256};
 
 use super::description::{
-    ImageDescription, ImageDescriptionWriter, ImageEntryAttributes, ATTRIBUTES_HEADER, MAX_DESCRIPTION_BYTES,
-    MAX_ENTRIES, MAX_FILE_BYTES, MAX_PATH_BYTES,
+    ImageDescriptionWriter, ImageEntryAttributes, ImageIndexAndAttributes, ATTRIBUTES_HEADER,
+    MAX_DESCRIPTION_BYTES, MAX_ENTRIES, MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::{self, ImageIndexNode, BLOCK_SIZE_BYTES};
@@ -28,7 +28,7 @@ pub const SINGLE_FILE_ENTRY_NAME: &str = "image";
 
 /// The entries and blocks of an image, in index order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageLayout {
+pub struct ImageBlockLayout {
     /// The image ID, as 64 hex digits.
     pub id: String,
     /// All entries of the image. The first is the root directory, which has an empty path.
@@ -84,10 +84,10 @@ pub struct ImageBlockLocation<'a> {
     pub digest: [u8; DIGEST_BYTES],
 }
 
-impl ImageLayout {
+impl ImageBlockLayout {
     /// Parses an image description, given as the index followed by the attribute list. An error names the
     /// section and line that is invalid.
-    pub fn parse(texts: &str) -> Result<ImageLayout, String> {
+    pub fn parse(texts: &str) -> Result<ImageBlockLayout, String> {
         if texts.len() > MAX_DESCRIPTION_BYTES {
             return Err(
                 "the image's file index is larger than 32 MiB; remove files, or use a squashfs or erofs \
@@ -102,7 +102,7 @@ impl ImageLayout {
             .ok_or("the attributes section is missing")?;
         let (index, attributes) = texts.split_at(at + 1);
         let mut lines = attributes.lines().skip(1);
-        let mut layout = ImageLayout {
+        let mut layout = ImageBlockLayout {
             id: String::new(),
             entries: Vec::new(),
             blocks: Vec::new(),
@@ -213,7 +213,7 @@ impl ImageLayout {
     }
 
     /// Returns the description of the image, which is identical to the text that was parsed.
-    pub fn description(&self) -> ImageDescription {
+    pub fn description(&self) -> ImageIndexAndAttributes {
         let mut writer = ImageDescriptionWriter::new(self.block_size);
         for entry in &self.entries {
             let (path, attributes) = (&entry.path, &entry.attributes);
@@ -240,7 +240,7 @@ impl ImageLayout {
     }
 
     /// Applies `change` to the attributes of every entry and recomputes the image ID.
-    pub fn with_attributes(mut self, change: impl Fn(&mut ImageEntryAttributes)) -> ImageLayout {
+    pub fn with_attributes(mut self, change: impl Fn(&mut ImageEntryAttributes)) -> ImageBlockLayout {
         for entry in &mut self.entries {
             change(&mut entry.attributes);
         }
@@ -253,7 +253,7 @@ impl ImageLayout {
         &self,
         name: &Path,
         attributes: ImageEntryAttributes,
-    ) -> Result<ImageLayout, String> {
+    ) -> Result<ImageBlockLayout, String> {
         let mut layout = self.clone();
         let position = layout
             .entries
@@ -269,7 +269,7 @@ impl ImageLayout {
         // Blocks refer to their entries by position, and the new entry has shifted these positions. Parse the
         // description again to renumber them.
         let description = layout.description();
-        ImageLayout::parse(&(description.index + &description.attributes))
+        ImageBlockLayout::parse(&(description.index + &description.attributes))
     }
 
     /// Returns whether the image is a single file that contains a file system (squashfs or erofs).

@@ -1,4 +1,4 @@
-//! Scans the files of an image to build its `ImageDescription`. Each file is read once, block by block.
+//! Scans the files of an image to build its `ImageIndexAndAttributes`. Each file is read once, block by block.
 //! Symlinks are not followed.
 
 use std::fs::File;
@@ -7,35 +7,35 @@ use std::os::fd::AsFd;
 
 use sha2::{Digest as _, Sha256};
 
-use super::description::{ImageDescription, ImageDescriptionWriter, ImageEntryAttributes};
+use super::description::{ImageDescriptionWriter, ImageEntryAttributes, ImageIndexAndAttributes};
 use super::digest::{self, IndexHashAlgorithm};
 use super::index::BLOCK_SIZE_BYTES;
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use crate::sys::path::ConfinedRootDir;
 
 /// Describes everything below `root` except sockets, pipes and devices. An error includes the affected path.
 ///
 /// `map_owner` translates the UID and GID of each file, because IDs inside a user namespace differ from the
 /// IDs on the host.
 pub fn describe(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
-) -> io::Result<ImageDescription> {
+) -> io::Result<ImageIndexAndAttributes> {
     describe_filtered(root, map_owner, &|_| true)
 }
 
 /// Describes only the paths below `root` for which `is_included` returns true. The parent directories of an
 /// included path must be included too.
 pub fn describe_filtered(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     is_included: &dyn Fn(&std::path::Path) -> bool,
-) -> io::Result<ImageDescription> {
+) -> io::Result<ImageIndexAndAttributes> {
     let mut writer = ImageDescriptionWriter::default();
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
     walk(root, &mut |visit| {
-        if visit.event == WalkEvent::LeaveDir || !is_included(visit.path) {
+        if visit.event == DirWalkEvent::LeaveDir || !is_included(visit.path) {
             return Ok(());
         }
         add_entry(&mut writer, visit, map_owner, &mut block)
@@ -46,7 +46,7 @@ pub fn describe_filtered(
 
 /// Describes a single-file image. The file is read from its current position to its end.
 #[cfg(feature = "verwalter")]
-pub fn describe_file(file: &File) -> io::Result<ImageDescription> {
+pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
     use super::layout::{SINGLE_FILE_BLOCK_SIZES, SINGLE_FILE_ENTRY_NAME};
     /// The number of block digests that fit within the size limit of a description.
     const MAX_BLOCKS: u64 = 500_000;
@@ -86,7 +86,7 @@ pub fn describe_file(file: &File) -> io::Result<ImageDescription> {
 
 fn add_entry(
     writer: &mut ImageDescriptionWriter,
-    visit: &WalkEntry<'_>,
+    visit: &DirWalkEntry<'_>,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     block: &mut [u8],
 ) -> io::Result<()> {
@@ -142,7 +142,7 @@ mod tests {
         fs::create_dir(t.0.join("bin")).unwrap();
         fs::write(t.0.join("bin/x"), vec![7; 40_000]).unwrap();
         symlink("bin/x", t.0.join("link")).unwrap();
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         let description = describe(&root, &|_, _| (5, 6)).unwrap();
         let index = ImageIndex::parse(&description.index).unwrap();
         assert_eq!(index.nodes.len(), 4);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::cli::output::print;
 use crate::cli::subcommand::MulticallSubcommand;
-use crate::cli::{CliDefinition, CliOption, ManPageContent};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::daemon::executable;
 
 /// The subcommand `NAME` is the program `lithos_NAME`.
@@ -72,7 +72,7 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
 /// Subcommands that re-execute themselves, and that other programs find by their command line.
 const DAEMONS: [&str; 2] = ["tree", "knot"];
 
-const TOOL: CliDefinition<()> = CliDefinition {
+const TOOL: CliProgramSpec<()> = CliProgramSpec {
     flags: &[CliOption::new(
         (),
         &["--link"],
@@ -92,7 +92,7 @@ const TOOL: CliDefinition<()> = CliDefinition {
             "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
         ],
     },
-    ..CliDefinition::new("lithos", "runs and supervises containers in production")
+    ..CliProgramSpec::new("lithos", "runs and supervises containers in production")
 };
 
 /// Runs the selected lithos program and returns its exit code.

@@ -13,22 +13,22 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::config::ProcessesConfig;
+use super::config::ProcessesFileConfig;
 use crate::sys::fs::replace;
 use crate::sys::proc::boot_id;
 
 /// The two state files that keep a sandbox's singleton daemons from starting after a reboot. One lists these
 /// daemons, which may run on only one node. The other holds the boot ID of the last `lithos_switch` run.
 #[derive(Debug)]
-pub struct SingletonStateFiles {
+pub struct SingletonDaemonStateFiles {
     list: PathBuf,
     confirmation: PathBuf,
 }
 
-impl SingletonStateFiles {
+impl SingletonDaemonStateFiles {
     /// Computes the file paths for `sandbox` without reading the files.
-    pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> SingletonStateFiles {
-        SingletonStateFiles {
+    pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> SingletonDaemonStateFiles {
+        SingletonDaemonStateFiles {
             list: processes_file.with_file_name(format!(".{sandbox}.once")),
             confirmation: runtime_dir.join("switched").join(sandbox),
         }
@@ -38,7 +38,7 @@ impl SingletonStateFiles {
     ///
     /// `names` is the comma-separated list of entries that must not start after the next boot. `None` keeps
     /// the previous list, so that a manual switch does not remove the protection.
-    pub fn record_switch(&self, names: Option<&str>, processes: &ProcessesConfig) -> Result<(), String> {
+    pub fn record_switch(&self, names: Option<&str>, processes: &ProcessesFileConfig) -> Result<(), String> {
         let entries: BTreeSet<String> = match names {
             Some(names) => {
                 let known = names.split(',').filter(|name| processes.contains_key(*name));
@@ -107,9 +107,9 @@ mod tests {
     #[test]
     fn listed_entries_are_held_from_a_boot_until_the_next_switch() {
         let temp = TestTempDir::new();
-        let files = SingletonStateFiles::new("shop", &temp.0.join("shop.yaml"), &temp.0.join("run"));
+        let files = SingletonDaemonStateFiles::new("shop", &temp.0.join("shop.yaml"), &temp.0.join("run"));
         let text = "{web: {image: a, config: /c}, mailer: {image: a, config: /c}}";
-        let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
+        let processes: ProcessesFileConfig = parse("p", text.as_bytes()).unwrap();
         let held = || Vec::from_iter(files.held_entries().unwrap());
 
         files.record_switch(Some("mailer,unknown"), &processes).unwrap();

@@ -2,8 +2,8 @@
 //!
 //! Each tool passes its own key to identify the option in the parse result.
 
-use crate::cli::PositionalArity;
-use crate::cli::{CliOption, CompletionSource, PositionalArg};
+use crate::cli::PositionalArgArity;
+use crate::cli::{CliOption, PositionalArg, ShellCompletionSource};
 
 const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
@@ -36,21 +36,22 @@ pub const fn verbose<K: Copy>(key: K, help: &'static str) -> CliOption<K> {
 pub const fn sandbox(help: &'static str) -> PositionalArg {
     PositionalArg {
         name: "sandbox",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help,
         completion: SANDBOX_COMPLETIONS,
     }
 }
 
 /// Shell completion for sandbox names, taken from the default sandbox directory.
-pub const SANDBOX_COMPLETIONS: CompletionSource = CompletionSource::NamesIn("/etc/lithos/sandboxes", ".yaml");
+pub const SANDBOX_COMPLETIONS: ShellCompletionSource =
+    ShellCompletionSource::NamesIn("/etc/lithos/sandboxes", ".yaml");
 
 /// Shell completions for option values, keyed by the value's placeholder.
-pub const VALUE_COMPLETIONS: &[(&str, CompletionSource)] = &[
-    ("FILE", CompletionSource::Files),
+pub const VALUE_COMPLETIONS: &[(&str, ShellCompletionSource)] = &[
+    ("FILE", ShellCompletionSource::Files),
     (
         "LEVEL",
-        CompletionSource::Words(&["error", "warn", "info", "debug", "trace"]),
+        ShellCompletionSource::Words(&["error", "warn", "info", "debug", "trace"]),
     ),
     ("NAME", SANDBOX_COMPLETIONS),
 ];

@@ -27,7 +27,7 @@ pub const MAX_REPORTED_EXIT_INTERVAL_SECS: u32 = 999;
 
 /// The lifecycle phase of a service instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum InstancePhase {
+pub enum ServiceInstancePhase {
     /// The instance is waiting for its first start or for a new start.
     Waiting,
     /// The instance is being set up or has not reported readiness yet.
@@ -43,13 +43,13 @@ pub enum InstancePhase {
 }
 
 /// The published name of each phase.
-const PHASE_NAMES: [(InstancePhase, &str); 6] = [
-    (InstancePhase::Waiting, "waiting"),
-    (InstancePhase::Starting, "starting"),
-    (InstancePhase::Ready, "ready"),
-    (InstancePhase::Unready, "not ready"),
-    (InstancePhase::Stopping, "stopping"),
-    (InstancePhase::Restarting, "restarting"),
+const PHASE_NAMES: [(ServiceInstancePhase, &str); 6] = [
+    (ServiceInstancePhase::Waiting, "waiting"),
+    (ServiceInstancePhase::Starting, "starting"),
+    (ServiceInstancePhase::Ready, "ready"),
+    (ServiceInstancePhase::Unready, "not ready"),
+    (ServiceInstancePhase::Stopping, "stopping"),
+    (ServiceInstancePhase::Restarting, "restarting"),
 ];
 
 /// The reason why a service instance exited without being asked to stop.
@@ -73,7 +73,7 @@ pub enum InstanceExitCause {
 /// The current status of a service instance, as published in its `state` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstanceStateMetric {
-    pub phase: InstancePhase,
+    pub phase: ServiceInstancePhase,
     /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// The cause of the most recent exit.
@@ -88,7 +88,7 @@ impl InstanceStateMetric {
     pub fn is_crash_looping(&self, age: u64) -> bool {
         let exits_repeatedly =
             self.restarts > 1 && (1..=CRASH_LOOP_WINDOW_SECS).contains(&self.exit_interval_secs);
-        let has_recovered = self.phase == InstancePhase::Ready
+        let has_recovered = self.phase == ServiceInstancePhase::Ready
             && age > u64::from(self.exit_interval_secs.saturating_mul(2).max(MIN_RECOVERY_SECS));
         exits_repeatedly && !has_recovered
     }
@@ -96,13 +96,13 @@ impl InstanceStateMetric {
     /// Returns whether the instance has completed at least one run with its current configuration and has
     /// never failed.
     pub fn has_completed_run(&self) -> bool {
-        self.phase == InstancePhase::Ready && self.restarts == 0 && self.cause.is_some()
+        self.phase == ServiceInstancePhase::Ready && self.restarts == 0 && self.cause.is_some()
     }
 }
 
-impl InstancePhase {
+impl ServiceInstancePhase {
     /// Parses the output of `Display`.
-    pub fn parse(text: &str) -> Option<InstancePhase> {
+    pub fn parse(text: &str) -> Option<ServiceInstancePhase> {
         PHASE_NAMES
             .iter()
             .find(|(_, word)| *word == text)
@@ -127,7 +127,7 @@ impl InstanceExitCause {
     }
 }
 
-impl fmt::Display for InstancePhase {
+impl fmt::Display for ServiceInstancePhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = PHASE_NAMES.iter().find(|(phase, _)| phase == self);
         f.write_str(word.map_or("", |(_, word)| word))
@@ -171,7 +171,7 @@ pub fn parse(text: &str) -> Option<InstanceStateMetric> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;
     let mut instance = InstanceStateMetric {
-        phase: InstancePhase::parse(word)?,
+        phase: ServiceInstancePhase::parse(word)?,
         restarts: 0,
         cause: parts.peek().and_then(|part| InstanceExitCause::parse(part)),
         exit_interval_secs: 0,

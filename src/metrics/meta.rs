@@ -49,7 +49,7 @@ pub enum MetricFieldKind {
 
 /// The definition of one field of a metrics file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct MetricField {
+pub struct MetricFileField {
     pub kind: MetricFieldKind,
     /// The size of the field in the values file, in bytes.
     pub length: usize,
@@ -57,7 +57,7 @@ pub struct MetricField {
     pub json: String,
 }
 
-impl MetricField {
+impl MetricFileField {
     /// Returns whether [`super::values::decode`] can decode this field.
     pub fn is_readable(&self) -> bool {
         match self.kind {
@@ -116,7 +116,7 @@ impl MetricLabels {
 
 /// Parses a metadata file. One invalid line rejects the whole file, because the offsets of all later fields
 /// would be unknown.
-pub fn parse(text: &str) -> Result<Vec<MetricField>, MetricsMetadataError> {
+pub fn parse(text: &str) -> Result<Vec<MetricFileField>, MetricsMetadataError> {
     let file_error = |reason| MetricsMetadataError { line: 0, reason };
     if text.len() > MAX_METADATA_BYTES {
         return Err(file_error(
@@ -132,7 +132,7 @@ pub fn parse(text: &str) -> Result<Vec<MetricField>, MetricsMetadataError> {
 /// Parses a metadata file like [`parse`], but truncates oversized input instead of failing. Returns at most
 /// `MAX_FIELDS` fields and whether any were dropped. Text longer than `MAX_METADATA_BYTES` is cut after the
 /// last complete line within the limit.
-pub fn parse_truncating(text: &str) -> Result<(Vec<MetricField>, bool), MetricsMetadataError> {
+pub fn parse_truncating(text: &str) -> Result<(Vec<MetricFileField>, bool), MetricsMetadataError> {
     let head = text
         .get(..MAX_METADATA_BYTES)
         .filter(|_| text.len() > MAX_METADATA_BYTES);
@@ -160,7 +160,7 @@ pub fn parse_truncating(text: &str) -> Result<(Vec<MetricField>, bool), MetricsM
 }
 
 /// Parses one metadata line. Returns the field and, for a histogram, its comma-separated bucket bounds.
-fn parse_line(line: &str) -> Result<(MetricField, &str), &'static str> {
+fn parse_line(line: &str) -> Result<(MetricFileField, &str), &'static str> {
     let (left, right) = match line.split_once(':') {
         Some((left, right)) => (left, Some(right)),
         None => (line, None),
@@ -185,14 +185,14 @@ fn parse_line(line: &str) -> Result<(MetricField, &str), &'static str> {
         (_, Some(json)) => validate_description(json.trim())?,
     };
     let bounds = parameter.filter(|_| word == "histogram").unwrap_or_default();
-    Ok((MetricField { kind, length, json }, bounds))
+    Ok((MetricFileField { kind, length, json }, bounds))
 }
 
 /// Expands a histogram into one counter per bucket and one field for the sum of all observations. Buckets are
 /// not cumulative, and the last bucket counts the observations above the highest bound.
 ///
 /// Returns `None` if the field is not a histogram in a supported format.
-fn expand_histogram(histogram: &MetricField, bounds: &str) -> Option<Vec<MetricField>> {
+fn expand_histogram(histogram: &MetricFileField, bounds: &str) -> Option<Vec<MetricFileField>> {
     let bounds: Option<Vec<f64>> = bounds.split(',').map(|bound| bound.parse().ok()).collect();
     let bounds = bounds?;
     let are_sorted = bounds.is_sorted_by(|a, b| a < b) && bounds.iter().all(|bound| bound.is_finite());
@@ -211,7 +211,7 @@ fn expand_histogram(histogram: &MetricField, bounds: &str) -> Option<Vec<MetricF
         let mut labels = labels.clone();
         labels.insert(BUCKET_LABEL.into(), bound);
         let json = MetricLabels(labels.into_iter().collect()).to_json();
-        MetricField {
+        MetricFileField {
             kind,
             length: 8,
             json,

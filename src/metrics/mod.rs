@@ -18,7 +18,7 @@ pub mod values;
 mod writer;
 
 pub use meta::{MetricFieldKind, MetricLabels};
-pub use writer::{MetricDefinition, MetricsWriter};
+pub use writer::{MetricsWriter, PublishedMetricSpec};
 
 /// Returns `PREFIX.EXTENSION`. Any dots in `prefix` are preserved.
 fn append_extension(prefix: &Path, extension: &str) -> PathBuf {

@@ -81,7 +81,7 @@ pub fn mapped_prefixes(maps: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{MetricDefinition, MetricLabels, MetricsWriter};
+    use super::super::{MetricLabels, MetricsWriter, PublishedMetricSpec};
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
 
@@ -89,8 +89,8 @@ mod tests {
     fn reads_metrics_published_by_writer() {
         let dir = TestTempDir::new();
         let metrics = [
-            MetricDefinition::counter("a", "x"),
-            MetricDefinition::level("a", "y"),
+            PublishedMetricSpec::counter("a", "x"),
+            PublishedMetricSpec::level("a", "y"),
         ];
         let writer = MetricsWriter::open(&dir.0.join("m"), &metrics).unwrap();
         writer.add(0, 7);

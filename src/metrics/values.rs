@@ -1,7 +1,7 @@
 //! Decodes the `PREFIX.values` metric file. Fields are stored back to back in host byte order, without a
 //! header.
 
-use super::meta::{MetricField, MetricFieldKind};
+use super::meta::{MetricFieldKind, MetricFileField};
 
 /// The decoded value of a metric.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,7 +20,7 @@ pub enum MetricValue {
 /// Returns the index and value of every readable field. Returns `None` if a readable field extends past the
 /// end of `bytes`, because the whole file is then unreliable.
 pub fn decode<'a>(
-    fields: &'a [MetricField],
+    fields: &'a [MetricFileField],
     bytes: &'a [u8],
 ) -> Option<impl Iterator<Item = (usize, MetricValue)> + 'a> {
     let (mut offset, mut needed) = (0usize, 0);

@@ -25,25 +25,25 @@ const FILE_MODE: u32 = 0o644;
 
 /// The type and description of a metric to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MetricDefinition {
+pub struct PublishedMetricSpec {
     /// The metric type: counter, signed gauge or state.
     pub kind: MetricFieldKind,
     /// The key-value pairs that identify the metric.
     pub description: MetricLabels,
 }
 
-impl MetricDefinition {
+impl PublishedMetricSpec {
     /// Defines a counter, which starts at zero when the metric files are created.
-    pub fn counter(group: &str, metric: &str) -> MetricDefinition {
-        MetricDefinition {
+    pub fn counter(group: &str, metric: &str) -> PublishedMetricSpec {
+        PublishedMetricSpec {
             kind: MetricFieldKind::Counter,
             description: MetricLabels::new(group, metric),
         }
     }
 
     /// Defines a gauge (called a `level` in the file format).
-    pub fn level(group: &str, metric: &str) -> MetricDefinition {
-        MetricDefinition {
+    pub fn level(group: &str, metric: &str) -> PublishedMetricSpec {
+        PublishedMetricSpec {
             kind: MetricFieldKind::Signed,
             description: MetricLabels::new(group, metric),
         }
@@ -51,8 +51,8 @@ impl MetricDefinition {
 
     /// Defines a state metric, which holds a status text and the time at which that status began. State
     /// metrics must be listed after all numeric metrics.
-    pub fn state(name: &str) -> MetricDefinition {
-        MetricDefinition {
+    pub fn state(name: &str) -> PublishedMetricSpec {
+        PublishedMetricSpec {
             kind: MetricFieldKind::State,
             description: MetricLabels(vec![("state".into(), name.into())]),
         }
@@ -88,8 +88,8 @@ impl MetricsWriter {
     ///
     /// Existing files with the same metrics are reused in place. Otherwise they are replaced: existing
     /// counters keep their values and all other metrics start at 0. Errors include the file path.
-    pub fn open(prefix: &Path, metrics: &[MetricDefinition]) -> io::Result<MetricsWriter> {
-        let text: String = metrics.iter().map(MetricDefinition::meta_line).collect();
+    pub fn open(prefix: &Path, metrics: &[PublishedMetricSpec]) -> io::Result<MetricsWriter> {
+        let text: String = metrics.iter().map(PublishedMetricSpec::meta_line).collect();
         let old = PreviousMetricFiles::read(prefix);
         let words = match old {
             Some(old) if old.text == text => old.words,
@@ -169,7 +169,7 @@ impl PreviousMetricFiles {
             .read_to_string(&mut text)
             .ok()?;
         let fields = meta::parse(&text).ok()?;
-        let words = |f: &meta::MetricField| match f.kind {
+        let words = |f: &meta::MetricFileField| match f.kind {
             MetricFieldKind::State => (f.length == STATE_WORDS * WORD_BYTES).then_some(STATE_WORDS),
             _ => (f.is_readable() && f.length == WORD_BYTES).then_some(1),
         };
@@ -218,7 +218,7 @@ fn open_owned_file(path: &Path, write: bool) -> io::Result<File> {
 fn create(
     prefix: &Path,
     text: &str,
-    metrics: &[MetricDefinition],
+    metrics: &[PublishedMetricSpec],
     old: Option<PreviousMetricFiles>,
 ) -> io::Result<MappedAtomicWords> {
     let temporary = append_extension(prefix, "tmp");
@@ -233,7 +233,7 @@ fn create(
         }
     }
     let values = create_new_file(&temporary)?;
-    let count: usize = metrics.iter().map(MetricDefinition::word_count).sum();
+    let count: usize = metrics.iter().map(PublishedMetricSpec::word_count).sum();
     let length = (count * WORD_BYTES).next_multiple_of(PAGE_BYTES).max(PAGE_BYTES);
     // Write zeros instead of creating a sparse file. On a full disk, a store to an unallocated page would
     // raise SIGBUS.
@@ -310,10 +310,10 @@ mod tests {
         }
     }
 
-    fn metrics() -> Vec<MetricDefinition> {
+    fn metrics() -> Vec<PublishedMetricSpec> {
         vec![
-            MetricDefinition::counter("a", "started"),
-            MetricDefinition::level("a", "running"),
+            PublishedMetricSpec::counter("a", "started"),
+            PublishedMetricSpec::level("a", "running"),
         ]
     }
 
@@ -346,7 +346,7 @@ mod tests {
         let writer = MetricsWriter::open(&dir.prefix(), &metrics()).unwrap();
         writer.add(0, 7);
         writer.set(1, 3);
-        let mut more = vec![MetricDefinition::counter("b", "started")];
+        let mut more = vec![PublishedMetricSpec::counter("b", "started")];
         more.extend(metrics());
         MetricsWriter::open(&dir.prefix(), &more).unwrap();
         let expected = [
@@ -362,7 +362,10 @@ mod tests {
         let dir = MetricsTestDir::new("states");
         let mut all = metrics();
         MetricsWriter::open(&dir.prefix(), &all).unwrap().add(0, 7);
-        all.extend([MetricDefinition::state("a/b.0"), MetricDefinition::state("a/b.1")]);
+        all.extend([
+            PublishedMetricSpec::state("a/b.0"),
+            PublishedMetricSpec::state("a/b.1"),
+        ]);
         let writer = MetricsWriter::open(&dir.prefix(), &all).unwrap();
         writer.set_state(2, 1, 5000, "ready");
         let state = |since, text: &str| MetricValue::State(since, text.into());

@@ -10,7 +10,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::key::Ed25519PrivateKey;
-use super::openssh::{self, KeyParseError};
+use super::openssh::{self, SshKeyParseError};
 
 const MAX_KEY_FILE_BYTES: u64 = 256 << 10;
 /// Permission bits that a key file may have.
@@ -18,7 +18,7 @@ const ALLOWED_MODE_BITS: u32 = 0o600;
 
 /// An error from loading a private key file.
 #[derive(Debug)]
-pub enum KeyFileError {
+pub enum PrivateKeyFileError {
     /// The file cannot be opened or read.
     Io(io::Error),
     /// The file is owned by this UID instead of the required user.
@@ -28,73 +28,73 @@ pub enum KeyFileError {
     /// The file is not a regular file, or is too large.
     WrongTypeOrSize,
     /// The file does not contain a usable key.
-    Key(KeyParseError),
+    Key(SshKeyParseError),
 }
 
-impl fmt::Display for KeyFileError {
+impl fmt::Display for PrivateKeyFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            KeyFileError::Io(e) => write!(f, "{e}"),
-            KeyFileError::WrongOwner(uid) => {
+            PrivateKeyFileError::Io(e) => write!(f, "{e}"),
+            PrivateKeyFileError::WrongOwner(uid) => {
                 write!(f, "the file is owned by user {uid}; run chown root on it")
             }
-            KeyFileError::InsecureMode(mode) => {
+            PrivateKeyFileError::InsecureMode(mode) => {
                 write!(f, "the file has mode {mode:04o}; run chmod 0600 on it")
             }
-            KeyFileError::WrongTypeOrSize => write!(
+            PrivateKeyFileError::WrongTypeOrSize => write!(
                 f,
                 "must be a regular file of at most {} KiB",
                 MAX_KEY_FILE_BYTES >> 10
             ),
-            KeyFileError::Key(bad) => write!(f, "{bad}"),
+            PrivateKeyFileError::Key(bad) => write!(f, "{bad}"),
         }
     }
 }
 
-impl std::error::Error for KeyFileError {}
+impl std::error::Error for PrivateKeyFileError {}
 
 /// Loads all keys from a file that is owned by root and inaccessible to other users.
-pub fn load(path: &Path) -> Result<Vec<Ed25519PrivateKey>, KeyFileError> {
+pub fn load(path: &Path) -> Result<Vec<Ed25519PrivateKey>, PrivateKeyFileError> {
     // `O_NONBLOCK` prevents a FIFO at this path from blocking the container's startup.
     let flags = libc::O_CLOEXEC | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(path);
-    from_file(&file.map_err(KeyFileError::Io)?)
+    from_file(&file.map_err(PrivateKeyFileError::Io)?)
 }
 
 /// Loads the first key from a file that is owned by the effective user and inaccessible to other users.
 #[cfg(feature = "verwalter")]
-pub fn load_user_key(path: &Path) -> Result<Ed25519PrivateKey, KeyFileError> {
-    let file = File::open(path).map_err(KeyFileError::Io)?;
+pub fn load_user_key(path: &Path) -> Result<Ed25519PrivateKey, PrivateKeyFileError> {
+    let file = File::open(path).map_err(PrivateKeyFileError::Io)?;
     check_owner_and_mode(&file, nix::unistd::geteuid().as_raw())?;
-    let keys = openssh::parse_private_keys(&read_text(&file)?).map_err(KeyFileError::Key)?;
+    let keys = openssh::parse_private_keys(&read_text(&file)?).map_err(PrivateKeyFileError::Key)?;
     keys.into_iter()
         .next()
-        .ok_or(KeyFileError::Key(KeyParseError::NoKey))
+        .ok_or(PrivateKeyFileError::Key(SshKeyParseError::NoKey))
 }
 
 /// Loads all keys from an open file, starting at its current offset. The file must be owned by root and
 /// inaccessible to other users.
-pub fn from_file(file: &File) -> Result<Vec<Ed25519PrivateKey>, KeyFileError> {
+pub fn from_file(file: &File) -> Result<Vec<Ed25519PrivateKey>, PrivateKeyFileError> {
     check_owner_and_mode(file, 0)?;
-    openssh::parse_private_keys(&read_text(file)?).map_err(KeyFileError::Key)
+    openssh::parse_private_keys(&read_text(file)?).map_err(PrivateKeyFileError::Key)
 }
 
-fn check_owner_and_mode(file: &File, uid: u32) -> Result<(), KeyFileError> {
-    let meta = file.metadata().map_err(KeyFileError::Io)?;
+fn check_owner_and_mode(file: &File, uid: u32) -> Result<(), PrivateKeyFileError> {
+    let meta = file.metadata().map_err(PrivateKeyFileError::Io)?;
     let mode = meta.mode() & 0o7777;
     if !meta.is_file() || meta.len() > MAX_KEY_FILE_BYTES {
-        Err(KeyFileError::WrongTypeOrSize)
+        Err(PrivateKeyFileError::WrongTypeOrSize)
     } else if meta.uid() != uid {
-        Err(KeyFileError::WrongOwner(meta.uid()))
+        Err(PrivateKeyFileError::WrongOwner(meta.uid()))
     } else if mode & !ALLOWED_MODE_BITS != 0 {
-        Err(KeyFileError::InsecureMode(mode))
+        Err(PrivateKeyFileError::InsecureMode(mode))
     } else {
         Ok(())
     }
 }
 
 /// Reads a key file without checking its owner. Invalid UTF-8 is reported as a missing key.
-pub fn read_text(file: &File) -> Result<Zeroizing<String>, KeyFileError> {
+pub fn read_text(file: &File) -> Result<Zeroizing<String>, PrivateKeyFileError> {
     // Allocate the maximum size up front, so that reallocation leaves no copy of the key in memory.
     let mut text = Zeroizing::new(String::with_capacity(
         usize::try_from(MAX_KEY_FILE_BYTES).unwrap_or_default() + 1,
@@ -102,11 +102,11 @@ pub fn read_text(file: &File) -> Result<Zeroizing<String>, KeyFileError> {
     file.take(MAX_KEY_FILE_BYTES + 1)
         .read_to_string(&mut text)
         .map_err(|e| match e.kind() {
-            io::ErrorKind::InvalidData => KeyFileError::Key(KeyParseError::NoKey),
-            _ => KeyFileError::Io(e),
+            io::ErrorKind::InvalidData => PrivateKeyFileError::Key(SshKeyParseError::NoKey),
+            _ => PrivateKeyFileError::Io(e),
         })?;
     if text.len() as u64 > MAX_KEY_FILE_BYTES {
-        return Err(KeyFileError::WrongTypeOrSize);
+        return Err(PrivateKeyFileError::WrongTypeOrSize);
     }
     Ok(text)
 }
@@ -134,7 +134,7 @@ mod tests {
             let file = File::open(&path).unwrap();
             assert_eq!(check_owner_and_mode(&file, uid).is_ok(), good, "{mode:o}");
             assert!(
-                matches!(check_owner_and_mode(&file, uid + 1), Err(KeyFileError::WrongOwner(u)) if u == uid)
+                matches!(check_owner_and_mode(&file, uid + 1), Err(PrivateKeyFileError::WrongOwner(u)) if u == uid)
             );
         }
         assert_eq!(
@@ -142,10 +142,10 @@ mod tests {
             PRIVATE_KEY
         );
         fs::remove_file(&path).unwrap();
-        assert!(matches!(load(&path), Err(KeyFileError::Io(_))));
+        assert!(matches!(load(&path), Err(PrivateKeyFileError::Io(_))));
         assert!(matches!(
             check_owner_and_mode(&File::open("/dev/null").unwrap(), 0),
-            Err(KeyFileError::WrongTypeOrSize)
+            Err(PrivateKeyFileError::WrongTypeOrSize)
         ));
     }
 }

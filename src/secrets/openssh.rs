@@ -24,7 +24,7 @@ const PEM_END: &str = "-----END ";
 
 /// An error from parsing an OpenSSH key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeyParseError {
+pub enum SshKeyParseError {
     /// The input does not contain a key.
     NoKey,
     /// The key has this type instead of ed25519.
@@ -34,47 +34,49 @@ pub enum KeyParseError {
     /// The key is malformed. The string describes the problem.
     Corrupt(&'static str),
     /// An error in a file with several keys, with the 1-based position of the invalid key.
-    AtPosition(usize, Box<KeyParseError>),
+    AtPosition(usize, Box<SshKeyParseError>),
 }
 
-impl fmt::Display for KeyParseError {
+impl fmt::Display for SshKeyParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            KeyParseError::NoKey => {
+            SshKeyParseError::NoKey => {
                 write!(f, "no OpenSSH key found; generate one with ssh-keygen -t ed25519")
             }
-            KeyParseError::UnsupportedType(kind) => write!(
+            SshKeyParseError::UnsupportedType(kind) => write!(
                 f,
                 "{kind} keys are not supported; create a key with `ssh-keygen -t ed25519`"
             ),
-            KeyParseError::Encrypted => write!(
+            SshKeyParseError::Encrypted => write!(
                 f,
                 "the key is protected by a passphrase; remove it with `ssh-keygen -p -N ''`"
             ),
-            KeyParseError::Corrupt(problem) => write!(
+            SshKeyParseError::Corrupt(problem) => write!(
                 f,
                 "the key is corrupt: {problem}; restore the file from a backup, or generate a new key \
                  with ssh-keygen -t ed25519"
             ),
-            KeyParseError::AtPosition(n, error) => write!(f, "key {n}: {error}"),
+            SshKeyParseError::AtPosition(n, error) => write!(f, "key {n}: {error}"),
         }
     }
 }
 
-impl std::error::Error for KeyParseError {}
+impl std::error::Error for SshKeyParseError {}
 
 /// Parses the key on the first line of a `.pub` file.
-pub fn parse_public_key(text: &str) -> Result<Ed25519PublicKey, KeyParseError> {
+pub fn parse_public_key(text: &str) -> Result<Ed25519PublicKey, SshKeyParseError> {
     let mut words = text.lines().next().unwrap_or_default().split_ascii_whitespace();
     let (Some(kind), Some(body)) = (words.next(), words.next()) else {
-        return Err(KeyParseError::NoKey);
+        return Err(SshKeyParseError::NoKey);
     };
     match kind {
-        KEY_TYPE => parse_public_blob(&base64::decode(body).ok_or(KeyParseError::Corrupt("invalid base64"))?),
-        kind if kind.starts_with("ssh-") || kind.contains("sha2") => {
-            Err(KeyParseError::UnsupportedType(kind.to_string()))
+        KEY_TYPE => {
+            parse_public_blob(&base64::decode(body).ok_or(SshKeyParseError::Corrupt("invalid base64"))?)
         }
-        _ => Err(KeyParseError::NoKey),
+        kind if kind.starts_with("ssh-") || kind.contains("sha2") => {
+            Err(SshKeyParseError::UnsupportedType(kind.to_string()))
+        }
+        _ => Err(SshKeyParseError::NoKey),
     }
 }
 
@@ -98,12 +100,12 @@ fn encode_public_blob(key: &Ed25519PublicKey) -> Vec<u8> {
 }
 
 /// Parses all keys in a private key file. Fails if the file contains no key.
-pub fn parse_private_keys(text: &str) -> Result<Vec<Ed25519PrivateKey>, KeyParseError> {
+pub fn parse_private_keys(text: &str) -> Result<Vec<Ed25519PrivateKey>, SshKeyParseError> {
     let blocks = decode_pem_blocks(text)?;
     let several = blocks.len() > 1;
     let key = |(i, block): (usize, &Zeroizing<Vec<u8>>)| {
         parse_private_block(block).map_err(|error| match several {
-            true => KeyParseError::AtPosition(i + 1, Box::new(error)),
+            true => SshKeyParseError::AtPosition(i + 1, Box::new(error)),
             false => error,
         })
     };
@@ -111,7 +113,7 @@ pub fn parse_private_keys(text: &str) -> Result<Vec<Ed25519PrivateKey>, KeyParse
 }
 
 /// Decodes the base64 data of every PEM block. Text outside the blocks is ignored, as RFC 7468 §2 allows.
-fn decode_pem_blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, KeyParseError> {
+fn decode_pem_blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, SshKeyParseError> {
     let mut decoded = Vec::new();
     let mut lines = text.lines().map(str::trim);
     while let Some(line) = lines.next() {
@@ -119,7 +121,7 @@ fn decode_pem_blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, KeyParseErro
             continue;
         };
         if label != OPENSSH_PEM_LABEL {
-            return Err(KeyParseError::UnsupportedType(
+            return Err(SshKeyParseError::UnsupportedType(
                 label.trim_end_matches('-').to_string(),
             ));
         }
@@ -128,22 +130,22 @@ fn decode_pem_blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, KeyParseErro
             match lines.next() {
                 Some(line) if line.starts_with(PEM_END) => break,
                 Some(line) => body.push_str(line),
-                None => return Err(KeyParseError::Corrupt("the END line is missing")),
+                None => return Err(SshKeyParseError::Corrupt("the END line is missing")),
             }
         }
-        decoded.push(base64::decode(&body).ok_or(KeyParseError::Corrupt("invalid base64"))?);
+        decoded.push(base64::decode(&body).ok_or(SshKeyParseError::Corrupt("invalid base64"))?);
     }
     match decoded.is_empty() {
-        true => Err(KeyParseError::NoKey),
+        true => Err(SshKeyParseError::NoKey),
         false => Ok(decoded),
     }
 }
 
-fn parse_private_block(bytes: &[u8]) -> Result<Ed25519PrivateKey, KeyParseError> {
+fn parse_private_block(bytes: &[u8]) -> Result<Ed25519PrivateKey, SshKeyParseError> {
     let mut reader = SshWireReader(
         bytes
             .strip_prefix(MAGIC)
-            .ok_or(KeyParseError::Corrupt("not in openssh-key-v1 format"))?,
+            .ok_or(SshKeyParseError::Corrupt("not in openssh-key-v1 format"))?,
     );
     let (cipher, kdf, _options) = (
         reader.read_string()?,
@@ -151,15 +153,15 @@ fn parse_private_block(bytes: &[u8]) -> Result<Ed25519PrivateKey, KeyParseError>
         reader.read_string()?,
     );
     if cipher != b"none" || kdf != b"none" {
-        return Err(KeyParseError::Encrypted);
+        return Err(SshKeyParseError::Encrypted);
     }
     if reader.read_u32()? != 1 {
-        return Err(KeyParseError::Corrupt("expected exactly one key per block"));
+        return Err(SshKeyParseError::Corrupt("expected exactly one key per block"));
     }
     reader.read_string()?;
     let mut private = SshWireReader(reader.read_string()?);
     if private.read_u32()? != private.read_u32()? {
-        return Err(KeyParseError::Corrupt("the check integers do not match"));
+        return Err(SshKeyParseError::Corrupt("the check integers do not match"));
     }
     check_key_type(private.read_string()?)?;
     let public: [u8; 32] = to_array(private.read_string()?)?;
@@ -169,57 +171,57 @@ fn parse_private_block(bytes: &[u8]) -> Result<Ed25519PrivateKey, KeyParseError>
         .zip(key_pair.iter())
         .for_each(|(to, from)| *to = *from);
     let key = Ed25519PrivateKey::from_seed(&seed)
-        .ok_or(KeyParseError::Corrupt("not a valid ed25519 curve point"))?;
+        .ok_or(SshKeyParseError::Corrupt("not a valid ed25519 curve point"))?;
     match key.public().ed25519() == &public && key_pair.ends_with(&public) {
         true => Ok(key),
-        false => Err(KeyParseError::Corrupt(
+        false => Err(SshKeyParseError::Corrupt(
             "the private and public parts do not match",
         )),
     }
 }
 
-fn parse_public_blob(bytes: &[u8]) -> Result<Ed25519PublicKey, KeyParseError> {
+fn parse_public_blob(bytes: &[u8]) -> Result<Ed25519PublicKey, SshKeyParseError> {
     let mut reader = SshWireReader(bytes);
     check_key_type(reader.read_string()?)?;
     let key = to_array(reader.read_string()?)?;
     if !reader.0.is_empty() {
-        return Err(KeyParseError::Corrupt("unexpected data after the key"));
+        return Err(SshKeyParseError::Corrupt("unexpected data after the key"));
     }
-    Ed25519PublicKey::new(key).ok_or(KeyParseError::Corrupt("not a valid ed25519 curve point"))
+    Ed25519PublicKey::new(key).ok_or(SshKeyParseError::Corrupt("not a valid ed25519 curve point"))
 }
 
-fn check_key_type(name: &[u8]) -> Result<(), KeyParseError> {
+fn check_key_type(name: &[u8]) -> Result<(), SshKeyParseError> {
     match name == KEY_TYPE.as_bytes() {
         true => Ok(()),
-        false => Err(KeyParseError::UnsupportedType(
+        false => Err(SshKeyParseError::UnsupportedType(
             String::from_utf8_lossy(name).into_owned(),
         )),
     }
 }
 
-fn to_array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], KeyParseError> {
+fn to_array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], SshKeyParseError> {
     bytes
         .try_into()
-        .map_err(|_| KeyParseError::Corrupt("wrong key length"))
+        .map_err(|_| SshKeyParseError::Corrupt("wrong key length"))
 }
 
-const TRUNCATED_ERROR: KeyParseError = KeyParseError::Corrupt("the data is truncated");
+const TRUNCATED_ERROR: SshKeyParseError = SshKeyParseError::Corrupt("the data is truncated");
 
 /// A cursor over unread data in the SSH wire format.
 struct SshWireReader<'a>(&'a [u8]);
 
 impl<'a> SshWireReader<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], KeyParseError> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], SshKeyParseError> {
         let (head, rest) = self.0.split_at_checked(length).ok_or(TRUNCATED_ERROR)?;
         self.0 = rest;
         Ok(head)
     }
 
-    fn read_u32(&mut self) -> Result<u32, KeyParseError> {
+    fn read_u32(&mut self) -> Result<u32, SshKeyParseError> {
         to_array(self.take(4)?).map(u32::from_be_bytes)
     }
 
-    fn read_string(&mut self) -> Result<&'a [u8], KeyParseError> {
+    fn read_string(&mut self) -> Result<&'a [u8], SshKeyParseError> {
         let length = self.read_u32()?;
         self.take(usize::try_from(length).map_err(|_| TRUNCATED_ERROR)?)
     }
@@ -255,7 +257,7 @@ mod tests {
         assert!(
             matches!(
                 parse_private_keys(&corrupted),
-                Err(KeyParseError::AtPosition(2, _))
+                Err(SshKeyParseError::AtPosition(2, _))
             ),
             "{:?}",
             parse_private_keys(&corrupted)
@@ -299,7 +301,10 @@ mod tests {
             bytes.extend(u32::try_from(part.len()).unwrap().to_be_bytes());
             bytes.extend(part);
         }
-        assert_eq!(parse_private_block(&bytes).unwrap_err(), KeyParseError::Encrypted);
+        assert_eq!(
+            parse_private_block(&bytes).unwrap_err(),
+            SshKeyParseError::Encrypted
+        );
     }
 
     proptest! {

@@ -16,7 +16,7 @@ use nix::sys::stat::{Mode, SFlag, UtimensatFlags};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags};
 
-use super::fs::{FileKind, FileStatus, FileTimestamp};
+use super::fs::{FileKind, FileStatMetadata, FileTimestamp};
 
 /// System call number of `fchmodat2` (Linux 6.6), which is the same on every architecture.
 const SYS_FCHMODAT2: libc::c_long = 452;
@@ -42,14 +42,14 @@ pub fn open_dir(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 }
 
 /// Returns the metadata of `name` without following a symlink.
-pub fn stat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<FileStatus> {
+pub fn stat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<FileStatMetadata> {
     let stat = nix::sys::stat::fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    Ok(FileStatus::from(stat))
+    Ok(FileStatMetadata::from(stat))
 }
 
 /// Returns the metadata of an open file. An `O_PATH` descriptor is sufficient.
-pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<FileStatus> {
-    Ok(FileStatus::from(nix::sys::stat::fstat(fd)?))
+pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<FileStatMetadata> {
+    Ok(FileStatMetadata::from(nix::sys::stat::fstat(fd)?))
 }
 
 /// Creates a directory. The process's umask applies to `mode`.

@@ -8,10 +8,10 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{fstat, major, minor, stat, FileStat, SFlag};
 
-use super::path::ConfinedRoot;
+use super::path::ConfinedRootDir;
 
 /// The major and minor number of a block device.
-pub type DeviceNumber = (u32, u32);
+pub type BlockDeviceNumber = (u32, u32);
 
 /// The sysfs directory that lists block devices by device number.
 const SYS_DEV_BLOCK_DIR: &str = "/sys/dev/block";
@@ -21,14 +21,14 @@ const SYS_DEV_BLOCK_DIR: &str = "/sys/dev/block";
 ///
 /// Fails if the path does not exist, or if its file system is not directly on a block device (tmpfs, network,
 /// overlay, btrfs).
-pub fn disk(path: &Path) -> io::Result<DeviceNumber> {
+pub fn disk(path: &Path) -> io::Result<BlockDeviceNumber> {
     whole_disk(device_number(&stat(path)?)?, Path::new(SYS_DEV_BLOCK_DIR))
 }
 
 /// Returns the whole disk that stores `path`, resolved inside `dir`. Symlinks cannot escape `dir`. An empty
 /// path means `dir` itself.
-pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<DeviceNumber> {
-    let root = ConfinedRoot::open(dir)?;
+pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<BlockDeviceNumber> {
+    let root = ConfinedRootDir::open(dir)?;
     let stat = match path.as_os_str().is_empty() {
         true => fstat(root.as_fd())?,
         false => fstat(root.open_with(path, OFlag::O_PATH, 0)?.as_fd())?,
@@ -44,7 +44,7 @@ pub fn has_scheduler(name: &str) -> bool {
     schedulers.any(|text| text.contains(&format!("[{name}]")))
 }
 
-fn device_number(stat: &FileStat) -> io::Result<DeviceNumber> {
+fn device_number(stat: &FileStat) -> io::Result<BlockDeviceNumber> {
     let is_block = SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
     let number = if is_block { stat.st_rdev } else { stat.st_dev };
     let no_device_error = || {
@@ -60,7 +60,7 @@ fn device_number(stat: &FileStat) -> io::Result<DeviceNumber> {
 
 /// Maps a partition to its disk and returns any other device unchanged. In the sysfs directory `block_dir`, a
 /// partition is a symlink to a subdirectory of its disk's directory.
-fn whole_disk((major, minor): DeviceNumber, block_dir: &Path) -> io::Result<DeviceNumber> {
+fn whole_disk((major, minor): BlockDeviceNumber, block_dir: &Path) -> io::Result<BlockDeviceNumber> {
     let device_dir = block_dir.join(format!("{major}:{minor}"));
     if !device_dir.join("partition").exists() {
         return Ok((major, minor));

@@ -157,7 +157,7 @@ pub fn forbid_mounting() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
     };
 
     #[test]
@@ -179,7 +179,9 @@ mod tests {
                 1
             });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
@@ -190,7 +192,9 @@ mod tests {
             let ok = matches!(has(), Ok(true)) && forbid_mounting().is_ok() && matches!(has(), Ok(false));
             exit_now(if ok { 0 } else { 1 });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

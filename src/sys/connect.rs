@@ -43,7 +43,7 @@ pub fn is_connected(stream: &TcpStream) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::poll::{wait_with_conditions, PollCondition};
+    use crate::sys::poll::{wait_with_conditions, FdPollCondition};
     use std::os::fd::AsFd;
     use std::time::{Duration, Instant};
 
@@ -74,13 +74,13 @@ mod tests {
         let deadline = || Some(Instant::now() + Duration::from_secs(5));
         let stream = begin(address).unwrap();
         assert_eq!(
-            wait_with_conditions(&[], [PollCondition::Connected(stream.as_fd())], deadline()).unwrap(),
+            wait_with_conditions(&[], [FdPollCondition::Connected(stream.as_fd())], deadline()).unwrap(),
             [true]
         );
         assert!(is_connected(&stream).unwrap());
         drop(listener);
         let refused = begin(address).and_then(|stream| {
-            wait_with_conditions(&[], [PollCondition::Connected(stream.as_fd())], deadline())?;
+            wait_with_conditions(&[], [FdPollCondition::Connected(stream.as_fd())], deadline())?;
             is_connected(&stream)
         });
         assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

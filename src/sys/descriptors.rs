@@ -147,7 +147,7 @@ pub fn set_dumpable() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
     };
 
     #[test]
@@ -169,7 +169,9 @@ mod tests {
                 1
             });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
@@ -200,7 +202,9 @@ mod tests {
                 !open(&files[0]) && open(&files[1]) && !open(&files[2]) && open(&files[3]);
             exit_now(if done && only_kept_are_open { 0 } else { 1 });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

@@ -96,7 +96,7 @@ fn set_limit(resource: RlimitResource, limit: &libc::rlimit) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+    use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 
     /// Returns whether this process has the scheduling settings that `reset_scheduling` applies.
     fn has_default_scheduling() -> bool {
@@ -142,7 +142,7 @@ mod tests {
             let is_root = nix::unistd::geteuid().is_root();
             process::exit_now(i32::from(!(raised && (usual || !is_root))));
         };
-        let (_, status) = process::wait(Some(child.pid), WaitOptions::default())
+        let (_, status) = process::wait(Some(child.pid), ChildWaitOptions::default())
             .unwrap()
             .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));

@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 use super::at;
-use super::proc::{parse_number, ProcReader, ProcessStat};
+use super::proc::{parse_number, ProcPidStatFields, ProcfsReader};
 
 /// Values of the state column in `/proc/net/tcp`.
 const TCP_LISTEN: &[u8] = b"0A";
@@ -16,7 +16,7 @@ const TCP_ESTABLISHED: &[u8] = b"01";
 
 /// The result of checking whether a set of processes owns the socket that listens on an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ListenerOwner {
+pub enum ListenSocketOwnership {
     /// No socket in this network namespace listens on the address. If connections still succeed, the server
     /// is on another host or a packet filter redirects them.
     NoListener,
@@ -33,31 +33,31 @@ pub enum ListenerOwner {
 ///
 /// If several sockets match, the most specific bind address wins, as in the kernel.
 pub fn listener_owner(
-    proc: &mut ProcReader,
+    proc: &mut ProcfsReader,
     address: &SocketAddr,
     candidate_pids: &[u32],
-) -> io::Result<ListenerOwner> {
+) -> io::Result<ListenSocketOwnership> {
     let sockets = listener_inodes(proc, address)?;
     if sockets.is_empty() {
-        return Ok(ListenerOwner::NoListener);
+        return Ok(ListenSocketOwnership::NoListener);
     }
     let mut any_uninspectable = false;
     for pid in candidate_pids {
         match has_socket_open(proc, *pid, &sockets) {
-            Ok(true) => return Ok(ListenerOwner::Candidate),
+            Ok(true) => return Ok(ListenSocketOwnership::Candidate),
             Ok(false) => {}
             Err(_) => any_uninspectable |= may_own_sockets(proc, *pid),
         }
     }
     Ok(if any_uninspectable {
-        ListenerOwner::Unknown
+        ListenSocketOwnership::Unknown
     } else {
-        ListenerOwner::Other
+        ListenSocketOwnership::Other
     })
 }
 
 /// Returns the inodes of the listening sockets that would receive connections to `address`.
-pub fn listener_inodes(proc: &ProcReader, address: &SocketAddr) -> io::Result<Vec<u64>> {
+pub fn listener_inodes(proc: &ProcfsReader, address: &SocketAddr) -> io::Result<Vec<u64>> {
     let mut matching = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
         match proc.open_file(table) {
@@ -74,7 +74,7 @@ pub fn listener_inodes(proc: &ProcReader, address: &SocketAddr) -> io::Result<Ve
 
 /// Returns the addresses that the processes `pids` listen on. All processes must be in the same network
 /// namespace. Processes that cannot be inspected are skipped.
-pub fn addresses_of_processes(proc: &ProcReader, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
+pub fn addresses_of_processes(proc: &ProcfsReader, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
     let Some(first) = pids.first() else {
         return Ok(Vec::new());
     };
@@ -95,7 +95,7 @@ pub fn addresses_of_processes(proc: &ProcReader, pids: &[u32]) -> io::Result<Vec
 }
 
 /// Returns the bind addresses of all sockets that listen on `port` in the current network namespace.
-pub fn addresses_on_port(proc: &ProcReader, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub fn addresses_on_port(proc: &ProcfsReader, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
         match proc.open_file(table) {
@@ -196,7 +196,7 @@ fn parse_socket_address(word: &[u8]) -> Option<SocketAddr> {
 
 /// Returns whether process `pid` has one of the socket inodes in `sockets` open. Fails with `EACCES`, or with
 /// `ENOENT` if the process has exited.
-pub fn has_socket_open(proc: &ProcReader, pid: u32, sockets: &[u64]) -> io::Result<bool> {
+pub fn has_socket_open(proc: &ProcfsReader, pid: u32, sockets: &[u64]) -> io::Result<bool> {
     let dir = proc.open_file(&format!("{pid}/fd"))?;
     let is_match = |link: &[u8]| {
         let inode = link.strip_prefix(b"socket:[").and_then(|l| l.strip_suffix(b"]"));
@@ -222,8 +222,8 @@ pub fn has_socket_open(proc: &ProcReader, pid: u32, sockets: &[u64]) -> io::Resu
 /// * The process has exited or is exiting. Exiting can take a long time for a process with a lot of memory.
 /// * The process is a forked child that has not called exec yet. Such a child opens no sockets, but it
 ///   inherits its parent's non-dumpable flag, which prevents inspection.
-fn may_own_sockets(proc: &mut ProcReader, pid: u32) -> bool {
-    let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
+fn may_own_sockets(proc: &mut ProcfsReader, pid: u32) -> bool {
+    let stat = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse);
     stat.is_some_and(|stat| stat.is_alive() && !stat.is_exiting && stat.has_executed)
 }
 
@@ -234,8 +234,8 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenerOwner {
-        let mut proc = ProcReader::open(Path::new("/proc")).unwrap();
+    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenSocketOwnership {
+        let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
         listener_owner(&mut proc, &address.parse().unwrap(), candidate_pids).unwrap()
     }
 
@@ -253,12 +253,19 @@ mod tests {
             let address = format!("{host}:{port}");
             assert_eq!(
                 owner_of(&address, &[other.id(), self_pid]),
-                ListenerOwner::Candidate,
+                ListenSocketOwnership::Candidate,
                 "{bound}"
             );
-            assert_eq!(owner_of(&address, &[other.id()]), ListenerOwner::Other, "{bound}");
+            assert_eq!(
+                owner_of(&address, &[other.id()]),
+                ListenSocketOwnership::Other,
+                "{bound}"
+            );
         }
-        assert_eq!(owner_of("127.0.0.1:1", &[self_pid]), ListenerOwner::NoListener);
+        assert_eq!(
+            owner_of("127.0.0.1:1", &[self_pid]),
+            ListenSocketOwnership::NoListener
+        );
         other.kill().unwrap();
         other.wait().unwrap();
     }
@@ -270,7 +277,7 @@ mod tests {
         let address = client.local_addr().unwrap().to_string();
         assert_eq!(
             owner_of(&address, &[std::process::id()]),
-            ListenerOwner::NoListener
+            ListenSocketOwnership::NoListener
         );
     }
 

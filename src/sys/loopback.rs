@@ -28,7 +28,7 @@ pub fn up() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
     };
 
     #[test]
@@ -40,7 +40,9 @@ mod tests {
                     .is_ok();
             exit_now(if ok { 0 } else { 1 });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 }

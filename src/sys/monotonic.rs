@@ -66,7 +66,7 @@ mod tests {
     /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
     fn suspend_time_counts_only_when_enabled() {
-        use crate::sys::process::{exit_now, fork, wait, ForkOutcome, NamespaceFlags, WaitOptions};
+        use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
         use nix::sched::{setns, unshare, CloneFlags};
         let simulate_suspend = || {
             let time = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
@@ -89,7 +89,7 @@ mod tests {
         drop(write);
         let mut hours = [0; 2];
         let length = nix::unistd::read(&read, &mut hours).unwrap();
-        wait(Some(child.pid), WaitOptions::default()).unwrap();
+        wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
         match length {
             0 => crate::skip::skip("needs root and time namespaces"),
             _ => assert_eq!(hours, [0, 10]),

@@ -6,14 +6,14 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use super::process::{self, ChildProcess, ChildWaitStatus, NamespaceFlags, WaitOptions};
+use super::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus, NamespaceFlags};
 
 /// Maximum amount of error output that is read from `newuidmap` and `newgidmap`.
 const MAX_HELPER_OUTPUT_BYTES: u64 = 4096;
 
 /// One line of a UID or GID map, which maps `count` consecutive IDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct IdMapping {
+pub struct UidGidMapRange {
     /// First ID of the range inside the new namespace.
     pub inside: u32,
     /// First ID of the range in the namespace of the process that writes the map.
@@ -24,9 +24,9 @@ pub struct IdMapping {
 
 /// The UID or GID map of a user namespace. Its ranges do not overlap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct IdMap(pub Vec<IdMapping>);
+pub struct UserNamespaceIdMap(pub Vec<UidGidMapRange>);
 
-impl IdMap {
+impl UserNamespaceIdMap {
     /// Translates an ID from the parent namespace into this namespace. Returns `None` if it is unmapped.
     pub fn to_inside(&self, outside: u32) -> Option<u32> {
         self.0
@@ -42,12 +42,12 @@ impl IdMap {
     }
 
     /// Returns the map for a nested namespace in which every ID of this namespace maps to itself.
-    pub fn identity(&self) -> IdMap {
-        let same = |m: &IdMapping| IdMapping {
+    pub fn identity(&self) -> UserNamespaceIdMap {
+        let same = |m: &UidGidMapRange| UidGidMapRange {
             outside: m.inside,
             ..*m
         };
-        IdMap(self.0.iter().map(same).collect())
+        UserNamespaceIdMap(self.0.iter().map(same).collect())
     }
 
     /// Returns whether the map is within the kernel's limits of 340 lines and less than one page of text
@@ -63,7 +63,7 @@ impl IdMap {
     /// Splits this map's ranges at the range boundaries of `parent`, the map of the parent namespace. The
     /// kernel rejects a range with `EPERM` if it spans several of the parent's ranges. IDs that `parent` does
     /// not map are left unchanged.
-    pub fn split_by(&self, parent: &IdMap) -> IdMap {
+    pub fn split_by(&self, parent: &UserNamespaceIdMap) -> UserNamespaceIdMap {
         let mut lines = Vec::new();
         for m in &self.0 {
             let mut rest = *m;
@@ -73,17 +73,17 @@ impl IdMap {
                     p.count.checked_sub(offset).filter(|remaining| *remaining > 0)
                 });
                 let count = rest.count.min(remaining.unwrap_or(rest.count));
-                lines.push(IdMapping { count, ..rest });
+                lines.push(UidGidMapRange { count, ..rest });
                 rest.inside = rest.inside.wrapping_add(count);
                 rest.outside = rest.outside.wrapping_add(count);
                 rest.count -= count;
             }
         }
-        IdMap(lines)
+        UserNamespaceIdMap(lines)
     }
 
     /// Parses the format of `/proc/PID/uid_map`. Fails with `InvalidData` and the number of the invalid line.
-    pub fn parse(text: &str) -> io::Result<IdMap> {
+    pub fn parse(text: &str) -> io::Result<UserNamespaceIdMap> {
         let mut map = Vec::new();
         for (n, line) in text.lines().enumerate() {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -93,7 +93,7 @@ impl IdMap {
                 Some(&[inside, outside, count])
                     if is_valid_range(inside, count) && is_valid_range(outside, count) =>
                 {
-                    map.push(IdMapping {
+                    map.push(UidGidMapRange {
                         inside,
                         outside,
                         count,
@@ -111,7 +111,7 @@ impl IdMap {
                 }
             }
         }
-        Ok(IdMap(map))
+        Ok(UserNamespaceIdMap(map))
     }
 }
 
@@ -126,7 +126,7 @@ fn translate_id(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
 }
 
 /// Formats the map for the kernel, with one `INSIDE OUTSIDE COUNT` line per range.
-impl fmt::Display for IdMap {
+impl fmt::Display for UserNamespaceIdMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for m in &self.0 {
             writeln!(f, "{} {} {}", m.inside, m.outside, m.count)?;
@@ -137,7 +137,7 @@ impl fmt::Display for IdMap {
 
 /// The method used to write the ID maps of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IdMapMethod {
+pub enum IdMapWriteMethod {
     /// This process writes the maps, which requires `CAP_SETUID` and `CAP_SETGID` in its namespace.
     Direct,
     /// The setuid programs from the `uidmap` package write the maps.
@@ -179,10 +179,15 @@ pub fn owner(ns: BorrowedFd<'_>) -> io::Result<OwnedFd> {
 
 /// Writes the UID and GID maps of the user namespace of `pid`. Each map can only be written once. Errors name
 /// the file or program that failed.
-pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
+pub fn write_maps(
+    pid: i32,
+    uid: &UserNamespaceIdMap,
+    gid: &UserNamespaceIdMap,
+    method: &IdMapWriteMethod,
+) -> io::Result<()> {
     match method {
-        IdMapMethod::Direct => write_both(pid, uid, gid),
-        IdMapMethod::SingleId => {
+        IdMapWriteMethod::Direct => write_both(pid, uid, gid),
+        IdMapWriteMethod::SingleId => {
             match write_proc(pid, "setgroups", "deny") {
                 // Kernels before 3.19 have no `setgroups` file and do not require this step.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
@@ -190,7 +195,7 @@ pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> i
             }
             write_both(pid, uid, gid)
         }
-        IdMapMethod::Helpers { newuidmap, newgidmap } => {
+        IdMapWriteMethod::Helpers { newuidmap, newgidmap } => {
             let (read, write) = process::pipe()?;
             // Run both helpers in parallel, because each takes longer than all the rest of the setup.
             let first = start_helper(newuidmap, pid, uid, write.as_fd())?;
@@ -207,7 +212,7 @@ pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> i
     }
 }
 
-fn write_both(pid: i32, uid: &IdMap, gid: &IdMap) -> io::Result<()> {
+fn write_both(pid: i32, uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap) -> io::Result<()> {
     write_proc(pid, "gid_map", &gid.to_string())?;
     write_proc(pid, "uid_map", &uid.to_string())
 }
@@ -223,12 +228,17 @@ fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
 }
 
 /// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its standard error redirected to `messages`.
-fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>) -> io::Result<ChildProcess> {
+fn start_helper(
+    program: &Path,
+    pid: i32,
+    map: &UserNamespaceIdMap,
+    messages: BorrowedFd<'_>,
+) -> io::Result<ChildProcess> {
     let mut argv = vec![program.as_os_str().to_owned(), pid.to_string().into()];
     for m in &map.0 {
         argv.extend([m.inside, m.outside, m.count].map(|n| n.to_string().into()));
     }
-    let start = process::SpawnOptions {
+    let start = process::ProcessSpawnOptions {
         program,
         argv: &argv,
         env: &[],
@@ -240,7 +250,7 @@ fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>)
 }
 
 fn finish_helper(program: &Path, child: &ChildProcess, messages: &str) -> io::Result<()> {
-    match process::wait(Some(child.pid), WaitOptions::default())? {
+    match process::wait(Some(child.pid), ChildWaitOptions::default())? {
         Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
         other => {
             let messages: Vec<&str> = messages
@@ -266,7 +276,8 @@ mod tests {
     #[test]
     fn formats_and_parses_kernel_map_format() {
         let map =
-            IdMap::parse("         0       1000          1\n         1     100000      65535\n").unwrap();
+            UserNamespaceIdMap::parse("         0       1000          1\n         1     100000      65535\n")
+                .unwrap();
         assert_eq!(map.to_string(), "0 1000 1\n1 100000 65535\n");
         assert_eq!(map.to_outside(1), Some(100_000));
         assert_eq!(map.to_outside(65_536), None);
@@ -274,7 +285,9 @@ mod tests {
         assert_eq!(map.to_inside(165_534), Some(65_535));
         assert_eq!(map.to_inside(0), None);
         assert_eq!(
-            IdMap::parse("0 0 4294967295").unwrap().to_inside(4_294_967_294),
+            UserNamespaceIdMap::parse("0 0 4294967295")
+                .unwrap()
+                .to_inside(4_294_967_294),
             Some(4_294_967_294)
         );
     }
@@ -282,12 +295,12 @@ mod tests {
     #[test]
     fn enforces_kernel_limit_of_340_lines() {
         let map = |lines: u32, first_id: u32| {
-            let line = |n| IdMapping {
+            let line = |n| UidGidMapRange {
                 inside: first_id + n * 2,
                 outside: first_id + n * 2,
                 count: 1,
             };
-            IdMap((0..lines).map(line).collect())
+            UserNamespaceIdMap((0..lines).map(line).collect())
         };
         assert!(map(340, 0).fits_kernel_limits() && !map(341, 0).fits_kernel_limits());
         assert!(map(100, 4_000_000_000).fits_kernel_limits());
@@ -296,14 +309,14 @@ mod tests {
     #[test]
     fn rejects_invalid_map_with_line_number() {
         for bad in ["0 0", "0 0 0", "a b c", "0 4294967295 2", "0 0 1 1", "-1 0 1"] {
-            let e = IdMap::parse(&format!("0 0 1\n{bad}\n")).unwrap_err();
+            let e = UserNamespaceIdMap::parse(&format!("0 0 1\n{bad}\n")).unwrap_err();
             assert!(e.to_string().contains("line 2"), "{bad}: {e}");
         }
     }
 
     #[test]
     fn splits_ranges_at_parent_boundaries() {
-        let map = |text| IdMap::parse(text).unwrap();
+        let map = |text| UserNamespaceIdMap::parse(text).unwrap();
         let parent = map("0 1000 1\n1 200000 65535\n");
         assert_eq!(map("0 0 65536").split_by(&parent), map("0 0 1\n1 1 65535\n"));
         assert_eq!(map("5 10 3").split_by(&parent), map("5 10 3"));
@@ -321,7 +334,7 @@ mod tests {
     proptest! {
         #[test]
         fn inside_and_outside_are_inverse(start in 0u32..1000, out in 0u32..1000, n in 1u32..1000, id in 0u32..3000) {
-            let map = IdMap(vec![IdMapping { inside: start, outside: out, count: n }]);
+            let map = UserNamespaceIdMap(vec![UidGidMapRange { inside: start, outside: out, count: n }]);
             if let Some(outside) = map.to_outside(id) {
                 prop_assert_eq!(map.to_inside(outside), Some(id));
             } else {
@@ -331,7 +344,7 @@ mod tests {
 
         #[test]
         fn parse_never_panics(text in ".{0,200}") {
-            let _ = IdMap::parse(&text);
+            let _ = UserNamespaceIdMap::parse(&text);
         }
     }
 }

@@ -51,7 +51,7 @@ fn syscall_result_to_fd(fd: libc::c_long) -> io::Result<OwnedFd> {
 mod tests {
     use super::*;
     use crate::sys::poll;
-    use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+    use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
     use std::io::Read;
     use std::os::fd::AsFd;
 
@@ -75,7 +75,7 @@ mod tests {
         assert!(get_fd(process.as_fd(), 987_654).is_err());
         drop(hold);
         assert_eq!(poll::wait(&[process.as_fd()], None).unwrap(), [true]);
-        process::wait(Some(child.pid), WaitOptions::default()).unwrap();
+        process::wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
         assert!(open(child.pid).is_err());
     }
 }

@@ -139,7 +139,7 @@ pub fn wait(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> io::Result<Vec
 
 /// A readiness condition on a file descriptor that `wait_with_conditions` can wait for.
 #[derive(Debug, Clone, Copy)]
-pub enum PollCondition<'a> {
+pub enum FdPollCondition<'a> {
     /// Data is available to read (`POLLIN`).
     Readable(BorrowedFd<'a>),
     /// A non-blocking `connect` has succeeded or failed (`POLLOUT`).
@@ -152,14 +152,14 @@ pub enum PollCondition<'a> {
 /// readiness flag for each descriptor in `fds`, followed by one for each condition.
 pub fn wait_with_conditions<'a>(
     fds: &[BorrowedFd<'_>],
-    conditions: impl IntoIterator<Item = PollCondition<'a>>,
+    conditions: impl IntoIterator<Item = FdPollCondition<'a>>,
     deadline: Option<Instant>,
 ) -> io::Result<Vec<bool>> {
     let readable = fds.iter().map(|fd| (fd.as_raw_fd(), libc::POLLIN));
     let conditions = conditions.into_iter().map(|condition| match condition {
-        PollCondition::Readable(fd) => (fd.as_raw_fd(), libc::POLLIN),
-        PollCondition::Connected(fd) => (fd.as_raw_fd(), libc::POLLOUT),
-        PollCondition::Changed(fd) => (fd.as_raw_fd(), libc::POLLPRI),
+        FdPollCondition::Readable(fd) => (fd.as_raw_fd(), libc::POLLIN),
+        FdPollCondition::Connected(fd) => (fd.as_raw_fd(), libc::POLLOUT),
+        FdPollCondition::Changed(fd) => (fd.as_raw_fd(), libc::POLLPRI),
     });
     let mut polls: Vec<libc::pollfd> = readable
         .chain(conditions)
@@ -242,7 +242,7 @@ fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, pipe, ForkOutcome, NamespaceFlags, WaitOptions};
+    use crate::sys::process::{self, pipe, ChildWaitOptions, ForkOutcome, NamespaceFlags};
     use std::io::Write;
     use std::time::Duration;
 
@@ -283,7 +283,7 @@ mod tests {
             })();
             process::exit_now(if matches!(ok, Ok(true)) { 0 } else { 1 });
         };
-        let (_, status) = process::wait(Some(child.pid), WaitOptions::default())
+        let (_, status) = process::wait(Some(child.pid), ChildWaitOptions::default())
             .unwrap()
             .unwrap();
         assert_eq!(status, process::ChildWaitStatus::Exited(0));

@@ -15,7 +15,7 @@ const MAX_EVENTS_PER_WAIT: usize = 256;
 
 /// The readiness events to watch a descriptor for. Errors and hang-ups are always reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PollInterest {
+pub enum EpollInterest {
     /// Only errors and hang-ups.
     Nothing,
     /// Data or end of file is available to read.
@@ -26,37 +26,37 @@ pub enum PollInterest {
     Both,
 }
 
-impl PollInterest {
-    pub fn from_flags(read: bool, write: bool) -> PollInterest {
+impl EpollInterest {
+    pub fn from_flags(read: bool, write: bool) -> EpollInterest {
         match (read, write) {
-            (false, false) => PollInterest::Nothing,
-            (true, false) => PollInterest::Read,
-            (false, true) => PollInterest::Write,
-            (true, true) => PollInterest::Both,
+            (false, false) => EpollInterest::Nothing,
+            (true, false) => EpollInterest::Read,
+            (false, true) => EpollInterest::Write,
+            (true, true) => EpollInterest::Both,
         }
     }
 
     pub fn includes_read(self) -> bool {
-        matches!(self, PollInterest::Read | PollInterest::Both)
+        matches!(self, EpollInterest::Read | EpollInterest::Both)
     }
 
     pub fn includes_write(self) -> bool {
-        matches!(self, PollInterest::Write | PollInterest::Both)
+        matches!(self, EpollInterest::Write | EpollInterest::Both)
     }
 
     fn bits(self) -> u32 {
         (match self {
-            PollInterest::Nothing => 0,
-            PollInterest::Read => libc::EPOLLIN,
-            PollInterest::Write => libc::EPOLLOUT,
-            PollInterest::Both => libc::EPOLLIN | libc::EPOLLOUT,
+            EpollInterest::Nothing => 0,
+            EpollInterest::Read => libc::EPOLLIN,
+            EpollInterest::Write => libc::EPOLLOUT,
+            EpollInterest::Both => libc::EPOLLIN | libc::EPOLLOUT,
         }) as u32
     }
 }
 
 /// The readiness of one descriptor, as reported by epoll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReadinessEvent {
+pub struct EpollReadinessEvent {
     /// The token that the descriptor was registered with.
     pub token: u64,
     /// A read will not block. It may return data, end of file or an error.
@@ -96,11 +96,11 @@ impl EpollEventBuffer {
     }
 
     /// Iterates over the events returned by the last `wait`.
-    pub fn iter(&self) -> impl Iterator<Item = ReadinessEvent> + '_ {
+    pub fn iter(&self) -> impl Iterator<Item = EpollReadinessEvent> + '_ {
         self.buffer.iter().take(self.count).map(|event| {
             let bits = event.events as i32;
             let hung_up = bits & (libc::EPOLLERR | libc::EPOLLHUP) != 0;
-            ReadinessEvent {
+            EpollReadinessEvent {
                 token: event.u64,
                 readable: hung_up || bits & libc::EPOLLIN != 0,
                 writable: hung_up || bits & libc::EPOLLOUT != 0,
@@ -135,19 +135,19 @@ impl EpollPoller {
     ///
     /// Fails with `EEXIST`, `EPERM` (regular files cannot be polled) or `ENOSPC` (see
     /// `/proc/sys/fs/epoll/max_user_watches`).
-    pub fn add(&self, fd: impl AsFd, token: u64, interest: PollInterest) -> io::Result<()> {
+    pub fn add(&self, fd: impl AsFd, token: u64, interest: EpollInterest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_ADD, fd.as_fd(), token, interest)
     }
 
     /// Changes the token and interest of a registered descriptor. Fails with `ENOENT` if it is not
     /// registered.
-    pub fn modify(&self, fd: impl AsFd, token: u64, interest: PollInterest) -> io::Result<()> {
+    pub fn modify(&self, fd: impl AsFd, token: u64, interest: EpollInterest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_MOD, fd.as_fd(), token, interest)
     }
 
     /// Unregisters a descriptor without closing it. Fails with `ENOENT` if it is not registered.
     pub fn remove(&self, fd: impl AsFd) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_DEL, fd.as_fd(), 0, PollInterest::Nothing)
+        self.control(libc::EPOLL_CTL_DEL, fd.as_fd(), 0, EpollInterest::Nothing)
     }
 
     fn control(
@@ -155,7 +155,7 @@ impl EpollPoller {
         operation: i32,
         fd: BorrowedFd<'_>,
         token: u64,
-        interest: PollInterest,
+        interest: EpollInterest,
     ) -> io::Result<()> {
         let mut event = libc::epoll_event {
             events: interest.bits(),
@@ -203,10 +203,10 @@ mod tests {
         let mut events = EpollEventBuffer::default();
         let (mut ours, mut theirs) = UnixStream::pair().unwrap();
         let (quiet, _keep) = pipe().unwrap();
-        poller.add(&ours, 7, PollInterest::Read).unwrap();
-        poller.add(&quiet, 8, PollInterest::Read).unwrap();
+        poller.add(&ours, 7, EpollInterest::Read).unwrap();
+        poller.add(&quiet, 8, EpollInterest::Read).unwrap();
         assert_eq!(
-            poller.add(&ours, 7, PollInterest::Read).unwrap_err().kind(),
+            poller.add(&ours, 7, EpollInterest::Read).unwrap_err().kind(),
             io::ErrorKind::AlreadyExists
         );
 
@@ -215,7 +215,7 @@ mod tests {
         assert!(events.is_empty() && monotonic::millis() >= soon);
 
         theirs.write_all(b"x").unwrap();
-        let readable = ReadinessEvent {
+        let readable = EpollReadinessEvent {
             token: 7,
             readable: true,
             writable: false,
@@ -229,9 +229,9 @@ mod tests {
         poller.wait(&mut events, Some(0)).unwrap();
         assert!(events.is_empty());
 
-        poller.modify(&ours, 9, PollInterest::Both).unwrap();
+        poller.modify(&ours, 9, EpollInterest::Both).unwrap();
         poller.wait(&mut events, None).unwrap();
-        let writable = ReadinessEvent {
+        let writable = EpollReadinessEvent {
             token: 9,
             readable: false,
             writable: true,
@@ -239,7 +239,7 @@ mod tests {
         };
         assert_eq!(events.iter().collect::<Vec<_>>(), [writable]);
 
-        poller.modify(&ours, 9, PollInterest::Nothing).unwrap();
+        poller.modify(&ours, 9, EpollInterest::Nothing).unwrap();
         drop(theirs);
         poller.wait(&mut events, None).unwrap();
         assert!(events.iter().all(|e| e.hung_up) && !events.is_empty());

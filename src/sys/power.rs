@@ -6,7 +6,7 @@ use super::process::check_errno;
 
 /// A choice between powering off and rebooting the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PowerAction {
+pub enum HostPowerAction {
     /// Powers the host off.
     Off,
     /// Reboots the host.
@@ -23,10 +23,10 @@ pub fn sync() {
 /// a child PID namespace, this only terminates the namespace.
 ///
 /// Returns only on failure, with `EPERM` if the process lacks `CAP_SYS_BOOT`.
-pub fn set_power(power: PowerAction) -> io::Error {
+pub fn set_power(power: HostPowerAction) -> io::Error {
     let command = match power {
-        PowerAction::Off => libc::RB_POWER_OFF,
-        PowerAction::Restart => libc::RB_AUTOBOOT,
+        HostPowerAction::Off => libc::RB_POWER_OFF,
+        HostPowerAction::Restart => libc::RB_AUTOBOOT,
     };
     // SAFETY: the call takes only an integer argument.
     unsafe { libc::reboot(command) };

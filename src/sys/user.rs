@@ -23,7 +23,7 @@ pub struct PasswdEntry {
 
 /// A group from a group(5) file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupFileEntry {
+pub struct EtcGroupEntry {
     pub name: String,
     pub gid: u32,
     /// Login names of the group's members.
@@ -76,18 +76,18 @@ fn parse_passwd_line(line: &str) -> Option<PasswdEntry> {
 }
 
 /// Parses a group(5) file. Invalid UTF-8 is replaced.
-pub fn parse_group(content: &[u8]) -> Vec<GroupFileEntry> {
+pub fn parse_group(content: &[u8]) -> Vec<EtcGroupEntry> {
     let text = String::from_utf8_lossy(content);
     text.lines().filter_map(parse_group_line).collect()
 }
 
-fn parse_group_line(line: &str) -> Option<GroupFileEntry> {
+fn parse_group_line(line: &str) -> Option<EtcGroupEntry> {
     let mut fields = line.split(':');
     let name = fields.next().filter(|n| is_valid_name(n))?;
     let _password = fields.next()?;
     let gid = fields.next()?.parse().ok()?;
     let members = fields.next().unwrap_or_default().split(',');
-    Some(GroupFileEntry {
+    Some(EtcGroupEntry {
         name: name.to_string(),
         gid,
         members: members.filter(|m| !m.is_empty()).map(String::from).collect(),

@@ -10,9 +10,9 @@ pub enum ChildWaitStatus {
     Exited(u8),
     /// The child was killed by this signal.
     Signaled(i32),
-    /// The child was stopped by this signal. Reported only with [`WaitOptions::stopped`].
+    /// The child was stopped by this signal. Reported only with [`ChildWaitOptions::stopped`].
     Stopped(i32),
-    /// The child was resumed. Reported only with [`WaitOptions::continued`].
+    /// The child was resumed. Reported only with [`ChildWaitOptions::continued`].
     Continued,
 }
 
@@ -32,7 +32,7 @@ impl ChildWaitStatus {
 
 /// Options for [`wait`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct WaitOptions {
+pub struct ChildWaitOptions {
     /// Returns `None` immediately if no child has changed state.
     pub nohang: bool,
     /// Also reports stopped children.
@@ -45,7 +45,7 @@ pub struct WaitOptions {
 /// `Ok(None)` only with `nohang`.
 ///
 /// Retries on `EINTR`. Fails with `ECHILD` if there is no such child.
-pub fn wait(pid: Option<i32>, options: WaitOptions) -> io::Result<Option<(i32, ChildWaitStatus)>> {
+pub fn wait(pid: Option<i32>, options: ChildWaitOptions) -> io::Result<Option<(i32, ChildWaitStatus)>> {
     let (kind, id) = match pid {
         Some(pid) => (libc::P_PID, pid as libc::id_t),
         None => (libc::P_ALL, 0),

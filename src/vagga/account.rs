@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use crate::sys::path::ConfinedRoot;
-use crate::sys::user::{parse_group, parse_passwd, GroupFileEntry, PasswdEntry};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
 
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -25,7 +25,7 @@ impl ImageUserAccount {
     /// means root.
     ///
     /// Returns an error message if the user or group does not exist.
-    pub fn find(root: &ConfinedRoot, spec: &str) -> Result<ImageUserAccount, String> {
+    pub fn find(root: &ConfinedRootDir, spec: &str) -> Result<ImageUserAccount, String> {
         let spec = if spec.is_empty() { "0" } else { spec };
         // A missing file is treated as empty, so only numeric IDs resolve.
         let read = |path: &str| {
@@ -49,7 +49,7 @@ impl ImageUserAccount {
 fn resolve_account(
     spec: &str,
     users: &[PasswdEntry],
-    groups: &[GroupFileEntry],
+    groups: &[EtcGroupEntry],
 ) -> Result<ImageUserAccount, String> {
     let (name, group) = match spec.split_once(':') {
         Some((name, group)) => (name, Some(group)),
@@ -76,7 +76,7 @@ fn resolve_account(
         });
     }
     let is_member =
-        |group: &&GroupFileEntry| passwd_entry.is_some_and(|user| group.members.contains(&user.name));
+        |group: &&EtcGroupEntry| passwd_entry.is_some_and(|user| group.members.contains(&user.name));
     Ok(ImageUserAccount {
         uid,
         gid: passwd_entry.map_or(0, |user| user.gid),

@@ -11,11 +11,11 @@ const MAX_NESTING: u32 = 64;
 
 /// Counts the bytes that the expansion of one input has produced.
 #[derive(Debug, Default)]
-pub struct ExpansionBudget {
+pub struct InputExpansionByteBudget {
     spent: Cell<usize>,
 }
 
-impl ExpansionBudget {
+impl InputExpansionByteBudget {
     /// Adds `bytes` to the total. Fails once the total exceeds the limit.
     pub fn spend(&self, bytes: usize) -> Result<(), String> {
         self.spent.set(self.spent.get().saturating_add(bytes));

@@ -125,12 +125,12 @@ fn hint_for(error: &io::Error) -> Option<String> {
 }
 
 /// Extension trait that adds the operation and the path to an I/O error.
-pub trait IoContext<T> {
+pub trait IoErrorContextExt<T> {
     /// Converts an error to the form `cannot VERB "PATH": reason`.
     fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError>;
 }
 
-impl<T> IoContext<T> for io::Result<T> {
+impl<T> IoErrorContextExt<T> for io::Result<T> {
     fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError> {
         self.map_err(|e| VaggaError::io(verb, path, &e))
     }

@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 
 use super::config::VaggaSettings;
 use super::fetch;
-use super::program::OsEnvironment;
+use super::program::EnvironmentVariableMap;
 use super::proxies;
 use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation};
 
 /// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
 pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";
@@ -65,7 +65,7 @@ pub fn variables(
 }
 
 /// Adds the host's CA bundle, if it has one, to a mount plan that already contains `/dev`.
-pub fn add_certificates(ops: &mut Vec<MountOp>) {
+pub fn add_certificates(ops: &mut Vec<MountOperation>) {
     let Some((bundle, file)) = fetch::ca_bundle_with_metadata() else {
         return;
     };
@@ -76,12 +76,12 @@ pub fn add_certificates(ops: &mut Vec<MountOp>) {
         _ => None,
     };
     let op = match text {
-        Some(content) => MountOp::File {
+        Some(content) => MountOperation::File {
             path: CA_BUNDLE_PATH.into(),
             mode: 0o644,
             content,
         },
-        None => MountOp::Device {
+        None => MountOperation::Device {
             path: CA_BUNDLE_PATH.into(),
             source: Some(bundle),
             optional: true,
@@ -89,14 +89,16 @@ pub fn add_certificates(ops: &mut Vec<MountOp>) {
     };
     // Insert the operation next to those that create the symlinks in `/dev`, so that the operations for one
     // directory stay together.
-    let position = ops.iter().position(|op| matches!(op, MountOp::Symlink { .. }));
+    let position = ops
+        .iter()
+        .position(|op| matches!(op, MountOperation::Symlink { .. }));
     ops.insert(position.unwrap_or(ops.len()), op);
 }
 
 /// Removes the environment variables that point to the host's CA bundle if the user manages certificates.
 /// That is the case if one of the variables has another value, or if the image has locally added
 /// certificates. Call this after the image has become the process's root directory.
-pub fn yield_to_custom_certificates(variables: &mut OsEnvironment) {
+pub fn yield_to_custom_certificates(variables: &mut EnvironmentVariableMap) {
     let is_default = |value: &OsString| value == CA_BUNDLE_PATH;
     let mut set = CERTIFICATE_VARIABLES
         .iter()
@@ -121,7 +123,7 @@ pub fn yield_to_custom_certificates(variables: &mut OsEnvironment) {
 /// Returns the operations that mount the SSH agent's socket into the container, and points `SSH_AUTH_SOCK` in
 /// `passed` to the mounted socket. Does nothing unless that variable has the value `caller`, which comes from
 /// the caller's environment.
-pub fn forward_ssh_agent(passed: &mut OsEnvironment, caller: Option<&OsStr>) -> Vec<MountOp> {
+pub fn forward_ssh_agent(passed: &mut EnvironmentVariableMap, caller: Option<&OsStr>) -> Vec<MountOperation> {
     let socket = passed.get_mut(OsStr::new(SSH_AGENT_VARIABLE));
     let Some(socket) = socket.filter(|socket| Some(socket.as_os_str()) == caller) else {
         return Vec::new();
@@ -135,7 +137,10 @@ pub fn forward_ssh_agent(passed: &mut OsEnvironment, caller: Option<&OsStr>) -> 
 }
 
 /// Forwards the SSH agent to a build step if the settings pass `SSH_AUTH_SOCK` on to commands.
-pub fn forward_ssh_agent_to_build(settings: &VaggaSettings, variables: &mut OsEnvironment) -> Vec<MountOp> {
+pub fn forward_ssh_agent_to_build(
+    settings: &VaggaSettings,
+    variables: &mut EnvironmentVariableMap,
+) -> Vec<MountOperation> {
     let name = OsStr::new(SSH_AGENT_VARIABLE);
     let caller = std::env::var_os(name).filter(|_| settings.propagates(name));
     if let Some(socket) = &caller {
@@ -150,16 +155,16 @@ pub fn ssh_agent_socket(caller: &[(OsString, OsString)]) -> Option<&OsStr> {
     entry.map(|(_, value)| value.as_os_str())
 }
 
-fn create_runtime_dir() -> MountOp {
-    MountOp::Dir {
+fn create_runtime_dir() -> MountOperation {
+    MountOperation::Dir {
         path: GENERATED_FILES_DIR.into(),
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }
 }
 
-fn bind(from: PathBuf, to: &str) -> MountOp {
-    MountOp::Bind {
+fn bind(from: PathBuf, to: &str) -> MountOperation {
+    MountOperation::Bind {
         source: MountOpSource::Host(from),
         target: Path::new(to).into(),
         write: false,
@@ -170,9 +175,9 @@ fn bind(from: PathBuf, to: &str) -> MountOp {
 mod tests {
     use super::*;
 
-    fn resolve_variables(custom: &[(&str, &str)]) -> OsEnvironment {
+    fn resolve_variables(custom: &[(&str, &str)]) -> EnvironmentVariableMap {
         let defaults = variables(false, Some(CA_BUNDLE_PATH), &|_| None).into_iter();
-        let mut all: OsEnvironment = defaults
+        let mut all: EnvironmentVariableMap = defaults
             .map(|(name, value)| (name.into(), value.into()))
             .collect();
         all.extend(custom.iter().map(|(name, value)| (name.into(), value.into())));
@@ -201,10 +206,13 @@ mod tests {
         let dir = crate::sys::fs::tests::TestTempDir::new();
         let path = dir.0.join("agent");
         let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
-        let passed = |value: &Path| OsEnvironment::from([(SSH_AGENT_VARIABLE.into(), value.into())]);
+        let passed = |value: &Path| EnvironmentVariableMap::from([(SSH_AGENT_VARIABLE.into(), value.into())]);
         let mut variables = passed(&path);
         let ops = forward_ssh_agent(&mut variables, Some(path.as_os_str()));
-        assert_eq!(ops.last().map(MountOp::target), Some(Path::new(SSH_AGENT_SOCKET)));
+        assert_eq!(
+            ops.last().map(MountOperation::target),
+            Some(Path::new(SSH_AGENT_SOCKET))
+        );
         assert_eq!(variables, passed(Path::new(SSH_AGENT_SOCKET)));
         // The variable is left alone if it points to a socket that the user mounted, or to a regular file.
         for (value, caller) in [
@@ -215,6 +223,6 @@ mod tests {
             assert!(forward_ssh_agent(&mut variables, caller).is_empty());
             assert_eq!(variables, passed(Path::new(value)));
         }
-        assert!(forward_ssh_agent(&mut OsEnvironment::new(), Some(path.as_os_str())).is_empty());
+        assert!(forward_ssh_agent(&mut EnvironmentVariableMap::new(), Some(path.as_os_str())).is_empty());
     }
 }

@@ -12,8 +12,8 @@ use std::path::{Component, Path, PathBuf};
 
 use super::config::VaggaProject;
 use super::storage::{shared_cache, IGNORE_FILES};
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation};
 
 /// Cache directories whose contents vagga trusts in later builds.
 const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
@@ -24,7 +24,7 @@ const VOLUMES_DIR: &str = ".volumes";
 
 /// The directories of a project that are hidden from containers or mounted read-only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MaskedDirs {
+pub struct MaskedProjectDirs {
     /// Path of `PROJECT/.vagga`, or `None` if nothing is masked.
     vagga_dir: Option<PathBuf>,
     /// Storage and cache directories inside the project. They contain no user files.
@@ -41,9 +41,9 @@ struct VaggaDirUserEntry {
     link: Option<PathBuf>,
 }
 
-impl MaskedDirs {
+impl MaskedProjectDirs {
     /// Determines the directories to mask and scans `.vagga` for user files. Unreadable entries are masked.
-    pub fn for_project(project: &VaggaProject) -> MaskedDirs {
+    pub fn for_project(project: &VaggaProject) -> MaskedProjectDirs {
         let vagga_dir = project.root.join(".vagga");
         let settings = &project.settings;
         let shared = shared_cache::user_cache_dir(settings, &|name| std::env::var(name).ok());
@@ -68,7 +68,7 @@ impl MaskedDirs {
         }) {
             user_entries.clear();
         }
-        MaskedDirs {
+        MaskedProjectDirs {
             storage_dirs: others.collect(),
             vagga_dir: Some(vagga_dir),
             user_entries,
@@ -79,7 +79,7 @@ impl MaskedDirs {
     /// They apply after the host directory `source` has been mounted writable at `target`.
     ///
     /// If `readable` is set, images, layers and caches are read-only instead of hidden.
-    pub fn mount_ops(&self, source: &Path, target: &Path, readable: bool) -> Vec<MountOp> {
+    pub fn mount_ops(&self, source: &Path, target: &Path, readable: bool) -> Vec<MountOperation> {
         let mut ops = Vec::new();
         let others = self.storage_dirs.iter().map(|dir| (dir, [].as_slice()));
         for (dir, user_entries) in others.chain(
@@ -167,23 +167,23 @@ fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option
 /// Returns the mount operations for a placeholder that covers one of vagga's own directories. The placeholder
 /// contains only mount points and symlinks for `user_entries`. It is read-only, because files written to it
 /// would be lost.
-fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -> Vec<MountOp> {
+fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -> Vec<MountOperation> {
     let target = mount_point.to_path_buf();
     if user_entries.is_empty() {
-        return vec![MountOp::Empty { target, mode: 0o755 }];
+        return vec![MountOperation::Empty { target, mode: 0o755 }];
     }
-    let mut ops = vec![MountOp::Tmpfs {
+    let mut ops = vec![MountOperation::Tmpfs {
         target,
         size: Some(1 << 20),
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }];
     ops.extend(
         user_entries
             .iter()
             .map(|entry| placeholder_op(mount_point.join(&entry.name), entry)),
     );
-    ops.push(MountOp::Bind {
+    ops.push(MountOperation::Bind {
         source: MountOpSource::Root(mount_point.into()),
         target: mount_point.into(),
         write: false,
@@ -191,15 +191,15 @@ fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -
     ops
 }
 
-fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOp {
+fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOperation {
     match &entry.link {
-        Some(to) => MountOp::Symlink { path, to: to.clone() },
-        None if entry.is_dir => MountOp::Dir {
+        Some(to) => MountOperation::Symlink { path, to: to.clone() },
+        None if entry.is_dir => MountOperation::Dir {
             path,
             mode: 0o755,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         },
-        None => MountOp::File {
+        None => MountOperation::File {
             path,
             mode: 0o644,
             content: Vec::new(),
@@ -207,8 +207,8 @@ fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOp {
     }
 }
 
-fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> MountOp {
-    MountOp::Bind {
+fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> MountOperation {
+    MountOperation::Bind {
         source: MountOpSource::Beneath {
             dir: dir.into(),
             path: path.into(),
@@ -222,8 +222,8 @@ fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> MountOp {
 mod tests {
     use super::*;
 
-    fn sample_mask() -> MaskedDirs {
-        MaskedDirs {
+    fn sample_mask() -> MaskedProjectDirs {
+        MaskedProjectDirs {
             vagga_dir: Some("/p/.vagga".into()),
             storage_dirs: vec!["/p/store".into()],
             user_entries: vec![VaggaDirUserEntry {
@@ -236,7 +236,7 @@ mod tests {
 
     fn lines(source: &str, target: &str, readable: bool) -> Vec<String> {
         let ops = sample_mask().mount_ops(source.as_ref(), target.as_ref(), readable);
-        ops.iter().map(MountOp::to_string).collect()
+        ops.iter().map(MountOperation::to_string).collect()
     }
 
     #[test]
@@ -278,7 +278,10 @@ mod tests {
         }
         for path in ["/p/.vagga/.cache/git", "/p/.vagga/py", "/p/store/.roots"] {
             assert!(!sample_mask().allows_writes(path.as_ref()), "{path}");
-            assert!(MaskedDirs::default().allows_writes(path.as_ref()), "{path}");
+            assert!(
+                MaskedProjectDirs::default().allows_writes(path.as_ref()),
+                "{path}"
+            );
         }
         assert!(is_trusted_cache("git/x".as_ref()) && !is_trusted_cache("gitlab".as_ref()));
         assert!(is_trusted_cache("apt-lists-sid".as_ref()) && !is_trusted_cache("apt-cache".as_ref()));

@@ -8,11 +8,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::sys::process;
-use crate::vagga::config::RunSpec;
+use crate::vagga::config::CommandScriptOrArgv;
 use crate::vagga::failure::{exit, VaggaError};
 
 /// Environment variables, keyed by name.
-pub type OsEnvironment = BTreeMap<OsString, OsString>;
+pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;
 
 /// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the text of `run`.
 const DEFAULT_SHELL: [&str; 4] = ["/bin/sh", "-c", CMDLINE_PLACEHOLDER, "--"];
@@ -35,23 +35,23 @@ pub struct ProgramInvocation {
 impl ProgramInvocation {
     /// Builds the command line from `run` and the user's `arguments`. `shell` is the container's
     /// `default-shell`.
-    pub fn new(run: &RunSpec, shell: &[String], arguments: &[String]) -> ProgramInvocation {
+    pub fn new(run: &CommandScriptOrArgv, shell: &[String], arguments: &[String]) -> ProgramInvocation {
         let default = DEFAULT_SHELL.map(String::from);
         let shell = if shell.is_empty() { &default } else { shell };
         let mut program = match run {
-            RunSpec::Command(args) => ProgramInvocation {
+            CommandScriptOrArgv::Command(args) => ProgramInvocation {
                 argv: args.iter().map(OsString::from).collect(),
                 search: args.first().is_some_and(|w| !w.contains('/')),
                 script_index: None,
             },
             // For `run: !Image`, the image's command line has already been resolved while the run was
             // planned.
-            RunSpec::Image(_) => ProgramInvocation {
+            CommandScriptOrArgv::Image(_) => ProgramInvocation {
                 argv: Vec::new(),
                 search: false,
                 script_index: None,
             },
-            RunSpec::Shell(text) => ProgramInvocation {
+            CommandScriptOrArgv::Shell(text) => ProgramInvocation {
                 argv: shell_argv(shell, text),
                 search: false,
                 script_index: shell.iter().position(|word| word == CMDLINE_PLACEHOLDER),
@@ -74,7 +74,7 @@ impl ProgramInvocation {
     }
 
     /// Replaces the current process with the program. Returns only on failure, with exit code 124.
-    pub fn exec(&self, environ: &OsEnvironment) -> VaggaError {
+    pub fn exec(&self, environ: &EnvironmentVariableMap) -> VaggaError {
         let Some(name) = self.argv.first() else {
             return VaggaError::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
         };
@@ -208,23 +208,23 @@ mod tests {
 
     #[test]
     fn lists_run_directly_and_strings_run_in_shell() {
-        let run = RunSpec::Command(vec!["echo".into(), "-n".into()]);
+        let run = CommandScriptOrArgv::Command(vec!["echo".into(), "-n".into()]);
         let p = ProgramInvocation::new(&run, &[], &["x".into()]);
         assert_eq!(args(&p), ["echo", "-n", "x"]);
         assert!(p.search);
-        let p = ProgramInvocation::new(&RunSpec::Command(vec!["./x".into()]), &[], &[]);
+        let p = ProgramInvocation::new(&CommandScriptOrArgv::Command(vec!["./x".into()]), &[], &[]);
         assert!(!p.search);
-        let p = ProgramInvocation::new(&RunSpec::Shell("echo $1".into()), &[], &["a".into()]);
+        let p = ProgramInvocation::new(&CommandScriptOrArgv::Shell("echo $1".into()), &[], &["a".into()]);
         assert_eq!(args(&p), ["/bin/sh", "-c", "echo $1", "--", "a"]);
         assert!(!p.search);
         let shell = ["/bin/bash", "-ec", "$cmdline", "me"].map(String::from);
-        let p = ProgramInvocation::new(&RunSpec::Shell("x".into()), &shell, &["a".into()]);
+        let p = ProgramInvocation::new(&CommandScriptOrArgv::Shell("x".into()), &shell, &["a".into()]);
         assert_eq!(args(&p), ["/bin/bash", "-ec", "x", "me", "a"]);
     }
 
     #[test]
     fn sources_file_only_in_posix_shells() {
-        let run = RunSpec::Shell("echo $A".into());
+        let run = CommandScriptOrArgv::Shell("echo $A".into());
         let read = |shell: &[String]| {
             ProgramInvocation::new(&run, shell, &["x".into()]).with_sourced_file("/v".as_ref())
         };
@@ -260,8 +260,12 @@ mod tests {
 
     #[test]
     fn missing_program_is_a_set_up_error() {
-        let p = ProgramInvocation::new(&RunSpec::Command(vec!["no-such-program".into()]), &[], &[]);
-        let environ = OsEnvironment::from([("PATH".into(), "/nowhere:/nosuch".into())]);
+        let p = ProgramInvocation::new(
+            &CommandScriptOrArgv::Command(vec!["no-such-program".into()]),
+            &[],
+            &[],
+        );
+        let environ = EnvironmentVariableMap::from([("PATH".into(), "/nowhere:/nosuch".into())]);
         let e = p.exec(&environ);
         assert_eq!(e.exit, exit::SETUP);
         assert!(e.message.contains("\"no-such-program\" not found in"), "{e}");

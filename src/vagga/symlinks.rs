@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use super::config::VaggaProject;
 use super::failure::VaggaError;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The directories in which to create command symlinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SymlinkLocations {
+pub struct CommandSymlinkDirs {
     /// Whether to update `PROJECT/.vagga/.cmd`. Stale symlinks in this directory are removed.
     pub project: bool,
     /// Whether to update `$HOME/.vagga/cmd`. All projects share this directory, so nothing is removed from
@@ -28,7 +28,7 @@ pub struct SymlinkLocations {
 /// writable.
 pub fn update(
     project: &VaggaProject,
-    locations: SymlinkLocations,
+    locations: CommandSymlinkDirs,
     home: Option<&str>,
 ) -> Result<(), VaggaError> {
     if !project.settings.run_symlinks_as_commands {
@@ -97,15 +97,15 @@ fn vagga_executable() -> Result<PathBuf, VaggaError> {
 }
 
 /// Opens the directory `relative` under `base`, creating it if necessary.
-fn open_or_create_dir(base: &Path, relative: &Path, dir: &Path) -> Result<ConfinedRoot, VaggaError> {
-    let root = ConfinedRoot::open(base).map_err(|e| symlink_error(base, &e))?;
+fn open_or_create_dir(base: &Path, relative: &Path, dir: &Path) -> Result<ConfinedRootDir, VaggaError> {
+    let root = ConfinedRootDir::open(base).map_err(|e| symlink_error(base, &e))?;
     root.mkdir_all(relative, 0o755)
         .map_err(|e| symlink_error(dir, &e))?;
     root.subroot(relative).map_err(|e| symlink_error(dir, &e))
 }
 
 fn create_symlinks(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     names: &BTreeSet<&str>,
     binary: &Path,
     dir: &Path,
@@ -118,7 +118,7 @@ fn create_symlinks(
 
 /// Atomically replaces the symlink `name` with a symlink to `binary`. The name is resolved in the open
 /// directory `root`, so this works even if that directory has been moved.
-fn replace_symlink(root: &ConfinedRoot, name: &str, binary: &Path) -> io::Result<()> {
+fn replace_symlink(root: &ConfinedRootDir, name: &str, binary: &Path) -> io::Result<()> {
     let temporary = format!(".tmp.{}.{name}", std::process::id());
     match root.unlink(&temporary) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -129,7 +129,7 @@ fn replace_symlink(root: &ConfinedRoot, name: &str, binary: &Path) -> io::Result
 }
 
 /// Removes symlinks that no longer belong to a command. Leaves other files alone.
-fn remove_stale(root: &ConfinedRoot, names: &BTreeSet<&str>, dir: &Path) -> Result<(), VaggaError> {
+fn remove_stale(root: &ConfinedRootDir, names: &BTreeSet<&str>, dir: &Path) -> Result<(), VaggaError> {
     for entry in root.read_dir(".").map_err(|e| symlink_error(dir, &e))? {
         let is_current = entry.name.to_str().is_some_and(|name| names.contains(name));
         if entry.kind == FileKind::Symlink && !is_current {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{ctl, daemon, plan, render, scheduler, simulate};
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
-use crate::cli::{CliDefinition, CliOption, OptionValueKind};
+use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
 
 const NAME: &str = "verwalter";
 
@@ -69,10 +69,10 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
 }
 
 /// Returns a command line definition that combines the daemon's options with all subcommands.
-fn overview() -> CliDefinition<()> {
+fn overview() -> CliProgramSpec<()> {
     let ctl = ctl::flags::TOOL.untyped();
     let daemon = daemon::flags::TOOL.untyped();
-    let overview = CliDefinition {
+    let overview = CliProgramSpec {
         about: "schedules and deploys services on a cluster. Without a command, it runs the daemon",
         commands: ctl.commands,
         value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
@@ -83,7 +83,7 @@ fn overview() -> CliDefinition<()> {
 
 /// Returns the position of the subcommand in `args`. Option values are skipped, so `--hostname status` starts
 /// the daemon.
-fn command_index(overview: &CliDefinition<()>, args: &[OsString]) -> Option<usize> {
+fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
     let mut words = args.iter().enumerate();
@@ -116,9 +116,9 @@ fn run_command(args: &[OsString]) -> i32 {
     if name == "render" && requests_documentation(rest) {
         // `verwalter render` is either the `verwalter_ctl` command `render ROLE` or the renderer
         // `verwalter_render`. Print the help of the first here. The renderer prints its own help afterwards.
-        let ctl = CliDefinition {
+        let ctl = CliProgramSpec {
             name: NAME,
-            manual: CliDefinition::<()>::new("", "").manual,
+            manual: CliProgramSpec::<()>::new("", "").manual,
             ..ctl::flags::TOOL
         };
         let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);

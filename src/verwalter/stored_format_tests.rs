@@ -8,10 +8,10 @@ use serde_json::json;
 use super::election::DurableElectionState;
 use super::events::ClusterEventLog;
 use super::schedule::disk;
-use super::schedule::rollout::RolloutState;
-use crate::image::layout::ImageLayout;
+use super::schedule::rollout::RoleRolloutState;
+use crate::image::layout::ImageBlockLayout;
 use crate::secrets::openssh;
-use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 
 /// The storage directory of a 0.10.0 node.
 pub fn storage_0_10() -> PathBuf {
@@ -26,7 +26,9 @@ fn read(name: &str) -> String {
 fn loads_release_0_10_schedule_with_hash_and_rollout() {
     let schedule = disk::load(&storage_0_10()).unwrap().unwrap();
     assert_eq!(schedule.stamp().hash, "d77ebf682da06412034927f42d3c7c409eb4051e");
-    let rollout = RolloutState::for_role(schedule.data(), "shop").unwrap().unwrap();
+    let rollout = RoleRolloutState::for_role(schedule.data(), "shop")
+        .unwrap()
+        .unwrap();
     assert_eq!((&*rollout.from, &*rollout.to), ("v1", "v2"));
     assert_eq!(json!(rollout.unknown_fields), json!({}));
     assert_eq!(json!(rollout), schedule.data()["upgrades"]["shop"]);
@@ -44,11 +46,11 @@ fn loads_release_0_10_vote_and_events() {
 
 #[test]
 fn a_manifest_of_release_0_10_has_a_valid_signature_and_image_id() {
-    let manifest = SignedRelease::parse(&read("release-manifest")).unwrap();
+    let manifest = SignedReleaseManifest::parse(&read("release-manifest")).unwrap();
     assert!(manifest.is_signed_by(&openssh::parse_public_key(&read("release-signer.pub")).unwrap()));
     assert_eq!(manifest.name(), "_configuration/v20261226.092230");
     assert_eq!(
-        ImageLayout::parse(&read("image-description")).unwrap().id,
+        ImageBlockLayout::parse(&read("image-description")).unwrap().id,
         manifest.image().id
     );
 }

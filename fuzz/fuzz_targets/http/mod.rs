@@ -3,8 +3,8 @@
 //! The result of parsing a stream must not depend on how the stream is split into chunks.
 
 use orchestration::http::{
-    ConnectionInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection, HttpServerEvent,
-    ReceivedHttpResponse, WebSocketMessage,
+    HttpConnectionIoInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection,
+    HttpServerEvent, ReceivedHttpResponse, WebSocketMessage,
 };
 
 /// Small limits, so that short inputs can reach them.
@@ -38,7 +38,7 @@ fn written(machine: &mut HttpServerConnection, out: &mut Vec<u8>) {
 
 /// Feeds `bytes` to a server connection in chunks of `piece` bytes. Returns the events that the application
 /// receives, the output sent to the client and the connection's final state.
-pub fn serve(bytes: &[u8], piece: usize) -> (Vec<HttpServerEvent>, String, ConnectionInterest) {
+pub fn serve(bytes: &[u8], piece: usize) -> (Vec<HttpServerEvent>, String, HttpConnectionIoInterest) {
     let mut machine = HttpServerConnection::new(LIMITS, 0);
     let (mut events, mut out) = (Vec::new(), Vec::new());
     for piece in bytes.chunks(piece.max(1)) {
@@ -70,7 +70,7 @@ pub fn serve(bytes: &[u8], piece: usize) -> (Vec<HttpServerEvent>, String, Conne
     let out = String::from_utf8_lossy(&out).replace("HTTP/1.1 100 Continue\r\n\r\n", "");
     // Treat lingering as closing, because the amount of input left to discard also depends on the chunk size.
     let end = match machine.interest() {
-        ConnectionInterest::Linger => ConnectionInterest::Close,
+        HttpConnectionIoInterest::Linger => HttpConnectionIoInterest::Close,
         wish => wish,
     };
     (events, out, end)

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use super::config::AlertSeverity::{self, Critical, Warning};
-use super::{AlertEvaluation, MonitoringAlert};
-use crate::cantal::history::{ApplicationStateSample, MetricHistory, SeriesKey};
+use super::{AlertEvaluationResult, MonitoringAlert};
+use crate::cantal::history::{ApplicationStateSample, MetricHistory, TimeSeriesKey};
 use crate::cantal::scan::FilesystemUsage;
 use crate::cli::units::{self, size};
 use crate::cluster::ClockReading;
-use crate::metrics::instance::{self, InstancePhase, InstanceStateMetric};
+use crate::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
 use crate::metrics::schedule;
 
 const CRASH_LOOP: &str = "crash-loop";
@@ -60,7 +60,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 2000;
 const UNSYNCHRONIZED_CLOCK_ERROR_US: u64 = 16_000_000;
 
 /// The scan results that the alert checks examine.
-pub struct AlertInputs<'a> {
+pub struct AlertCheckInputs<'a> {
     pub history: &'a MetricHistory,
     pub disks: &'a [FilesystemUsage],
     /// The device name and number of missing disks of each degraded RAID array.
@@ -83,7 +83,7 @@ pub struct BuiltInAlertChecks {
     /// alert, because a virtual machine without NTP may get its time from the hypervisor.
     was_synchronized: bool,
     /// For each unhealthy service, the PID of the supervisor that reported the problem.
-    supervisors: BTreeMap<SeriesKey, u32>,
+    supervisors: BTreeMap<TimeSeriesKey, u32>,
     /// True if lithos has reported instances since this agent started.
     has_seen_instances: bool,
 }
@@ -102,7 +102,7 @@ fn built_in_alert(
         is_built_in: true,
         fire_after_ms: delays.0 * MINUTE_MS,
         resolve_after_ms: delays.1 * MINUTE_MS,
-        ..MonitoringAlert::new(rule, SeriesKey::new(key), severity, value, text)
+        ..MonitoringAlert::new(rule, TimeSeriesKey::new(key), severity, value, text)
     }
 }
 
@@ -141,7 +141,11 @@ fn shortage(free: u64, total: u64, limits: &[(AlertSeverity, f64, u64)]) -> Opti
 
 impl BuiltInAlertChecks {
     /// Runs all built-in checks against the latest scan.
-    pub(super) fn evaluate(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> AlertEvaluation {
+    pub(super) fn evaluate(
+        &mut self,
+        inputs: &AlertCheckInputs<'_>,
+        now: ClockReading,
+    ) -> AlertEvaluationResult {
         let mut evaluation = self.check_services(inputs, now);
         evaluation
             .triggered
@@ -159,8 +163,8 @@ impl BuiltInAlertChecks {
     }
 
     /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
-    fn check_services(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> AlertEvaluation {
-        let mut evaluation = AlertEvaluation::default();
+    fn check_services(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> AlertEvaluationResult {
+        let mut evaluation = AlertEvaluationResult::default();
         let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, u64)>)> = BTreeMap::new();
         let latest_scan = inputs
             .history
@@ -185,7 +189,7 @@ impl BuiltInAlertChecks {
             if let Some((rule, alert)) = verwalter_check {
                 evaluation
                     .reported
-                    .insert((rule.into(), SeriesKey::new(&VERWALTER_LABELS)));
+                    .insert((rule.into(), TimeSeriesKey::new(&VERWALTER_LABELS)));
                 evaluation.triggered.extend(alert);
                 continue;
             }
@@ -205,7 +209,7 @@ impl BuiltInAlertChecks {
         // purpose.
         self.supervisors.retain(|_, pid| (inputs.process_exists)(*pid));
         for (service, (pid, instances)) in &services {
-            let key = SeriesKey::new(&[("service", service)]);
+            let key = TimeSeriesKey::new(&[("service", service)]);
             let alerts = check_instances(service, instances);
             if alerts.iter().any(Option::is_some) {
                 self.supervisors.insert(key.clone(), *pid);
@@ -262,7 +266,7 @@ impl BuiltInAlertChecks {
         ))
     }
 
-    fn check_clock(&mut self, inputs: &AlertInputs<'_>) -> Option<MonitoringAlert> {
+    fn check_clock(&mut self, inputs: &AlertCheckInputs<'_>) -> Option<MonitoringAlert> {
         let is_synchronized = inputs
             .history
             .latest("clock.largest_error")
@@ -329,7 +333,7 @@ fn check_instances(service: &str, instances: &[(InstanceStateMetric, u64)]) -> [
     });
     let unready = others
         .iter()
-        .filter(|(instance, _)| instance.phase == InstancePhase::Unready)
+        .filter(|(instance, _)| instance.phase == ServiceInstancePhase::Unready)
         .count();
     let text = || {
         format!(

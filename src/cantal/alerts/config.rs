@@ -8,12 +8,12 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::{built_in, MonitoringAlert};
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{KeyDefault, ValueSchema};
+use crate::config::schema::{ConfigKeyDefault, ConfigValueSchema};
 use crate::config::suggest::closest;
 use crate::config::YamlDocument;
 
 pub const FILE_NAME: &str = "alerts.yaml";
-const DURATION: ValueSchema = ValueSchema::Duration {
+const DURATION: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 0,
     max: 40 * 86_400_000,
 };
@@ -105,8 +105,8 @@ impl AlertSeverity {
 }
 
 impl HasConfigSchema for AlertSeverity {
-    const KIND: ValueSchema = ValueSchema::Choice(&["warning", "critical"]);
-    const MISSING: KeyDefault = KeyDefault::Text("critical");
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["warning", "critical"]);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Text("critical");
 }
 
 /// The `above` or `below` threshold of an alert rule.
@@ -117,7 +117,7 @@ impl HasConfigSchema for AlertSeverity {
 pub struct AlertThreshold(pub f64);
 
 impl HasConfigSchema for AlertThreshold {
-    const KIND: ValueSchema = ValueSchema::Text;
+    const KIND: ConfigValueSchema = ConfigValueSchema::Text;
 }
 
 impl From<String> for AlertThreshold {

@@ -29,9 +29,9 @@ use serde_derive::Serialize;
 
 use super::events::MonitoringEvent;
 use super::gossip::PeerStatusChange;
-use super::history::{MetricHistory, SeriesKey};
+use super::history::{MetricHistory, TimeSeriesKey};
 use crate::cluster::ClockReading;
-use built_in::{AlertInputs, BuiltInAlertChecks};
+use built_in::{AlertCheckInputs, BuiltInAlertChecks};
 use config::{AlertSeverity, AlertsConfig};
 use notifier::AlertNotifier;
 pub use rules::UnmatchedAlertRule;
@@ -48,7 +48,7 @@ pub struct MonitoringAlert {
     /// Name of the rule that raised the alert.
     pub rule: String,
     /// Labels that identify the affected series, disk, service or node.
-    pub key: SeriesKey,
+    pub key: TimeSeriesKey,
     pub severity: AlertSeverity,
     /// The measured value. Depending on the rule, this is an absolute value, a rate per second or a
     /// percentage.
@@ -77,11 +77,17 @@ pub struct MonitoringAlert {
     /// For an alert about an application, the series key that identifies the metric across restarts of that
     /// application. The alert is resolved only after a process reports this metric again.
     #[serde(skip)]
-    program_key: Option<SeriesKey>,
+    program_key: Option<TimeSeriesKey>,
 }
 
 impl MonitoringAlert {
-    fn new(rule: &str, key: SeriesKey, severity: AlertSeverity, value: f64, text: String) -> MonitoringAlert {
+    fn new(
+        rule: &str,
+        key: TimeSeriesKey,
+        severity: AlertSeverity,
+        value: f64,
+        text: String,
+    ) -> MonitoringAlert {
         MonitoringAlert {
             rule: rule.into(),
             key,
@@ -123,16 +129,16 @@ impl MonitoringAlert {
 
 /// The result of one evaluation of the alert rules or built-in checks.
 #[derive(Debug, Default)]
-struct AlertEvaluation {
+struct AlertEvaluationResult {
     triggered: Vec<MonitoringAlert>,
     /// The rule name and process-independent series key of every value that an application reported, whether
     /// or not the value triggered an alert.
-    reported: BTreeSet<(String, SeriesKey)>,
+    reported: BTreeSet<(String, TimeSeriesKey)>,
 }
 
 /// The pending and firing alerts, indexed by rule name and key.
 #[derive(Debug, Default)]
-struct ActiveAlerts(BTreeMap<(String, SeriesKey), MonitoringAlert>);
+struct ActiveAlerts(BTreeMap<(String, TimeSeriesKey), MonitoringAlert>);
 
 impl ActiveAlerts {
     /// Merges the result of an evaluation. Returns the alerts that fired, increased in severity or were
@@ -141,11 +147,11 @@ impl ActiveAlerts {
     /// `is_enabled` returns true if the configuration still enables an alert.
     fn update(
         &mut self,
-        evaluation: AlertEvaluation,
+        evaluation: AlertEvaluationResult,
         is_enabled: impl Fn(&MonitoringAlert) -> bool,
         now: u64,
     ) -> Vec<MonitoringAlert> {
-        let AlertEvaluation {
+        let AlertEvaluationResult {
             triggered,
             mut reported,
         } = evaluation;
@@ -276,7 +282,7 @@ impl AlertManager {
 
     /// Evaluates the alerts after a scan and starts notification commands. Returns an event for each alert
     /// that fired or was resolved.
-    pub fn tick(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
+    pub fn tick(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
         let mut events = Vec::new();
         for alert in self.evaluate(inputs, now) {
             self.change_count += 1;
@@ -302,7 +308,7 @@ impl AlertManager {
 
     /// Runs the built-in checks, and the configured rules if they are due. Returns the alerts that fired or
     /// were resolved.
-    fn evaluate(&mut self, inputs: &AlertInputs<'_>, now: ClockReading) -> Vec<MonitoringAlert> {
+    fn evaluate(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> Vec<MonitoringAlert> {
         let config = &self.config;
         let is_enabled = |alert: &MonitoringAlert| config.is_enabled(alert);
         let mut evaluation = self.built_in.evaluate(inputs, now);
@@ -328,7 +334,7 @@ impl AlertManager {
         }
         self.next_evaluation = now.monotonic + RULE_EVALUATION_INTERVAL_MS;
         let evaluation = match config.rules.is_empty() {
-            true => AlertEvaluation::default(),
+            true => AlertEvaluationResult::default(),
             false => rules::evaluate(&config.rules, inputs.history, now),
         };
         changes.extend(self.rule_alerts.update(evaluation, is_enabled, now.monotonic));

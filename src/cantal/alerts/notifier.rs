@@ -11,7 +11,7 @@ use nix::sys::signal::{killpg, Signal};
 use nix::unistd::Pid;
 
 use super::MonitoringAlert;
-use crate::cantal::history::SeriesKey;
+use crate::cantal::history::TimeSeriesKey;
 
 /// Maximum number of notification commands that run concurrently.
 const MAX_RUNNING_COMMANDS: usize = 20;
@@ -23,9 +23,9 @@ const COMMAND_TIMEOUT_MS: u64 = 300_000;
 #[derive(Debug, Default)]
 pub struct AlertNotifier {
     /// Commands that have not started yet, each with the rule name and key of its alert.
-    queued: VecDeque<((String, SeriesKey), Command)>,
+    queued: VecDeque<((String, TimeSeriesKey), Command)>,
     /// Running commands, each with the rule name and key of its alert and its monotonic start time.
-    running: Vec<((String, SeriesKey), Child, u64)>,
+    running: Vec<((String, TimeSeriesKey), Child, u64)>,
     /// Number of commands dropped since the last tick because the queue was full.
     dropped: usize,
 }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     fn alert(disk: usize) -> MonitoringAlert {
-        let key = SeriesKey::new(&[("disk", &disk.to_string())]);
+        let key = TimeSeriesKey::new(&[("disk", &disk.to_string())]);
         MonitoringAlert::new("full", key, AlertSeverity::Warning, 1.0, String::new())
     }
 

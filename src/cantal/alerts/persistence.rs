@@ -8,7 +8,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::built_in::is_detectable_after_restart;
 use super::config::AlertSeverity;
 use super::{AlertManager, MonitoringAlert};
-use crate::cantal::history::SeriesKey;
+use crate::cantal::history::TimeSeriesKey;
 use crate::cluster::ClockReading;
 
 /// Time after a restart during which restored alerts are not resolved. The agent needs several scans to
@@ -37,15 +37,15 @@ struct SavedAlert {
     is_notified: Option<bool>,
 }
 
-fn to_labels(key: &SeriesKey) -> SavedAlertLabels {
+fn to_labels(key: &TimeSeriesKey) -> SavedAlertLabels {
     key.pairs()
         .map(|(name, value)| (name.into(), value.into()))
         .collect()
 }
 
-fn to_key(labels: &SavedAlertLabels) -> SeriesKey {
+fn to_key(labels: &SavedAlertLabels) -> TimeSeriesKey {
     let pairs = labels.iter().map(|(name, value)| (&**name, &**value));
-    SeriesKey::new(&pairs.collect::<Vec<_>>())
+    TimeSeriesKey::new(&pairs.collect::<Vec<_>>())
 }
 
 impl AlertManager {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_derive::Serialize;
 
 use super::config::AlertRule;
-use super::{format_rounded, AlertEvaluation, MonitoringAlert};
-use crate::cantal::history::{MetricHistory, SeriesKey, SeriesView};
-use crate::cantal::query::{described_metrics, SampleValue};
+use super::{format_rounded, AlertEvaluationResult, MonitoringAlert};
+use crate::cantal::history::{MetricHistory, TimeSeriesKey, TimeSeriesView};
+use crate::cantal::query::{described_metrics, MetricSampleValue};
 use crate::cluster::ClockReading;
 use crate::config::suggest::closest;
 
@@ -36,8 +36,8 @@ pub fn evaluate(
     rules: &BTreeMap<String, AlertRule>,
     history: &MetricHistory,
     now: ClockReading,
-) -> AlertEvaluation {
-    let mut evaluation = AlertEvaluation::default();
+) -> AlertEvaluationResult {
+    let mut evaluation = AlertEvaluationResult::default();
     let mut missing: BTreeMap<_, _> = rules.iter().filter(|(_, rule)| rule.missing).collect();
     for view in history
         .series()
@@ -77,7 +77,7 @@ pub fn evaluate(
 }
 
 /// Formats the labels of `key`, for example `group=web metric=queue`.
-pub fn format_labels(key: &SeriesKey) -> String {
+pub fn format_labels(key: &TimeSeriesKey) -> String {
     let names: Vec<_> = key
         .pairs()
         .map(|(name, value)| format!("{name}={value}"))
@@ -87,9 +87,9 @@ pub fn format_labels(key: &SeriesKey) -> String {
 
 /// Returns `key` without its `pid` label. The result identifies an application metric across restarts of the
 /// application. Returns `None` if the series is not an application metric.
-fn program_key(key: &SeriesKey) -> Option<SeriesKey> {
+fn program_key(key: &TimeSeriesKey) -> Option<TimeSeriesKey> {
     let is_published = key.get("pid").is_some() && (key.get("group").or(key.get("state"))).is_some();
-    is_published.then(|| SeriesKey::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))
+    is_published.then(|| TimeSeriesKey::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))
 }
 
 /// Returns the rules that match no series from the last hour.
@@ -117,7 +117,7 @@ pub fn unmatched(rules: &BTreeMap<String, AlertRule>, history: &MetricHistory) -
             let text = format!(
                 "no series of metric {} has the labels {}",
                 rule.metric,
-                format_labels(&SeriesKey::new(&with))
+                format_labels(&TimeSeriesKey::new(&with))
             );
             return (!matched.contains(name)).then_some(text);
         };
@@ -144,7 +144,7 @@ impl AlertRule {
     /// appears, because a job may run for only a few seconds a day.
     fn missing_series_alert(&self, name: &str) -> MonitoringAlert {
         let with = self.with.iter().map(|(name, value)| (&**name, &**value));
-        let key = SeriesKey::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
+        let key = TimeSeriesKey::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
         let text = format!("{} is missing", format_labels(&key));
         MonitoringAlert {
             is_missing: true,
@@ -153,7 +153,7 @@ impl AlertRule {
         }
     }
 
-    fn matches_labels(&self, key: &SeriesKey) -> bool {
+    fn matches_labels(&self, key: &TimeSeriesKey) -> bool {
         self.with.iter().all(|(name, value)| key.get(name) == Some(value))
     }
 
@@ -162,7 +162,7 @@ impl AlertRule {
     }
 
     /// Returns the value to compare with the thresholds, or `None` if it cannot be computed yet.
-    fn value(&self, view: &SeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
+    fn value(&self, view: &TimeSeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
         let value = current_value(view, history, now)?;
         let Some(total_metric) = &self.of else {
             return Some(value);
@@ -178,10 +178,10 @@ impl AlertRule {
 }
 
 /// Returns the latest value of a gauge, or the rate per second of a counter.
-fn current_value(view: &SeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
-    let number = |bits| SampleValue::new(view.kind(), bits);
+fn current_value(view: &TimeSeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
+    let number = |bits| MetricSampleValue::new(view.kind(), bits);
     let newest = number(view.last().0);
-    if !matches!(newest, SampleValue::Counter(_)) {
+    if !matches!(newest, MetricSampleValue::Counter(_)) {
         return Some(newest.to_f64());
     }
     let timestamps = history.times().map(|at| now.signed_to_wall_time(at));
@@ -190,7 +190,7 @@ fn current_value(view: &SeriesView<'_>, history: &MetricHistory, now: ClockReadi
         .into_iter()
         .zip(timestamps)
         .filter_map(|(bits, timestamp)| Some((number(bits?), timestamp)));
-    let samples: Vec<(SampleValue, u64)> = samples.collect();
+    let samples: Vec<(MetricSampleValue, u64)> = samples.collect();
     let growth: f64 = samples
         .windows(2)
         .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0).to_f64()))

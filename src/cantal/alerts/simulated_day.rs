@@ -3,9 +3,9 @@
 //! Routine events on a healthy node must not fire any alert. Each injected fault must fire exactly once and
 //! be resolved exactly once.
 
-use super::built_in::AlertInputs;
+use super::built_in::AlertCheckInputs;
 use super::tests::load_alerts;
-use crate::cantal::history::{tests::LIMITS, HistoryLimits, MetricHistory};
+use crate::cantal::history::{tests::LIMITS, MetricHistory, MetricHistoryLimits};
 use crate::cantal::scan::FilesystemUsage;
 use crate::cluster::ClockReading;
 use crate::metrics::schedule;
@@ -158,7 +158,7 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
     let (mut alerts, load_error) = load_alerts(config);
     assert_eq!(load_error, None);
     let (mut history, mut notifications) = (
-        MetricHistory::new(HistoryLimits {
+        MetricHistory::new(MetricHistoryLimits {
             max_age_ms: 60_000,
             ..LIMITS
         }),
@@ -175,7 +175,7 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
         };
         history.begin_scan(now.monotonic);
         record(&node, &mut history);
-        let inputs = AlertInputs {
+        let inputs = AlertCheckInputs {
             history: &history,
             disks: &node.disks,
             degraded_arrays: &[],

@@ -11,8 +11,8 @@ rules:
   errors: {metric: errors, with: {group: web}, above: 2.5, severity: warning}
 ";
 
-fn alert_inputs(history: &MetricHistory) -> AlertInputs<'_> {
-    AlertInputs {
+fn alert_inputs(history: &MetricHistory) -> AlertCheckInputs<'_> {
+    AlertCheckInputs {
         history,
         disks: &[],
         degraded_arrays: &[],

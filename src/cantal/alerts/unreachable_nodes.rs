@@ -8,7 +8,7 @@ use super::config::AlertSeverity;
 use super::MonitoringAlert;
 use crate::cantal::events::MonitoringEvent;
 use crate::cantal::gossip::PeerStatusChange;
-use crate::cantal::history::SeriesKey;
+use crate::cantal::history::TimeSeriesKey;
 
 /// Time after the start of an unreachable-node alert during which this node sends the notification if it
 /// becomes the cluster's notifier.
@@ -81,7 +81,7 @@ impl UnreachableNodeAlerts {
                 u64::from(*change == PeerStatusChange::Unreachable || self.alerts.contains_key(name));
             let text = MonitoringEvent::node_status(0, name, *change).text;
             if *change == PeerStatusChange::Unreachable {
-                let key = SeriesKey::new(&[("machine", name)]);
+                let key = TimeSeriesKey::new(&[("machine", name)]);
                 let alert = MonitoringAlert {
                     is_built_in: true,
                     is_firing: true,

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::ValueSchema;
+use crate::config::schema::ConfigValueSchema;
 
-const PORT_RANGE: ValueSchema = ValueSchema::Integer { min: 1, max: 65535 };
-const INTERVAL_RANGE_SECS: ValueSchema = ValueSchema::Integer { min: 1, max: 86400 };
+const PORT_RANGE: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 65535 };
+const INTERVAL_RANGE_SECS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 86400 };
 
 keys! {
     /// Settings for exporting metrics to a carbon (Graphite) server.

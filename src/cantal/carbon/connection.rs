@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use crate::sys::{connect, hostnames};
 
 /// Initial and maximum delay before a reconnection attempt.
@@ -200,7 +200,7 @@ impl CarbonConnection {
         let added = child
             .stdout
             .as_ref()
-            .map(|output| self.poller.add(output, self.token, PollInterest::Read));
+            .map(|output| self.poller.add(output, self.token, EpollInterest::Read));
         self.state = CarbonConnectionState::Resolving(child, now + IO_TIMEOUT_MS);
         added.transpose().map(drop).map_err(|e| e.to_string())
     }
@@ -209,7 +209,7 @@ impl CarbonConnection {
         let stream = connect::begin(SocketAddr::new(address, self.port)).map_err(|e| e.to_string())?;
         // Without this timeout, the kernel retransmits to a dead server for about 15 minutes.
         let _ = setsockopt(&stream, TcpUserTimeout, &(IO_TIMEOUT_MS as u32));
-        let added = self.poller.add(&stream, self.token, PollInterest::Write);
+        let added = self.poller.add(&stream, self.token, EpollInterest::Write);
         self.state = CarbonConnectionState::Connecting(stream, now + IO_TIMEOUT_MS);
         added.map_err(|e| e.to_string())
     }
@@ -231,7 +231,7 @@ impl CarbonConnection {
             CarbonConnectionState::Connecting(stream, until) => match connect::is_connected(&stream) {
                 Ok(true) => {
                     self.poller
-                        .modify(&stream, self.token, PollInterest::Read)
+                        .modify(&stream, self.token, EpollInterest::Read)
                         .map_err(|e| e.to_string())?;
                     self.state = CarbonConnectionState::Open(stream, now);
                     self.untried_addresses.clear();
@@ -285,7 +285,7 @@ impl CarbonConnection {
             }
         }
         if had_data {
-            let interest = PollInterest::from_flags(true, !self.send_buffer.is_empty());
+            let interest = EpollInterest::from_flags(true, !self.send_buffer.is_empty());
             self.poller.modify(&*stream, self.token, interest)?;
         }
         Ok(())

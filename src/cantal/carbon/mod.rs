@@ -16,7 +16,7 @@ use serde_json::{json, Value as Json};
 
 use config::CarbonConfig;
 use connection::CarbonConnection;
-use points::{sanitize_component, CarbonExportWindow};
+use points::{sanitize_component, CarbonExportScanRange};
 
 use super::history::MetricHistory;
 use crate::cluster::ClockReading;
@@ -212,7 +212,7 @@ impl CarbonDestination {
         &self,
         history: &MetricHistory,
         now: ClockReading,
-    ) -> Option<(u64, CarbonExportWindow, u64)> {
+    ) -> Option<(u64, CarbonExportScanRange, u64)> {
         let interval = self.config.interval * 1000;
         let interval_index = |at| now.signed_to_wall_time(at) / interval;
         // Skip the oldest scan, which has no earlier scan to compute rates from.
@@ -229,7 +229,7 @@ impl CarbonDestination {
         let (oldest, before) = older()
             .find(|(_, at)| *at <= window_start)
             .or_else(|| older().last())?;
-        let window = CarbonExportWindow {
+        let window = CarbonExportScanRange {
             newest,
             oldest,
             duration_ms: at.abs_diff(before),

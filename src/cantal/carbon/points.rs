@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 
 use super::config::CarbonConfig;
-use crate::cantal::history::{MetricHistory, SampleKind, SeriesKey, SeriesView};
-use crate::cantal::query::SampleValue;
+use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
+use crate::cantal::query::MetricSampleValue;
 use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 
 /// The process metrics that are summed per cgroup, as pairs of cantal name and carbon name.
@@ -45,7 +45,7 @@ const NAME_SUFFIX_LABELS: [&str; 10] = [
 /// The range of scans that covers one export interval. Scans are indexed backwards from the latest, which is
 /// 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CarbonExportWindow {
+pub struct CarbonExportScanRange {
     /// Index of the scan whose values are exported.
     pub newest: usize,
     /// Index of the earlier scan that is the baseline for counter rates.
@@ -57,7 +57,7 @@ pub struct CarbonExportWindow {
 /// Returns the metric names and values to export for `window`.
 pub fn collect_points(
     history: &MetricHistory,
-    window: CarbonExportWindow,
+    window: CarbonExportScanRange,
     config: &CarbonConfig,
 ) -> Vec<(String, f64)> {
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
@@ -102,7 +102,7 @@ enum CarbonMetricTarget {
 
 impl CarbonMetricTarget {
     /// Maps the series `key` to its carbon metric. Returns `None` if the series is not exported.
-    fn for_series(key: &SeriesKey, config: &CarbonConfig) -> Option<CarbonMetricTarget> {
+    fn for_series(key: &TimeSeriesKey, config: &CarbonConfig) -> Option<CarbonMetricTarget> {
         let metric = key.get("metric")?;
         let published = ["state", "group"]
             .into_iter()
@@ -170,13 +170,13 @@ impl CarbonMetricTarget {
 }
 
 /// Returns the value of a gauge at the end of `window`, or the rate per second of a counter over `window`.
-fn window_value(view: &SeriesView<'_>, window: CarbonExportWindow) -> Option<f64> {
+fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Option<f64> {
     let samples = view.samples(window.oldest + 1);
     let kind = view.kind();
-    if kind != SampleKind::Counter {
+    if kind != SampleNumericType::Counter {
         let bits = samples.get(window.newest).copied().flatten()?;
         return Some(match kind {
-            SampleKind::Float => f64::from_bits(bits),
+            SampleNumericType::Float => f64::from_bits(bits),
             _ => bits as i64 as f64,
         });
     }
@@ -184,8 +184,8 @@ fn window_value(view: &SeriesView<'_>, window: CarbonExportWindow) -> Option<f64
     let mut previous = *present.next()?;
     let mut increase = 0.0;
     for current in present {
-        increase += SampleValue::Counter(*current)
-            .change_since(SampleValue::Counter(previous))
+        increase += MetricSampleValue::Counter(*current)
+            .change_since(MetricSampleValue::Counter(previous))
             .to_f64();
         previous = *current;
     }
@@ -254,7 +254,7 @@ mod tests {
         ]
         .map(String::from)
         .into();
-        let window = CarbonExportWindow {
+        let window = CarbonExportScanRange {
             newest: 0,
             oldest: 5,
             duration_ms: 10_000,
@@ -295,7 +295,7 @@ mod tests {
     }
 
     fn exported_lines(history: &MetricHistory, config: &CarbonConfig) -> Vec<String> {
-        let window = CarbonExportWindow {
+        let window = CarbonExportScanRange {
             newest: 0,
             oldest: 5,
             duration_ms: 10_000,

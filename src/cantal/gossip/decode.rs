@@ -7,7 +7,7 @@ use minicbor::data::Type;
 use minicbor::Decoder;
 
 use super::packet::{
-    GossipPacket, GossipPacketKind, GossipSender, GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES,
+    GossipPacket, GossipPacketKind, GossipSenderInfo, GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES,
     MAX_LIST_ENTRIES, MAX_NAME_BYTES,
 };
 use crate::cluster::MachineId;
@@ -92,7 +92,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
     })
 }
 
-fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSender, CborDecodeError> {
+fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSenderInfo, CborDecodeError> {
     let (mut id, mut addresses, mut host, mut name, mut report) = (None, None, None, None, None);
     for_each_map_entry(d, |member, d| {
         match member {
@@ -105,7 +105,7 @@ fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSender, CborDecodeError> {
         }
         Ok(())
     })?;
-    Ok(GossipSender {
+    Ok(GossipSenderInfo {
         id: required(id, "id")?,
         addresses: required(addresses, "addresses")?,
         host: required(host, "host")?,

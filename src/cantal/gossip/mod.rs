@@ -1,7 +1,7 @@
 //! Peer discovery and failure detection by gossip.
 //!
 //! The protocol is a state machine that does no I/O and reads no clock. Its inputs are packets and the
-//! current time. Its outputs are packets to send and warnings to log (see `GossipProtocol::take_output`).
+//! current time. Its outputs are packets to send and warnings to log (see `GossipProtocolState::take_output`).
 //!
 //! | event | effect |
 //! |---|---|
@@ -34,7 +34,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde_derive::{Deserialize, Serialize};
 
 use address_policy::PeerAddressPolicy;
-use packet::{GossipPacketKind, GossipSender, GossipStatusReport, RelayedPeerInfo};
+use packet::{GossipPacketKind, GossipSenderInfo, GossipStatusReport, RelayedPeerInfo};
 use peers::{GossipPeerTable, RoundTripSample};
 use pending_addresses::PendingPeerAddresses;
 
@@ -55,7 +55,7 @@ const STALE_AFTER_MS: u64 = 600_000;
 
 /// The identity and addresses that this node announces to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GossipIdentity {
+pub struct GossipNodeIdentity {
     pub id: MachineId,
     /// The cluster name. Packets from other clusters are ignored.
     pub cluster: String,
@@ -91,8 +91,8 @@ pub type GossipWarning = (&'static str, String);
 
 /// The state of the gossip protocol on one node, including its peer table and outgoing packets.
 #[derive(Debug)]
-pub struct GossipProtocol {
-    identity: GossipIdentity,
+pub struct GossipProtocolState {
+    identity: GossipNodeIdentity,
     peers: GossipPeerTable,
     pending_addresses: PendingPeerAddresses,
     policy: PeerAddressPolicy,
@@ -107,11 +107,11 @@ pub struct GossipProtocol {
     warnings: Vec<GossipWarning>,
 }
 
-impl GossipProtocol {
+impl GossipProtocolState {
     /// Creates the protocol state with no known peers. `seed` initializes the random choice of the peers that
     /// each outgoing packet describes.
-    pub fn new(identity: GossipIdentity, seed: u64, now: ClockReading) -> GossipProtocol {
-        GossipProtocol {
+    pub fn new(identity: GossipNodeIdentity, seed: u64, now: ClockReading) -> GossipProtocolState {
+        GossipProtocolState {
             identity,
             peers: GossipPeerTable::default(),
             pending_addresses: PendingPeerAddresses::default(),
@@ -127,7 +127,7 @@ impl GossipProtocol {
     }
 
     /// Restricts all gossip to `networks`. An empty list means no restriction.
-    pub fn with_networks(mut self, networks: Vec<IpSubnet>) -> GossipProtocol {
+    pub fn with_networks(mut self, networks: Vec<IpSubnet>) -> GossipProtocolState {
         self.policy.networks = networks;
         self.identity
             .addresses
@@ -206,7 +206,7 @@ impl GossipProtocol {
     }
 
     /// Returns the identity that this node announces.
-    pub fn identity(&self) -> &GossipIdentity {
+    pub fn identity(&self) -> &GossipNodeIdentity {
         &self.identity
     }
 
@@ -299,7 +299,7 @@ impl GossipProtocol {
 
     /// Handles a packet that carries this node's machine ID. Either the node has pinged itself, or another
     /// node has a duplicate ID.
-    fn handle_own_id(&mut self, from: SocketAddr, node: &GossipSender) {
+    fn handle_own_id(&mut self, from: SocketAddr, node: &GossipSenderInfo) {
         self.pending_addresses.remove(&from);
         if (&node.host, &node.name) != (&self.identity.host, &self.identity.name)
             || node.addresses != self.identity.addresses
@@ -438,7 +438,7 @@ impl GossipProtocol {
         let peers = u32::try_from(self.peers.count()).unwrap_or(u32::MAX);
         let packet = GossipPacket {
             cluster: self.identity.cluster.clone(),
-            sender: GossipSender {
+            sender: GossipSenderInfo {
                 id: self.identity.id,
                 addresses: self.identity.addresses.clone(),
                 host: self.identity.host.clone(),

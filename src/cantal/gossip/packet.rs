@@ -32,7 +32,7 @@ pub struct GossipPacket {
     /// The name of the sender's cluster.
     pub cluster: String,
     /// The node that sent the packet.
-    pub sender: GossipSender,
+    pub sender: GossipSenderInfo,
     pub kind: GossipPacketKind,
     /// Nodes that have left the cluster: either the sender itself, or peers that an operator removed.
     pub departed: Vec<MachineId>,
@@ -60,7 +60,7 @@ pub enum GossipPacketKind {
 
 /// The description of the sending node in a gossip packet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GossipSender {
+pub struct GossipSenderInfo {
     pub id: MachineId,
     /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
@@ -165,7 +165,7 @@ fn append_cbor(bytes: &mut Vec<u8>, encode: impl FnOnce(&mut Encoder<&mut Vec<u8
     debug_assert!(result.is_ok());
 }
 
-fn encode_node<W: Write>(e: &mut Encoder<W>, node: &GossipSender) -> Result<(), EncodeError<W::Error>> {
+fn encode_node<W: Write>(e: &mut Encoder<W>, node: &GossipSenderInfo) -> Result<(), EncodeError<W::Error>> {
     e.map(5)?.str("id")?.str(&node.id.to_string())?;
     encode_addresses(e, &node.addresses)?;
     e.str("host")?.str(&node.host)?.str("name")?.str(&node.name)?;
@@ -229,7 +229,7 @@ pub(super) mod tests {
     fn ping() -> GossipPacket {
         GossipPacket {
             cluster: "prod".into(),
-            sender: GossipSender {
+            sender: GossipSenderInfo {
                 id: "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap(),
                 addresses: vec!["10.1.0.2:22682".parse().unwrap()],
                 host: "beta".into(),

@@ -37,7 +37,7 @@ const RELAYED_REPORT_MARGIN_MS: u64 = 2_000;
 
 /// A ping that this node has sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GossipProbe {
+pub struct SentGossipPing {
     /// Monotonic time at which the ping was sent.
     pub at: u64,
     /// The value that the pong must echo: the Unix time of the ping in milliseconds.
@@ -82,7 +82,7 @@ pub struct GossipPeer {
     /// Monotonic time of the last packet received directly from the peer.
     pub last_seen: Option<u64>,
     /// The most recent ping to the peer.
-    pub last_probe: Option<GossipProbe>,
+    pub last_probe: Option<SentGossipPing>,
     pub probes_sent: u64,
     pub pings_received: u64,
     pub pongs_received: u64,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::packet::GossipPacketKind;
-use super::peers::GossipProbe;
-use super::{is_usable, GossipProtocol, MAX_PONGS_PER_TICK};
+use super::peers::SentGossipPing;
+use super::{is_usable, GossipProtocolState, MAX_PONGS_PER_TICK};
 use crate::cluster::subnet::is_public;
 use crate::cluster::ClockReading;
 
@@ -20,7 +20,7 @@ const MAX_UNVERIFIED_PROBES_PER_IP: usize = 2;
 /// Number of ticks between two sweeps for expired peers.
 const EXPIRY_INTERVAL_TICKS: u64 = 300;
 
-impl GossipProtocol {
+impl GossipProtocolState {
     /// Pings `address` immediately, and retries a limited number of times until it responds.
     ///
     /// This node's own addresses are ignored, so all nodes can be given the same list. Fails if the address
@@ -85,7 +85,7 @@ impl GossipProtocol {
                 continue;
             };
             let (at, token) = (now.monotonic, now.wall);
-            peer.last_probe = Some(GossipProbe { at, token, to });
+            peer.last_probe = Some(SentGossipPing { at, token, to });
             if !peer.has_responded() {
                 let count = unverified_probes.entry(to.ip()).or_default();
                 *count += 1;

@@ -14,8 +14,8 @@ fn address(number: usize) -> SocketAddr {
     SocketAddr::from(([10, 1, high, low], PORT))
 }
 
-fn identity(number: usize) -> GossipIdentity {
-    GossipIdentity {
+fn identity(number: usize) -> GossipNodeIdentity {
+    GossipNodeIdentity {
         id: format!("{:032x}", (number as u128 + 1) << 64).parse().unwrap(),
         cluster: "sim".into(),
         host: format!("n{number}"),
@@ -27,7 +27,7 @@ fn identity(number: usize) -> GossipIdentity {
 /// A cluster of gossip nodes on a simulated network. All times are milliseconds since the start of the
 /// simulation.
 struct SimulatedGossipCluster {
-    nodes: Vec<GossipProtocol>,
+    nodes: Vec<GossipProtocolState>,
     /// The wall clock offset of each node, in milliseconds.
     skew: Vec<i64>,
     down: Vec<bool>,
@@ -54,7 +54,7 @@ impl SimulatedGossipCluster {
         };
         SimulatedGossipCluster {
             nodes: (0..size)
-                .map(|n| GossipProtocol::new(identity(n), n as u64 + 7, start))
+                .map(|n| GossipProtocolState::new(identity(n), n as u64 + 7, start))
                 .collect(),
             skew: vec![0; size],
             down: vec![false; size],
@@ -199,7 +199,7 @@ fn dead_node_is_detected_within_20_seconds_and_rediscovered() {
     assert_eq!(cluster.nodes[0].peer_counts(now), (4, 1));
     // The node restarts with an empty peer table.
     let now = cluster.now(3);
-    cluster.nodes[3] = GossipProtocol::new(identity(3), 1, now);
+    cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
     cluster.down[3] = false;
     cluster.run(70_000);
     assert_eq!(cluster.alive_counts(), [4; 5]);
@@ -301,7 +301,7 @@ fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
     let forger: SocketAddr = "10.9.9.9:1".parse().unwrap();
     let now = cluster.now(0);
     let node = &mut cluster.nodes[0];
-    let mut impostor = GossipProtocol::new(identity(1), 1, now);
+    let mut impostor = GossipProtocolState::new(identity(1), 1, now);
     impostor.tick(now);
     impostor.add_host(address(0), now).unwrap();
     let ping = impostor.take_output().0.remove(0).bytes;
@@ -325,7 +325,7 @@ fn flood_of_fake_nodes_does_not_evict_real_peers() {
     cluster.run(20_000);
     let now = cluster.now(0);
     for number in 0..peers::MAX_PEERS + 500 {
-        let mut fake = GossipProtocol::new(identity(number + 1000), 1, now);
+        let mut fake = GossipProtocolState::new(identity(number + 1000), 1, now);
         fake.add_host(address(0), now).unwrap();
         let packet = fake.take_output().0.remove(0).bytes;
         cluster.nodes[0].receive(address(number + 1000), &packet, now);
@@ -347,21 +347,21 @@ fn flood_of_fake_nodes_does_not_evict_real_peers() {
 fn logs_duplicate_machine_id_and_ignores_other_clusters() {
     let mut cluster = SimulatedGossipCluster::new(2);
     let now = cluster.now(0);
-    let twin = GossipIdentity {
+    let twin = GossipNodeIdentity {
         id: identity(0).id,
         ..identity(1)
     };
-    cluster.nodes[1] = GossipProtocol::new(twin, 1, now);
+    cluster.nodes[1] = GossipProtocolState::new(twin, 1, now);
     cluster.join_all();
     cluster.run(3000);
     let text = &cluster.log.first().unwrap().1;
     assert!(text.contains("has the same machine ID as this node"), "{text}");
     assert_eq!(cluster.alive_counts(), [0, 0]);
-    let other = GossipIdentity {
+    let other = GossipNodeIdentity {
         cluster: "other\n".into(),
         ..identity(1)
     };
-    cluster.nodes[1] = GossipProtocol::new(other, 1, now);
+    cluster.nodes[1] = GossipProtocolState::new(other, 1, now);
     cluster.log.clear();
     cluster.join_all();
     cluster.run(3000);

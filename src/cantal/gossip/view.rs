@@ -7,7 +7,7 @@ use serde_derive::Serialize;
 
 use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
-use super::GossipProtocol;
+use super::GossipProtocolState;
 use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 
@@ -65,7 +65,7 @@ pub struct GossipReportView {
     has_remote: bool,
 }
 
-impl GossipProtocol {
+impl GossipProtocolState {
     /// Returns the peers for the HTTP API. Peers whose names are still unknown are omitted, because clients
     /// require a name.
     pub fn peer_views(&self, now: ClockReading) -> Vec<GossipPeerView<'_>> {

@@ -7,11 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::{json, Value as Json};
 
 use super::access::ProcessListAccess;
-use super::gossip::{GossipPeerView, GossipProtocol};
+use super::gossip::{GossipPeerView, GossipProtocolState};
 use super::scan::ProcessSnapshot;
-use super::state::AgentState;
+use super::state::MonitoringAgentState;
 use crate::cluster::ClockReading;
-use crate::graphql::{FieldResolver, GraphqlSchema, SelectedField};
+use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 
 /// The GraphQL schema of the agent.
 pub static SCHEMA: LazyLock<GraphqlSchema> =
@@ -19,15 +19,15 @@ pub static SCHEMA: LazyLock<GraphqlSchema> =
 
 /// Resolves GraphQL queries against the agent's current state.
 pub struct CantalGraphqlResolver<'a> {
-    pub state: &'a AgentState,
+    pub state: &'a MonitoringAgentState,
     /// The client's access level, which determines whether it may read command lines.
     pub access: ProcessListAccess,
     /// The time of the query.
     pub now: ClockReading,
 }
 
-impl FieldResolver for CantalGraphqlResolver<'_> {
-    fn resolve(&self, selection: &SelectedField) -> Json {
+impl GraphqlFieldResolver for CantalGraphqlResolver<'_> {
+    fn resolve(&self, selection: &SelectedGraphqlField) -> Json {
         let CantalGraphqlResolver { state, access, now } = *self;
         match &*selection.name {
             "status" => resolve_status(state, now, selection),
@@ -58,12 +58,12 @@ impl FieldResolver for CantalGraphqlResolver<'_> {
     }
 }
 
-fn resolve_status(state: &AgentState, now: ClockReading, selection: &SelectedField) -> Json {
+fn resolve_status(state: &MonitoringAgentState, now: ClockReading, selection: &SelectedGraphqlField) -> Json {
     let (peers, stale) = state
         .gossip
         .as_ref()
         .map_or((0, 0), |gossip| gossip.peer_counts(now));
-    let identity = state.gossip.as_ref().map(GossipProtocol::identity);
+    let identity = state.gossip.as_ref().map(GossipProtocolState::identity);
     let states = state.history.states().count();
     let wants_usage = selection.selects("selfReport") || selection.selects("threadsReport");
     let usage = match wants_usage {
@@ -90,7 +90,11 @@ fn resolve_status(state: &AgentState, now: ClockReading, selection: &SelectedFie
     })
 }
 
-fn resolve_local(state: &AgentState, access: ProcessListAccess, selection: &SelectedField) -> Json {
+fn resolve_local(
+    state: &MonitoringAgentState,
+    access: ProcessListAccess,
+    selection: &SelectedGraphqlField,
+) -> Json {
     let to_json = |info| process_json(&access.view(info));
     let mut groups: BTreeMap<&str, Vec<Json>> = BTreeMap::new();
     if selection.selects("cgroups") {

@@ -8,8 +8,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
-use super::samples::{CompressedSamples, SampleKind};
-use super::{SeriesEvictionClass, SeriesKey};
+use super::samples::{CompressedMetricSamples, SampleNumericType};
+use super::{SeriesEvictionClass, TimeSeriesKey};
 
 /// Duration of one bucket.
 const BUCKET_DURATION_MS: i64 = 30_000;
@@ -19,7 +19,7 @@ const MIN_BUCKETS_TO_TRIM: u64 = 60;
 
 /// The statistic to read from each bucket of a downsampled gauge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BucketStatistic {
+pub enum GaugeBucketStatistic {
     Mean,
     Min,
     Max,
@@ -27,33 +27,33 @@ pub enum BucketStatistic {
 
 /// Running count, sum, minimum and maximum of the samples in the current bucket.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct BucketAccumulator {
+pub struct GaugeBucketAccumulator {
     count: u32,
     sum: u64,
     min: u64,
     max: u64,
 }
 
-impl BucketAccumulator {
+impl GaugeBucketAccumulator {
     /// Returns `true` if no sample has been added.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Adds a sample. For a counter, `sum` holds the last value instead of a sum.
-    pub fn add(&mut self, kind: SampleKind, bits: u64) {
+    pub fn add(&mut self, kind: SampleNumericType, bits: u64) {
         let is_first = self.count == 0;
         self.count = self.count.saturating_add(1);
         let float = f64::from_bits;
         (self.sum, self.min, self.max) = match kind {
             _ if is_first => (bits, bits, bits),
-            SampleKind::Counter => (bits, 0, 0),
-            SampleKind::Integer => {
+            SampleNumericType::Counter => (bits, 0, 0),
+            SampleNumericType::Integer => {
                 let (sum, value) = (self.sum as i64, bits as i64);
                 let bounds = ((self.min as i64).min(value), (self.max as i64).max(value));
                 (sum.saturating_add(value) as u64, bounds.0 as u64, bounds.1 as u64)
             }
-            SampleKind::Float => {
+            SampleNumericType::Float => {
                 let value = float(bits);
                 let bounds = (float(self.min).min(value), float(self.max).max(value));
                 (
@@ -82,7 +82,7 @@ fn round_float_noise(sum: f64) -> f64 {
 pub(super) struct DownsampledSeries {
     /// The bucket values, stored as one compressed column per statistic. A counter has one column: the last
     /// values. A gauge has four: the sums, minimums, maximums and sample counts.
-    pub(super) samples: Vec<CompressedSamples>,
+    pub(super) samples: Vec<CompressedMetricSamples>,
     /// Sequence number of the last bucket that has data.
     pub(super) last_bucket: u64,
     pub(super) class: SeriesEvictionClass,
@@ -94,7 +94,7 @@ impl DownsampledSeries {
     fn size(&self) -> usize {
         let samples = self.samples.iter();
         let samples_size: usize = samples
-            .map(|samples| samples.size() + size_of::<CompressedSamples>() + 16)
+            .map(|samples| samples.size() + size_of::<CompressedMetricSamples>() + 16)
             .sum();
         samples_size + 2 * size_of::<(Rc<[u8]>, DownsampledSeries)>()
     }
@@ -108,7 +108,7 @@ impl DownsampledSeries {
 
 /// The last day of metrics, downsampled to 30-second buckets.
 #[derive(Debug)]
-pub struct DayHistory {
+pub struct DownsampledDayHistory {
     /// Memory limit for the samples.
     pub(super) max_bytes: usize,
     /// End time of each bucket in milliseconds of the monotonic clock, oldest first.
@@ -119,10 +119,10 @@ pub struct DayHistory {
     pub(super) bytes: usize,
 }
 
-impl DayHistory {
+impl DownsampledDayHistory {
     /// Creates an empty history whose samples may use up to `max_bytes` of memory.
-    pub fn new(max_bytes: usize) -> DayHistory {
-        DayHistory {
+    pub fn new(max_bytes: usize) -> DownsampledDayHistory {
+        DownsampledDayHistory {
             max_bytes,
             times: VecDeque::new(),
             bucket: 0,
@@ -147,7 +147,7 @@ impl DayHistory {
         self.series.retain(|_, series| series.last_bucket >= oldest);
         if self.bucket % 64 == 0 {
             for series in self.series.values_mut() {
-                let count = series.samples.first().map_or(0, CompressedSamples::count);
+                let count = series.samples.first().map_or(0, CompressedMetricSamples::count);
                 series.drop_oldest((oldest + count).saturating_sub(series.last_bucket + 1));
             }
         }
@@ -159,27 +159,27 @@ impl DayHistory {
         &mut self,
         key: &Rc<[u8]>,
         class: SeriesEvictionClass,
-        kind: SampleKind,
-        accumulator: BucketAccumulator,
+        kind: SampleNumericType,
+        accumulator: GaugeBucketAccumulator,
     ) {
-        let column_kind = if kind == SampleKind::Float {
-            SampleKind::Float
+        let column_kind = if kind == SampleNumericType::Float {
+            SampleNumericType::Float
         } else {
-            SampleKind::Integer
+            SampleNumericType::Integer
         };
         let columns = match kind {
-            SampleKind::Counter => vec![(kind, accumulator.sum)],
+            SampleNumericType::Counter => vec![(kind, accumulator.sum)],
             _ => vec![
                 (column_kind, accumulator.sum),
                 (column_kind, accumulator.min),
                 (column_kind, accumulator.max),
-                (SampleKind::Integer, accumulator.count.into()),
+                (SampleNumericType::Integer, accumulator.count.into()),
             ],
         };
         let new_samples = || {
             columns
                 .iter()
-                .map(|(kind, bits)| CompressedSamples::new(*kind, *bits))
+                .map(|(kind, bits)| CompressedMetricSamples::new(*kind, *bits))
                 .collect()
         };
         let bucket = self.bucket;
@@ -219,7 +219,7 @@ impl DayHistory {
             while self.bytes > self.max_bytes && made_progress {
                 made_progress = false;
                 for series in self.series.values_mut().filter(|series| series.class == class) {
-                    let count = series.samples.first().map_or(0, CompressedSamples::count);
+                    let count = series.samples.first().map_or(0, CompressedMetricSamples::count);
                     if count > MIN_BUCKETS_TO_TRIM {
                         let before = series.size();
                         series.drop_oldest(count / 4);
@@ -242,37 +242,38 @@ impl DayHistory {
     }
 
     /// Returns the keys of all series.
-    pub fn keys(&self) -> impl Iterator<Item = SeriesKey> + '_ {
-        self.series.keys().map(|key| SeriesKey(key.clone()))
+    pub fn keys(&self) -> impl Iterator<Item = TimeSeriesKey> + '_ {
+        self.series.keys().map(|key| TimeSeriesKey(key.clone()))
     }
 
     /// Returns the value type of a series and the values of its last `max_count` buckets, newest first.
     pub fn samples(
         &self,
-        key: &SeriesKey,
-        statistic: BucketStatistic,
+        key: &TimeSeriesKey,
+        statistic: GaugeBucketStatistic,
         max_count: usize,
-    ) -> Option<(SampleKind, Vec<Option<u64>>)> {
+    ) -> Option<(SampleNumericType, Vec<Option<u64>>)> {
         let series = self.series.get(&key.0)?;
-        let newest = |samples: &CompressedSamples| {
+        let newest = |samples: &CompressedMetricSamples| {
             samples.newest(max_count.min(self.times.len()), self.bucket - series.last_bucket)
         };
         Some(match (&series.samples[..], statistic) {
             ([only], _) => (only.kind(), newest(only)),
-            ([sum, .., count], BucketStatistic::Mean) => {
-                (SampleKind::Float, means(sum.kind(), newest(sum), newest(count)))
-            }
-            ([_, min, ..], BucketStatistic::Min) => (min.kind(), newest(min)),
-            ([_, _, max, ..], BucketStatistic::Max) => (max.kind(), newest(max)),
+            ([sum, .., count], GaugeBucketStatistic::Mean) => (
+                SampleNumericType::Float,
+                means(sum.kind(), newest(sum), newest(count)),
+            ),
+            ([_, min, ..], GaugeBucketStatistic::Min) => (min.kind(), newest(min)),
+            ([_, _, max, ..], GaugeBucketStatistic::Max) => (max.kind(), newest(max)),
             _ => return None,
         })
     }
 }
 
-fn means(kind: SampleKind, sums: Vec<Option<u64>>, counts: Vec<Option<u64>>) -> Vec<Option<u64>> {
+fn means(kind: SampleNumericType, sums: Vec<Option<u64>>, counts: Vec<Option<u64>>) -> Vec<Option<u64>> {
     let mean = |(sum, count): (Option<u64>, Option<u64>)| {
         let sum = match kind {
-            SampleKind::Float => f64::from_bits(sum?),
+            SampleNumericType::Float => f64::from_bits(sum?),
             _ => sum? as i64 as f64,
         };
         Some((sum / count? as f64).to_bits())

@@ -9,14 +9,14 @@ use minicbor::{Decoder, Encoder};
 
 /// The set of labels that identifies a time series, stored in canonical CBOR form.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct SeriesKey(pub(super) Rc<[u8]>);
+pub struct TimeSeriesKey(pub(super) Rc<[u8]>);
 
-impl SeriesKey {
+impl TimeSeriesKey {
     /// Creates a key from labels in any order. If a label name is repeated, the last value wins.
-    pub fn new(pairs: &[(&str, &str)]) -> SeriesKey {
+    pub fn new(pairs: &[(&str, &str)]) -> TimeSeriesKey {
         let mut bytes = Vec::new();
         write(pairs, &mut bytes);
-        SeriesKey(bytes.into())
+        TimeSeriesKey(bytes.into())
     }
 
     /// Returns the canonical CBOR encoding.
@@ -71,7 +71,7 @@ fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(text)
 }
 
-impl serde::Serialize for SeriesKey {
+impl serde::Serialize for TimeSeriesKey {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.pairs())
     }
@@ -107,16 +107,16 @@ mod tests {
 
     #[test]
     fn keys_are_sorted_cbor() {
-        let key = SeriesKey::new(&[("pid", "42"), ("metric", "x"), ("metric", "rss")]);
+        let key = TimeSeriesKey::new(&[("pid", "42"), ("metric", "x"), ("metric", "rss")]);
         assert_eq!(key.as_bytes(), b"\xa2\x66metric\x63rss\x63pid\x6242");
-        assert_eq!(key, SeriesKey::new(&[("metric", "rss"), ("pid", "42")]));
+        assert_eq!(key, TimeSeriesKey::new(&[("metric", "rss"), ("pid", "42")]));
         assert_eq!((key.get("pid"), key.get("cgroup")), (Some("42"), None));
         assert_eq!(
             serde_json::to_string(&key).unwrap(),
             r#"{"metric":"rss","pid":"42"}"#
         );
-        assert_eq!(SeriesKey::new(&[]).as_bytes(), b"");
-        assert_eq!(SeriesKey::new(&[]).pairs().count(), 0);
+        assert_eq!(TimeSeriesKey::new(&[]).as_bytes(), b"");
+        assert_eq!(TimeSeriesKey::new(&[]).pairs().count(), 0);
     }
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
         for length in [0, 1, 23, 24, 255, 256, 300] {
             let value = &long[..length];
             let pairs = [("a", value), (value, "ä"), ("z", "")];
-            let key = SeriesKey::new(&pairs);
+            let key = TimeSeriesKey::new(&pairs);
             assert_eq!((key.get("a"), key.get("z")), (Some(value), Some("")), "{length}");
             let mut sorted = pairs;
             sorted.sort_unstable();
@@ -140,7 +140,7 @@ mod tests {
             b"\xa1\x61a\x61\xff",
             b"a",
         ] {
-            let key = SeriesKey(damaged.into());
+            let key = TimeSeriesKey(damaged.into());
             assert_eq!((key.get("a"), key.pairs().count()), (None, 0), "{damaged:?}");
         }
     }

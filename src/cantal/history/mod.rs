@@ -1,5 +1,5 @@
 //! The in-memory time series store. It keeps one hour of every metric, and one day of long-lived metrics (see
-//! `DayHistory`).
+//! `DownsampledDayHistory`).
 //!
 //! All series share one list of *scans*, the times at which metrics were collected. A series has at most one
 //! sample per scan. Expired scans are dropped immediately, but each scan trims the samples of only one 64th
@@ -18,11 +18,11 @@ pub mod tests;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
-use day::BucketAccumulator;
-pub use day::{BucketStatistic, DayHistory};
-pub use key::SeriesKey;
-use samples::CompressedSamples;
-pub use samples::SampleKind;
+use day::GaugeBucketAccumulator;
+pub use day::{DownsampledDayHistory, GaugeBucketStatistic};
+pub use key::TimeSeriesKey;
+use samples::CompressedMetricSamples;
+pub use samples::SampleNumericType;
 
 use crate::metrics::values::MetricValue;
 
@@ -37,7 +37,7 @@ const STATE_EXPIRY_MS: u64 = 60_000;
 
 /// Retention and memory limits of the metric history.
 #[derive(Debug, Clone, Copy)]
-pub struct HistoryLimits {
+pub struct MetricHistoryLimits {
     pub max_age_ms: u64,
     /// Maximum number of series. Node and cgroup metrics may exceed this limit by one eighth.
     pub max_series: usize,
@@ -61,7 +61,7 @@ pub enum SeriesEvictionClass {
 }
 
 impl SeriesEvictionClass {
-    fn for_key(key: &SeriesKey) -> SeriesEvictionClass {
+    fn for_key(key: &TimeSeriesKey) -> SeriesEvictionClass {
         match (key.get("pid"), key.get("group").or(key.get("state"))) {
             (Some(_), None) => SeriesEvictionClass::Process,
             (Some(_), Some(_)) => SeriesEvictionClass::Application,
@@ -71,17 +71,17 @@ impl SeriesEvictionClass {
 }
 
 #[derive(Debug)]
-struct StoredSeries {
-    key: SeriesKey,
-    samples: CompressedSamples,
+struct StoredTimeSeries {
+    key: TimeSeriesKey,
+    samples: CompressedMetricSamples,
     /// Number of the scan that produced the latest sample.
     last_scan: u64,
     class: SeriesEvictionClass,
     /// The aggregate of the samples that have not been added to the one-day history yet.
-    day_aggregate: BucketAccumulator,
+    day_aggregate: GaugeBucketAccumulator,
 }
 
-impl StoredSeries {
+impl StoredTimeSeries {
     /// Returns the heap memory of the series in bytes, excluding its entry in the series table.
     fn heap_size(&self) -> usize {
         SERIES_OVERHEAD_BYTES + self.key.0.len() + self.samples.size()
@@ -106,7 +106,7 @@ pub struct ApplicationStateSample {
 /// The in-memory store of all metric series and application states.
 #[derive(Debug)]
 pub struct MetricHistory {
-    limits: HistoryLimits,
+    limits: MetricHistoryLimits,
     /// Monotonic start time of each retained scan, oldest first. Times from before the last boot are
     /// negative.
     scan_times: VecDeque<i64>,
@@ -114,7 +114,7 @@ pub struct MetricHistory {
     scan_number: u64,
     /// All series, addressed by index. Each entry also holds the number of the scan in which it was
     /// allocated, so that a cached index can detect that the entry was reused for another series.
-    series: Vec<(u64, Option<StoredSeries>)>,
+    series: Vec<(u64, Option<StoredTimeSeries>)>,
     free_indexes: Vec<u32>,
     index_by_key: HashMap<Rc<[u8]>, u32>,
     states: HashMap<Rc<[u8]>, ApplicationStateSample>,
@@ -124,19 +124,19 @@ pub struct MetricHistory {
     /// Total heap memory of the keys and samples of all series.
     series_bytes: usize,
     rejected: u64,
-    day: DayHistory,
+    day: DownsampledDayHistory,
 }
 
 /// A read-only view of one series in the metric history.
 #[derive(Debug, Clone, Copy)]
-pub struct SeriesView<'a> {
-    series: &'a StoredSeries,
+pub struct TimeSeriesView<'a> {
+    series: &'a StoredTimeSeries,
     history: &'a MetricHistory,
 }
 
 impl MetricHistory {
     /// Creates an empty history.
-    pub fn new(limits: HistoryLimits) -> MetricHistory {
+    pub fn new(limits: MetricHistoryLimits) -> MetricHistory {
         MetricHistory {
             limits,
             scan_times: VecDeque::new(),
@@ -149,7 +149,7 @@ impl MetricHistory {
             key_buffer: Vec::new(),
             series_bytes: 0,
             rejected: 0,
-            day: DayHistory::new(limits.max_day_bytes),
+            day: DownsampledDayHistory::new(limits.max_day_bytes),
         }
     }
 
@@ -158,7 +158,7 @@ impl MetricHistory {
         let now = i64::try_from(at).unwrap_or(i64::MAX);
         let last = self.scan_times.back().copied();
         let now = last.map_or(now, |last| now.max(last + 1));
-        if last.is_some_and(|last| DayHistory::crosses_bucket_boundary(last, now)) {
+        if last.is_some_and(|last| DownsampledDayHistory::crosses_bucket_boundary(last, now)) {
             self.flush_to_day(last.unwrap_or(now));
         }
         self.scan_number += 1;
@@ -209,7 +209,7 @@ impl MetricHistory {
             SeriesEvictionClass::Application,
             SeriesEvictionClass::Node,
         ] {
-            let is_inactive = |series: &&StoredSeries| {
+            let is_inactive = |series: &&StoredTimeSeries| {
                 series.class == class && series.last_scan + INACTIVE_AFTER_SCANS < self.scan_number
             };
             let all = self.series.iter().filter_map(|(_, series)| series.as_ref());
@@ -291,7 +291,7 @@ impl MetricHistory {
     pub fn record_cached(
         &mut self,
         slot: &mut CachedSeriesIndex,
-        key: impl FnOnce() -> SeriesKey,
+        key: impl FnOnce() -> TimeSeriesKey,
         value: MetricValue,
     ) {
         let Some((kind, bits)) = to_raw_sample(&value) else {
@@ -313,7 +313,7 @@ impl MetricHistory {
 
     /// Creates a counter series with the value 0 in the previous scan, so that its first real value counts as
     /// an increase. Does nothing if the series exists.
-    pub fn start_at_zero(&mut self, key: &SeriesKey, kind: SampleKind) {
+    pub fn start_at_zero(&mut self, key: &TimeSeriesKey, kind: SampleNumericType) {
         if self.scan_times.len() < 2 || self.index_by_key.contains_key(key.as_bytes()) {
             return;
         }
@@ -324,7 +324,7 @@ impl MetricHistory {
     }
 
     /// Appends a sample to the series at `index`, unless the series already has a sample for this scan.
-    fn push(&mut self, index: u32, kind: SampleKind, bits: u64) {
+    fn push(&mut self, index: u32, kind: SampleNumericType, bits: u64) {
         let Some((_, Some(series))) = self.series.get_mut(index as usize) else {
             return;
         };
@@ -335,8 +335,10 @@ impl MetricHistory {
         match series.samples.kind() == kind {
             true => series.samples.push(bits, missing),
             false => {
-                (series.samples, series.day_aggregate) =
-                    (CompressedSamples::new(kind, bits), BucketAccumulator::default())
+                (series.samples, series.day_aggregate) = (
+                    CompressedMetricSamples::new(kind, bits),
+                    GaugeBucketAccumulator::default(),
+                )
             }
         }
         series.last_scan = self.scan_number;
@@ -355,7 +357,7 @@ impl MetricHistory {
     fn find_or_create(
         &mut self,
         key: impl AsRef<[u8]> + Into<Rc<[u8]>>,
-        kind: SampleKind,
+        kind: SampleNumericType,
         bits: u64,
     ) -> Option<u32> {
         // Series are usually recorded in the same order in every scan, so try the predicted index before
@@ -379,16 +381,16 @@ impl MetricHistory {
             self.rejected += 1;
             return None;
         }
-        let key = SeriesKey(key.into());
+        let key = TimeSeriesKey(key.into());
         let class = SeriesEvictionClass::for_key(&key);
         if self.index_by_key.len() >= self.limits.max_series && class != SeriesEvictionClass::Node {
             self.rejected += 1;
             return None;
         }
-        let samples = CompressedSamples::new(kind, bits);
-        let mut fold = BucketAccumulator::default();
+        let samples = CompressedMetricSamples::new(kind, bits);
+        let mut fold = GaugeBucketAccumulator::default();
         fold.add(kind, bits);
-        let series = StoredSeries {
+        let series = StoredTimeSeries {
             class,
             key: key.clone(),
             samples,
@@ -439,26 +441,26 @@ impl MetricHistory {
     }
 
     /// Returns the one-day history.
-    pub fn day(&self) -> &DayHistory {
+    pub fn day(&self) -> &DownsampledDayHistory {
         &self.day
     }
 
     /// Iterates over all numeric series in arbitrary order.
-    pub fn series(&self) -> impl Iterator<Item = SeriesView<'_>> {
+    pub fn series(&self) -> impl Iterator<Item = TimeSeriesView<'_>> {
         let stored = self.series.iter().filter_map(|(_, series)| series.as_ref());
         let oldest = self.oldest_scan();
         let unexpired = stored.filter(move |series| series.last_scan >= oldest);
-        unexpired.map(|series| SeriesView {
+        unexpired.map(|series| TimeSeriesView {
             series,
             history: self,
         })
     }
 
     /// Returns the series with exactly the given labels.
-    pub fn get(&self, pairs: &[(&str, &str)]) -> Option<SeriesView<'_>> {
-        let index = self.index_by_key.get(SeriesKey::new(pairs).as_bytes())?;
+    pub fn get(&self, pairs: &[(&str, &str)]) -> Option<TimeSeriesView<'_>> {
+        let index = self.index_by_key.get(TimeSeriesKey::new(pairs).as_bytes())?;
         let series = self.series.get(*index as usize)?.1.as_ref()?;
-        Some(SeriesView {
+        Some(TimeSeriesView {
             series,
             history: self,
         })
@@ -471,10 +473,10 @@ impl MetricHistory {
     }
 
     /// Iterates over all application states and their keys.
-    pub fn states(&self) -> impl Iterator<Item = (SeriesKey, &ApplicationStateSample)> {
+    pub fn states(&self) -> impl Iterator<Item = (TimeSeriesKey, &ApplicationStateSample)> {
         self.states
             .iter()
-            .map(|(key, state)| (SeriesKey(key.clone()), state))
+            .map(|(key, state)| (TimeSeriesKey(key.clone()), state))
     }
 
     /// Returns the total number of numeric series and application states.
@@ -484,7 +486,7 @@ impl MetricHistory {
 
     /// Returns the estimated memory use in bytes, excluding the one-day history.
     pub fn memory_bytes(&self) -> usize {
-        let table_bytes = self.series.len() * size_of::<(u64, Option<StoredSeries>)>();
+        let table_bytes = self.series.len() * size_of::<(u64, Option<StoredTimeSeries>)>();
         // One eighth of a hash table is always empty. While the table grows, a second table of twice the size
         // also exists.
         let index_bytes = 3 * self.index_by_key.capacity() * 8 / 7 * size_of::<(Rc<[u8]>, u32)>();
@@ -498,23 +500,23 @@ impl MetricHistory {
 }
 
 /// Returns the type and raw bits of a numeric value, or `None` for a state.
-fn to_raw_sample(value: &MetricValue) -> Option<(SampleKind, u64)> {
+fn to_raw_sample(value: &MetricValue) -> Option<(SampleNumericType, u64)> {
     match value {
-        MetricValue::Counter(value) => Some((SampleKind::Counter, *value)),
-        MetricValue::Integer(value) => Some((SampleKind::Integer, *value as u64)),
-        MetricValue::Float(value) => Some((SampleKind::Float, value.to_bits())),
+        MetricValue::Counter(value) => Some((SampleNumericType::Counter, *value)),
+        MetricValue::Integer(value) => Some((SampleNumericType::Integer, *value as u64)),
+        MetricValue::Float(value) => Some((SampleNumericType::Float, value.to_bits())),
         MetricValue::State(..) => None,
     }
 }
 
-impl<'a> SeriesView<'a> {
+impl<'a> TimeSeriesView<'a> {
     /// Returns the labels that identify the series.
-    pub fn key(&self) -> &'a SeriesKey {
+    pub fn key(&self) -> &'a TimeSeriesKey {
         &self.series.key
     }
 
     /// Returns the value type of the series.
-    pub fn kind(&self) -> SampleKind {
+    pub fn kind(&self) -> SampleNumericType {
         self.series.samples.kind()
     }
 

@@ -19,8 +19,8 @@ use blake2::{Blake2b512, Digest};
 use minicbor::{Decoder, Encoder};
 
 use super::day::DownsampledSeries;
-use super::samples::CompressedSamples;
-use super::{HistoryLimits, MetricHistory, SeriesEvictionClass, SeriesKey, StoredSeries};
+use super::samples::CompressedMetricSamples;
+use super::{MetricHistory, MetricHistoryLimits, SeriesEvictionClass, StoredTimeSeries, TimeSeriesKey};
 use crate::cluster::ClockReading;
 
 const FILE_MAGIC: &[u8] = b"cantal history 1\n";
@@ -33,13 +33,13 @@ const MAX_SEQUENCE_NUMBER: u64 = 1 << 48;
 type CborEncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
 /// Writes the history file and computes its digest at the same time.
-struct HistoryFileWriter {
+struct MetricHistoryFileWriter {
     file: BufWriter<File>,
     digest: Blake2b512,
     buffer: Vec<u8>,
 }
 
-impl HistoryFileWriter {
+impl MetricHistoryFileWriter {
     fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.digest.update(bytes);
         self.file.write_all(bytes)
@@ -74,7 +74,7 @@ impl HistoryFileWriter {
         })
     }
 
-    fn write_series(&mut self, key: &[u8], last: u64, samples: &[CompressedSamples]) -> io::Result<()> {
+    fn write_series(&mut self, key: &[u8], last: u64, samples: &[CompressedMetricSamples]) -> io::Result<()> {
         self.write_item(|e| {
             e.array(3)?.bytes(key)?.u64(last)?.array(samples.len() as u64)?;
             samples.iter().try_for_each(|samples| samples.save(e))
@@ -98,13 +98,13 @@ impl MetricHistory {
 
     fn write(&self, path: &Path, now: ClockReading) -> io::Result<u64> {
         let file = BufWriter::with_capacity(1 << 16, File::create(path)?);
-        let mut out = HistoryFileWriter {
+        let mut out = MetricHistoryFileWriter {
             file,
             digest: Blake2b512::new(),
             buffer: Vec::new(),
         };
         out.write_bytes(FILE_MAGIC)?;
-        let series: Vec<&StoredSeries> = self
+        let series: Vec<&StoredTimeSeries> = self
             .series
             .iter()
             .filter_map(|(_, series)| series.as_ref())
@@ -168,7 +168,7 @@ impl MetricHistory {
 
     /// Decodes the CBOR items that follow the first line of a history file. Returns `None` if they are
     /// malformed.
-    pub fn decode(items: &[u8], limits: HistoryLimits, now: ClockReading) -> Option<MetricHistory> {
+    pub fn decode(items: &[u8], limits: MetricHistoryLimits, now: ClockReading) -> Option<MetricHistory> {
         let mut new = MetricHistory::new(limits);
         new.read(&mut Decoder::new(items), now).map(|()| new)
     }
@@ -183,11 +183,11 @@ impl MetricHistory {
             if self.series.len() >= self.limits.max_series {
                 continue;
             }
-            let key = SeriesKey(key);
+            let key = TimeSeriesKey(key);
             let class = SeriesEvictionClass::for_key(&key);
             self.index_by_key
                 .insert(key.0.clone(), u32::try_from(self.series.len()).ok()?);
-            let series = StoredSeries {
+            let series = StoredTimeSeries {
                 key,
                 samples,
                 last_scan: last,
@@ -201,7 +201,7 @@ impl MetricHistory {
         (self.day.bucket, self.day.times) = (part, times);
         for _ in 0..count {
             let (key, last, samples) = read_series(d, part)?;
-            let key = SeriesKey(key);
+            let key = TimeSeriesKey(key);
             let class = SeriesEvictionClass::for_key(&key);
             self.day.series.insert(
                 key.0,
@@ -237,12 +237,13 @@ fn read_section_header(d: &mut Decoder<'_>, now: ClockReading) -> Option<(u64, V
         .then_some((number, times, d.u64().ok()?))
 }
 
-fn read_series(d: &mut Decoder<'_>, newest: u64) -> Option<(Rc<[u8]>, u64, Vec<CompressedSamples>)> {
+fn read_series(d: &mut Decoder<'_>, newest: u64) -> Option<(Rc<[u8]>, u64, Vec<CompressedMetricSamples>)> {
     d.array().ok()?;
     let key = d.bytes().ok()?.into();
     let last = d.u64().ok().filter(|last| (1..=newest).contains(last))?;
     let count = d.array().ok()?.filter(|count| *count <= 4)?;
-    let samples: Option<Vec<CompressedSamples>> =
-        (0..count).map(|_| CompressedSamples::load(d, last)).collect();
+    let samples: Option<Vec<CompressedMetricSamples>> = (0..count)
+        .map(|_| CompressedMetricSamples::load(d, last))
+        .collect();
     Some((key, last, samples?))
 }

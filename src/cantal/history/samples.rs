@@ -22,7 +22,7 @@ use super::byte_queue::BlockByteQueue;
 
 /// The numeric type that the 64 bits of a sample represent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum SampleKind {
+pub enum SampleNumericType {
     /// A monotonically increasing `u64`.
     Counter,
     /// An `i64` gauge.
@@ -48,7 +48,7 @@ struct DeltaCodecState {
 }
 
 impl DeltaCodecState {
-    fn new(kind: SampleKind, bits: u64) -> DeltaCodecState {
+    fn new(kind: SampleNumericType, bits: u64) -> DeltaCodecState {
         let delta_base = to_integer(kind, bits).unwrap_or(0);
         DeltaCodecState { bits, delta_base }
     }
@@ -56,21 +56,21 @@ impl DeltaCodecState {
 
 /// The samples of one series, compressed with delta and run-length encoding.
 #[derive(Debug, Clone)]
-pub struct CompressedSamples {
+pub struct CompressedMetricSamples {
     bytes: BlockByteQueue,
     first: DeltaCodecState,
     last: DeltaCodecState,
     count: u32,
-    kind: SampleKind,
+    kind: SampleNumericType,
     /// Whether the last byte is a run of repeated samples that can still be extended.
     ends_with_run: bool,
 }
 
-impl CompressedSamples {
+impl CompressedMetricSamples {
     /// Creates a series whose first sample is `bits`.
-    pub fn new(kind: SampleKind, bits: u64) -> CompressedSamples {
+    pub fn new(kind: SampleNumericType, bits: u64) -> CompressedMetricSamples {
         let position = DeltaCodecState::new(kind, bits);
-        CompressedSamples {
+        CompressedMetricSamples {
             bytes: BlockByteQueue::default(),
             first: position,
             last: position,
@@ -80,7 +80,7 @@ impl CompressedSamples {
         }
     }
 
-    pub fn kind(&self) -> SampleKind {
+    pub fn kind(&self) -> SampleNumericType {
         self.kind
     }
 
@@ -140,7 +140,7 @@ impl CompressedSamples {
     /// Decodes all but the first `skipped` samples, oldest first. `None` marks a missing sample.
     fn decode_from(&self, skipped: usize) -> Vec<Option<u64>> {
         let bytes = self.bytes.to_vec();
-        let mut reader = SampleDecoder::new(self.kind, self.first, &bytes);
+        let mut reader = MetricSampleDecoder::new(self.kind, self.first, &bytes);
         let mut samples = Vec::with_capacity((self.count as usize).saturating_sub(skipped));
         let mut skipped = skipped as u64;
         let mut next = Some((Some(self.first.bits), 1));
@@ -178,18 +178,22 @@ impl CompressedSamples {
 
     /// Decodes an item written by `save`. Returns `None` if the item is malformed or has more than
     /// `max_count` samples.
-    pub fn load(d: &mut Decoder<'_>, max_count: u64) -> Option<CompressedSamples> {
+    pub fn load(d: &mut Decoder<'_>, max_count: u64) -> Option<CompressedMetricSamples> {
         d.array().ok()?.filter(|length| *length == 5)?;
-        let kind = [SampleKind::Counter, SampleKind::Integer, SampleKind::Float]
-            .into_iter()
-            .nth(d.u8().ok()?.into())?;
+        let kind = [
+            SampleNumericType::Counter,
+            SampleNumericType::Integer,
+            SampleNumericType::Float,
+        ]
+        .into_iter()
+        .nth(d.u8().ok()?.into())?;
         let count = d.u32().ok().filter(|count| u64::from(*count) <= max_count)?;
         let first = DeltaCodecState {
             bits: d.u64().ok()?,
             delta_base: d.i64().ok()?,
         };
         let bytes = d.bytes().ok()?;
-        let mut reader = SampleDecoder::new(kind, first, bytes);
+        let mut reader = MetricSampleDecoder::new(kind, first, bytes);
         let (mut decoded_count, mut is_present) = (1, true);
         while let Some((value, run)) = reader.next() {
             (decoded_count, is_present) = (decoded_count + run, value.is_some());
@@ -200,7 +204,7 @@ impl CompressedSamples {
         if !is_valid {
             return None;
         }
-        Some(CompressedSamples {
+        Some(CompressedMetricSamples {
             bytes: buffer,
             first,
             last: reader.position,
@@ -214,7 +218,7 @@ impl CompressedSamples {
     pub fn drop_oldest(&mut self, count: u64) {
         let count = count.min(self.count().saturating_sub(1));
         let bytes = self.bytes.to_vec();
-        let mut reader = SampleDecoder::new(self.kind, self.first, &bytes);
+        let mut reader = MetricSampleDecoder::new(self.kind, self.first, &bytes);
         // `at` is the index of the decoder's current sample. `left` is the remaining length of a partly
         // dropped run.
         let (mut at, mut is_present, mut left) = (0, true, None);
@@ -241,18 +245,18 @@ impl CompressedSamples {
     }
 }
 
-struct SampleDecoder<'a> {
-    kind: SampleKind,
+struct MetricSampleDecoder<'a> {
+    kind: SampleNumericType,
     position: DeltaCodecState,
     bytes: &'a [u8],
     /// Number of bytes consumed so far.
     offset: usize,
 }
 
-impl SampleDecoder<'_> {
+impl MetricSampleDecoder<'_> {
     /// Creates a decoder positioned on the first sample.
-    fn new(kind: SampleKind, first: DeltaCodecState, bytes: &[u8]) -> SampleDecoder<'_> {
-        SampleDecoder {
+    fn new(kind: SampleNumericType, first: DeltaCodecState, bytes: &[u8]) -> MetricSampleDecoder<'_> {
+        MetricSampleDecoder {
             kind,
             position: first,
             bytes,
@@ -316,8 +320,8 @@ fn write_delta(bytes: &mut BlockByteQueue, delta: i64) {
 
 /// Converts a sample to the integer used for delta encoding. Returns `None` if the conversion would lose
 /// precision.
-fn to_integer(kind: SampleKind, value: u64) -> Option<i64> {
-    if kind != SampleKind::Float {
+fn to_integer(kind: SampleNumericType, value: u64) -> Option<i64> {
+    if kind != SampleNumericType::Float {
         return Some(value as i64);
     }
     let thousandths = (f64::from_bits(value) * 1000.0).round();
@@ -325,10 +329,10 @@ fn to_integer(kind: SampleKind, value: u64) -> Option<i64> {
     (thousandths.abs() < MAX_SCALABLE_FLOAT && from_integer(kind, integer) == value).then_some(integer)
 }
 
-fn from_integer(kind: SampleKind, integer: i64) -> u64 {
+fn from_integer(kind: SampleNumericType, integer: i64) -> u64 {
     match kind {
-        SampleKind::Float => (integer as f64 / 1000.0).to_bits(),
-        SampleKind::Counter | SampleKind::Integer => integer as u64,
+        SampleNumericType::Float => (integer as f64 / 1000.0).to_bits(),
+        SampleNumericType::Counter | SampleNumericType::Integer => integer as u64,
     }
 }
 
@@ -337,8 +341,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn compress(kind: SampleKind, values: &[Option<u64>]) -> CompressedSamples {
-        let mut samples = CompressedSamples::new(kind, values[0].unwrap());
+    fn compress(kind: SampleNumericType, values: &[Option<u64>]) -> CompressedMetricSamples {
+        let mut samples = CompressedMetricSamples::new(kind, values[0].unwrap());
         let mut missing = 0;
         for value in &values[1..] {
             match value {
@@ -353,7 +357,7 @@ mod tests {
     }
 
     /// Returns the compressed size in bytes of one hour of samples.
-    fn bytes_per_hour(kind: SampleKind, value: impl Fn(u64) -> u64) -> usize {
+    fn bytes_per_hour(kind: SampleNumericType, value: impl Fn(u64) -> u64) -> usize {
         let values: Vec<_> = (0..1800).map(|n| Some(value(n))).collect();
         let samples = compress(kind, &values);
         assert!(samples.decode_from(0) == values);
@@ -363,31 +367,34 @@ mod tests {
     #[test]
     fn one_hour_compresses_to_expected_size() {
         assert_eq!(
-            bytes_per_hour(SampleKind::Integer, |_| 5),
+            bytes_per_hour(SampleNumericType::Integer, |_| 5),
             29,
             "idle: a bit for eight samples"
         );
         assert_eq!(
-            bytes_per_hour(SampleKind::Counter, |n| n * 31),
+            bytes_per_hour(SampleNumericType::Counter, |n| n * 31),
             1799,
             "small steps: a byte"
         );
-        assert_eq!(bytes_per_hour(SampleKind::Counter, |n| n * 4000), 2 * 1799);
+        assert_eq!(bytes_per_hour(SampleNumericType::Counter, |n| n * 4000), 2 * 1799);
         assert_eq!(
-            bytes_per_hour(SampleKind::Integer, |n| (n % 7).wrapping_neg()),
+            bytes_per_hour(SampleNumericType::Integer, |n| (n % 7).wrapping_neg()),
             1799,
             "down as well as up"
         );
         let load = |n| ((n % 20) as f64 / 100.0).to_bits();
-        assert!(bytes_per_hour(SampleKind::Float, load) < 2000, "two decimals");
+        assert!(
+            bytes_per_hour(SampleNumericType::Float, load) < 2000,
+            "two decimals"
+        );
         let third = |n| (n as f64 / 3.0).to_bits();
-        assert!(bytes_per_hour(SampleKind::Float, third) < 9 * 1800);
+        assert!(bytes_per_hour(SampleNumericType::Float, third) < 9 * 1800);
     }
 
     #[test]
     fn preserves_gaps_when_dropping_old_samples() {
         let values = [Some(100), Some(107), Some(107), None, None, Some(1000), Some(40)];
-        let samples = compress(SampleKind::Integer, &values);
+        let samples = compress(SampleNumericType::Integer, &values);
         assert!(samples.decode_from(0) == values);
         for (dropped, left) in [(1, 6), (2, 5), (3, 2), (4, 2), (5, 2), (6, 1), (99, 1)] {
             let mut shorter = samples.clone();
@@ -423,7 +430,7 @@ mod tests {
             while values.last() == Some(&None) {
                 values.pop();
             }
-            for kind in [SampleKind::Counter, SampleKind::Integer, SampleKind::Float] {
+            for kind in [SampleNumericType::Counter, SampleNumericType::Integer, SampleNumericType::Float] {
                 let mut samples = compress(kind, &values);
                 prop_assert!(samples.decode_from(0) == values);
                 samples.drop_oldest(forgotten);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::cluster::ClockReading;
 
-pub const LIMITS: HistoryLimits = HistoryLimits {
+pub const LIMITS: MetricHistoryLimits = MetricHistoryLimits {
     max_age_ms: 3_600_000,
     max_series: 100_000,
     max_bytes: 256 << 20,
@@ -11,7 +11,7 @@ pub const LIMITS: HistoryLimits = HistoryLimits {
 };
 
 fn build_history(
-    limits: HistoryLimits,
+    limits: MetricHistoryLimits,
     passes: u64,
     mut record: impl FnMut(&mut MetricHistory, u64),
 ) -> MetricHistory {
@@ -71,7 +71,7 @@ fn keeps_one_hour_and_drops_expired_series() {
 
 #[test]
 fn slot_resolves_to_its_key_after_series_expired() {
-    let mut history = MetricHistory::new(HistoryLimits {
+    let mut history = MetricHistory::new(MetricHistoryLimits {
         max_age_ms: 10_000,
         ..LIMITS
     });
@@ -81,13 +81,13 @@ fn slot_resolves_to_its_key_after_series_expired() {
         if pass % 250 == 0 {
             history.record_cached(
                 &mut a,
-                || SeriesKey::new(&[("metric", "a")]),
+                || TimeSeriesKey::new(&[("metric", "a")]),
                 MetricValue::Counter(pass),
             );
         } else {
             history.record_cached(
                 &mut b,
-                || SeriesKey::new(&[("metric", "b")]),
+                || TimeSeriesKey::new(&[("metric", "b")]),
                 MetricValue::Counter(pass),
             );
         }
@@ -96,7 +96,7 @@ fn slot_resolves_to_its_key_after_series_expired() {
     assert_eq!(history.count(), 1);
     history.record_cached(
         &mut a,
-        || SeriesKey::new(&[("metric", "a")]),
+        || TimeSeriesKey::new(&[("metric", "a")]),
         MetricValue::Counter(7),
     );
     assert_eq!(history.get(&[("metric", "a")]).unwrap().last(), (7, 0));
@@ -104,7 +104,7 @@ fn slot_resolves_to_its_key_after_series_expired() {
 
 #[test]
 fn enforces_limits_and_counts_rejected_samples() {
-    let limits = HistoryLimits {
+    let limits = MetricHistoryLimits {
         max_series: 10,
         max_bytes: 60_000,
         ..LIMITS
@@ -145,9 +145,9 @@ fn kind_change_restarts_series_and_states_expire() {
         }
     });
     let x = history.get(&[("metric", "x")]).unwrap();
-    assert_eq!((x.kind(), x.samples(99).len()), (SampleKind::Integer, 20));
+    assert_eq!((x.kind(), x.samples(99).len()), (SampleNumericType::Integer, 20));
     let states: Vec<_> = history.states().map(|(key, state)| (key, state.since)).collect();
-    assert_eq!(states, [(SeriesKey::new(&[("state", "new")]), 39)]);
+    assert_eq!(states, [(TimeSeriesKey::new(&[("state", "new")]), 39)]);
 }
 
 /// Returns the anonymous resident memory of this process, in bytes.
@@ -176,7 +176,7 @@ fn busy_series_use_about_two_bytes_per_sample() {
                 _ => MetricValue::Float(*value as f64 / 100.0),
             };
             let metric = index.to_string();
-            let key = || SeriesKey::new(&[("group", "load"), ("metric", &metric), ("pid", "12345")]);
+            let key = || TimeSeriesKey::new(&[("group", "load"), ("metric", &metric), ("pid", "12345")]);
             history.record_cached(slot, key, value);
         }
     });
@@ -208,7 +208,7 @@ fn memory_stays_within_limit_under_process_churn() {
     if rerun_in_subprocess("memory_stays_within_limit_under_process_churn") {
         return;
     }
-    let limits = HistoryLimits {
+    let limits = MetricHistoryLimits {
         max_series: 5000,
         max_bytes: 3 << 20,
         max_day_bytes: 1 << 18,
@@ -258,10 +258,10 @@ fn day_history_downsamples_to_30_second_buckets() {
         history.record(&program, MetricValue::Counter(pass));
     });
     let get = |name, statistic| {
-        let key = SeriesKey::new(&[("metric", name)]);
+        let key = TimeSeriesKey::new(&[("metric", name)]);
         let (kind, values) = history.day().samples(&key, statistic, 3).unwrap();
         let number = |bits| {
-            if kind == SampleKind::Float {
+            if kind == SampleNumericType::Float {
                 f64::from_bits(bits)
             } else {
                 bits as i64 as f64
@@ -274,26 +274,26 @@ fn day_history_downsamples_to_30_second_buckets() {
     };
     assert_eq!(history.day().keys().count(), 4, "single processes are not in it");
     assert_eq!(history.day().times().len(), 13);
-    let last = get("count", BucketStatistic::Mean);
+    let last = get("count", GaugeBucketStatistic::Mean);
     assert!(
         last.windows(2)
             .all(|pair| pair[0].unwrap() - pair[1].unwrap() == 150.0),
         "{last:?}"
     );
-    assert_eq!(get("level", BucketStatistic::Mean), [Some(-7.0); 3]);
+    assert_eq!(get("level", GaugeBucketStatistic::Mean), [Some(-7.0); 3]);
     assert_eq!(
         (
-            get("level", BucketStatistic::Min)[0],
-            get("level", BucketStatistic::Max)[0]
+            get("level", GaugeBucketStatistic::Min)[0],
+            get("level", GaugeBucketStatistic::Max)[0]
         ),
         (Some(-14.0), Some(0.0))
     );
-    assert!((get("load", BucketStatistic::Mean)[0].unwrap() - 0.1).abs() < 1e-9);
+    assert!((get("load", GaugeBucketStatistic::Mean)[0].unwrap() - 0.1).abs() < 1e-9);
 }
 
 #[test]
 fn day_history_stays_within_memory_limit() {
-    let limits = HistoryLimits {
+    let limits = MetricHistoryLimits {
         max_day_bytes: 60_000,
         ..LIMITS
     };
@@ -312,7 +312,11 @@ fn day_history_stays_within_memory_limit() {
     assert_eq!(history.day().times().len(), 2879);
     let (_, values) = history
         .day()
-        .samples(&SeriesKey::new(&[("metric", "1")]), BucketStatistic::Max, 9999)
+        .samples(
+            &TimeSeriesKey::new(&[("metric", "1")]),
+            GaugeBucketStatistic::Max,
+            9999,
+        )
         .unwrap();
     assert!(
         values.len() > 500 && values.iter().all(Option::is_some),
@@ -392,7 +396,7 @@ fn saved_history_loads_completely_or_not_at_all() {
         "{times:?}"
     );
     // An agent with a lower series limit loads only that many series.
-    let mut smaller = MetricHistory::new(HistoryLimits {
+    let mut smaller = MetricHistory::new(MetricHistoryLimits {
         max_series: 1,
         ..LIMITS
     });

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use super::{render_metrics, ExpositionFormat, ScrapeContext};
+use super::{render_metrics, ExpositionFormat, PrometheusScrapeContext};
 use crate::cantal::history::{tests::LIMITS, MetricHistory};
 use crate::cantal::scan::MetricScanner;
 use crate::sys::fs::tests::TestTempDir;
@@ -43,7 +43,7 @@ pub fn render_scan_metrics(
     history: &MetricHistory,
     format: ExpositionFormat,
 ) -> String {
-    let context = ScrapeContext {
+    let context = PrometheusScrapeContext {
         host: "a",
         kernel: scan.kernel_release(),
         boot_time: 5,

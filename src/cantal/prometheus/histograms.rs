@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::ExpositionFormat;
-use crate::cantal::history::{MetricHistory, SampleKind, SeriesKey, SeriesView};
+use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
 use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 
 /// The buckets of one histogram as (upper bound, count), and the sum of all observed values.
@@ -18,7 +18,7 @@ pub struct HistogramFamilies(BTreeMap<String, BTreeMap<String, HistogramBuckets>
 /// Returns `true` if `history` has a sum series that matches the bucket series `key`, which shows that `key`
 /// is part of a histogram. A bucket bound label alone does not show this, because any application may use
 /// that label.
-pub fn has_sum(key: &SeriesKey, history: &MetricHistory) -> bool {
+pub fn has_sum(key: &TimeSeriesKey, history: &MetricHistory) -> bool {
     let pairs = key.pairs().map(|(name, value)| {
         (
             name,
@@ -30,18 +30,18 @@ pub fn has_sum(key: &SeriesKey, history: &MetricHistory) -> bool {
         )
     });
     let sum = history.get(&pairs.collect::<Vec<_>>());
-    sum.is_some_and(|sum| sum.kind() == SampleKind::Float)
+    sum.is_some_and(|sum| sum.kind() == SampleNumericType::Float)
 }
 
 impl HistogramFamilies {
     /// Adds one bucket or the sum of a histogram. `labels` must not include the bucket bound.
-    pub fn add(&mut self, name: &str, labels: &str, bound: &str, view: &SeriesView<'_>) {
+    pub fn add(&mut self, name: &str, labels: &str, bound: &str, view: &TimeSeriesView<'_>) {
         let (value, _) = view.last();
         let family = self.0.entry(name.to_string()).or_default();
         let (counts, sum) = family.entry(labels.to_string()).or_default();
         match (bound.parse(), view.kind()) {
-            (Ok(bound), SampleKind::Counter) => counts.push((bound, value)),
-            (_, SampleKind::Float) if bound == SUM_LABEL_VALUE => *sum = f64::from_bits(value),
+            (Ok(bound), SampleNumericType::Counter) => counts.push((bound, value)),
+            (_, SampleNumericType::Float) if bound == SUM_LABEL_VALUE => *sum = f64::from_bits(value),
             _ => {}
         }
     }

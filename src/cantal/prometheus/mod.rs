@@ -17,8 +17,8 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
-use super::history::{MetricHistory, SampleKind, SeriesKey};
-use super::query::{describe, SampleValue};
+use super::history::{MetricHistory, SampleNumericType, TimeSeriesKey};
+use super::query::{describe, MetricSampleValue};
 use super::scan::{MetricScanner, ProcessSnapshot};
 use crate::metrics::meta::BUCKET_LABEL;
 use families::{sanitize_name, write_labels, MetricFamilies};
@@ -78,7 +78,7 @@ impl ExpositionFormat {
 }
 
 /// Data for a Prometheus scrape that does not come from the metric history.
-pub struct ScrapeContext<'a> {
+pub struct PrometheusScrapeContext<'a> {
     /// Host name of this node.
     pub host: &'a str,
     /// Kernel release.
@@ -91,13 +91,13 @@ pub struct ScrapeContext<'a> {
     /// The process of the agent itself.
     pub agent_process: Option<&'a ProcessSnapshot>,
     /// Values read from the kernel during this scrape. All other series report their last sample.
-    pub live_values: HashMap<SeriesKey, f64>,
+    pub live_values: HashMap<TimeSeriesKey, f64>,
     /// The scanner, for reading further live data from the kernel.
     pub scanner: Option<&'a MetricScanner>,
 }
 
 /// Export settings shared by all series of one metric.
-struct ExportedMetric<'a> {
+struct MetricExportSettings<'a> {
     name: Cow<'a, str>,
     divisor: f64,
     label: Option<(&'static str, &'a str)>,
@@ -108,7 +108,7 @@ struct ExportedMetric<'a> {
 
 /// The labels of a series key that determine how the series is exported.
 #[derive(Default)]
-struct ExportLabels<'a> {
+struct PrometheusExportLabels<'a> {
     metric: &'a str,
     group: Option<&'a str>,
     pid: Option<&'a str>,
@@ -116,10 +116,10 @@ struct ExportLabels<'a> {
     bound: Option<&'a str>,
 }
 
-impl<'a> ExportLabels<'a> {
+impl<'a> PrometheusExportLabels<'a> {
     /// Extracts the relevant labels. Returns `None` if there is no `metric` label.
-    fn from_pairs(pairs: &[(&str, &'a str)]) -> Option<ExportLabels<'a>> {
-        let (mut names, mut metric) = (ExportLabels::default(), None);
+    fn from_pairs(pairs: &[(&str, &'a str)]) -> Option<PrometheusExportLabels<'a>> {
+        let (mut names, mut metric) = (PrometheusExportLabels::default(), None);
         for &(name, value) in pairs {
             match name {
                 "metric" => metric = Some(value),
@@ -140,7 +140,7 @@ impl<'a> ExportLabels<'a> {
 /// whether the series has a PID. The second is the value type. The third is true if the metric is part of a
 /// histogram.
 #[derive(PartialEq, Eq)]
-struct ExportedMetricKey<'a>((&'a str, Option<&'a str>, bool), SampleKind, bool);
+struct ExportedMetricKey<'a>((&'a str, Option<&'a str>, bool), SampleNumericType, bool);
 
 /// Hashes only the name and group. The hash is computed for every series, and the other fields rarely differ.
 impl Hash for ExportedMetricKey<'_> {
@@ -154,7 +154,7 @@ impl Hash for ExportedMetricKey<'_> {
 /// Renders the body of the `/metrics` response.
 pub fn render_metrics(
     history: &MetricHistory,
-    context: &ScrapeContext<'_>,
+    context: &PrometheusScrapeContext<'_>,
     format: ExpositionFormat,
 ) -> String {
     let (mut families, mut histograms) = (MetricFamilies::default(), HistogramFamilies::default());
@@ -171,7 +171,7 @@ pub fn render_metrics(
 
 fn add_series(
     history: &MetricHistory,
-    context: &ScrapeContext<'_>,
+    context: &PrometheusScrapeContext<'_>,
     families: &mut MetricFamilies,
     histograms: &mut HistogramFamilies,
 ) {
@@ -184,13 +184,13 @@ fn add_series(
         let kind = view.kind();
         pairs.clear();
         pairs.extend(view.key().pairs());
-        let Some(ExportLabels {
+        let Some(PrometheusExportLabels {
             metric,
             group,
             pid,
             device,
             bound,
-        }) = ExportLabels::from_pairs(&pairs)
+        }) = PrometheusExportLabels::from_pairs(&pairs)
         else {
             continue;
         };
@@ -229,7 +229,7 @@ fn add_series(
                     Some(_) => None,
                     None => families.get_or_insert(&name, metric_type, &help(names.0, group.is_some())),
                 };
-                Some(ExportedMetric {
+                Some(MetricExportSettings {
                     name,
                     divisor,
                     label,
@@ -259,8 +259,8 @@ fn add_series(
             };
             // Ignore a live counter value of zero. Only the scan decides whether a counter was really reset.
             let live_value =
-                live_value.filter(|live_value| *live_value != 0.0 || kind != SampleKind::Counter);
-            let value = live_value.unwrap_or_else(|| SampleValue::new(kind, view.last().0).to_f64());
+                live_value.filter(|live_value| *live_value != 0.0 || kind != SampleNumericType::Counter);
+            let value = live_value.unwrap_or_else(|| MetricSampleValue::new(kind, view.last().0).to_f64());
             families.add_line(family_index, labels, value / metric.divisor);
         }
     }
@@ -301,7 +301,7 @@ fn is_xen_whole_disk(device: &str, history: &MetricHistory) -> bool {
 /// per-process kernel metrics.
 fn map_to_family<'a>(
     (metric, group, has_pid): (&'a str, Option<&str>, bool),
-    kind: SampleKind,
+    kind: SampleNumericType,
 ) -> Option<PrometheusFamilyMapping<'a>> {
     if let Some(group) = group {
         let name = match group == "cantal" && !has_pid {
@@ -309,7 +309,7 @@ fn map_to_family<'a>(
             false => format!("cantal_app_{}_{}", sanitize_name(group), sanitize_name(metric)),
         };
         return Some(match kind {
-            SampleKind::Counter => (name.into(), Counter, 1.0, None),
+            SampleNumericType::Counter => (name.into(), Counter, 1.0, None),
             _ => (name.into(), Gauge, 1.0, None),
         });
     }

@@ -10,14 +10,14 @@ fn render_series(format: ExpositionFormat, series: &[(&[(&str, &str)], MetricVal
     series
         .iter()
         .for_each(|(key, value)| history.record(key, value.clone()));
-    let context = ScrapeContext {
+    let context = PrometheusScrapeContext {
         host: "a\"b\\",
         kernel: "6.1",
         boot_time: 5,
         time: 7.5,
         scan_duration: 0.0,
         agent_process: None,
-        live_values: HashMap::from([(SeriesKey::new(&[("metric", "load_avg_1min")]), 4.5)]),
+        live_values: HashMap::from([(TimeSeriesKey::new(&[("metric", "load_avg_1min")]), 4.5)]),
         scanner: None,
     };
     let text = render_metrics(&history, &context, format);

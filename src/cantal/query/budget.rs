@@ -9,17 +9,17 @@ const MAX_CPU_TIME_MS: u64 = 500;
 
 /// The samples and CPU time that a query request may still use.
 #[derive(Debug)]
-pub struct QueryBudget {
+pub struct MetricQueryBudget {
     /// Number of samples that may still be returned.
     pub remaining_samples: usize,
     /// CPU time of this thread, in milliseconds, at which the budget is exhausted.
     pub cpu_deadline_ms: u64,
 }
 
-impl QueryBudget {
+impl MetricQueryBudget {
     /// Creates the budget for one request.
-    pub fn new() -> QueryBudget {
-        QueryBudget {
+    pub fn new() -> MetricQueryBudget {
+        MetricQueryBudget {
             remaining_samples: MAX_SAMPLES,
             cpu_deadline_ms: monotonic::thread_cpu_millis() + MAX_CPU_TIME_MS,
         }

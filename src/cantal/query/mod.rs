@@ -14,21 +14,22 @@ use std::collections::BTreeMap;
 
 use serde_derive::Serialize;
 
-pub use budget::QueryBudget;
+pub use budget::MetricQueryBudget;
 pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
-pub use rule::QueryRule;
-use rule::{QueryFunction, QuerySource, SampleSelection};
+pub use rule::ParsedMetricQuery;
+use rule::{MetricQueryDataSource, QuerySampleSelector, SeriesTransformFunction};
 
 use super::history::{
-    ApplicationStateSample, BucketStatistic, MetricHistory, SampleKind, SeriesKey, SeriesView,
+    ApplicationStateSample, GaugeBucketStatistic, MetricHistory, SampleNumericType, TimeSeriesKey,
+    TimeSeriesView,
 };
 use crate::cluster::ClockReading;
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum SampleValue {
+pub enum MetricSampleValue {
     /// A monotonically increasing counter.
     Counter(u64),
     /// An integer gauge.
@@ -40,20 +41,20 @@ pub enum SampleValue {
 /// One series in a query result. Its samples are ordered newest first and aligned with the timestamps of the
 /// result. A recently created series has fewer samples than there are timestamps.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct ResultSeries {
+pub struct QueryResultSeries {
     /// Labels of the series. For a sum, the labels that it was grouped by.
-    pub key: SeriesKey,
+    pub key: TimeSeriesKey,
     /// Sample values. Missing samples are serialized as `null`.
-    pub values: Vec<Option<SampleValue>>,
+    pub values: Vec<Option<MetricSampleValue>>,
 }
 
 /// The latest value of a series, or its change over a period.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct LatestValue {
+pub struct LatestSeriesValue {
     /// Labels of the series.
-    pub key: SeriesKey,
+    pub key: TimeSeriesKey,
     /// The latest value or, for a difference query, the change.
-    pub value: SampleValue,
+    pub value: MetricSampleValue,
     /// Time of the latest sample, in milliseconds since the Unix epoch.
     pub time: u64,
     /// For a difference query, the time of the oldest sample used.
@@ -64,9 +65,9 @@ pub struct LatestValue {
 /// The latest value of a state metric. A state metric is a string in which an application reports its current
 /// activity.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct LatestState {
+pub struct LatestStateMetricValue {
     /// Labels that identify the state metric and its process.
-    pub key: SeriesKey,
+    pub key: TimeSeriesKey,
     /// The state text reported by the application.
     pub text: String,
     /// Time at which the state was entered, in milliseconds since the Unix epoch, or 0 if no state is set.
@@ -84,7 +85,7 @@ pub enum MetricQueryResult {
         /// Sample timestamps, in milliseconds since the Unix epoch.
         times: Vec<u64>,
         /// The matching series, in unspecified order.
-        series: Vec<ResultSeries>,
+        series: Vec<QueryResultSeries>,
         /// Whether the query summed all matches into at most one series.
         #[serde(skip)]
         is_sum: bool,
@@ -92,39 +93,43 @@ pub enum MetricQueryResult {
     /// One value for each matching series.
     LatestValues {
         /// The values, in unspecified order.
-        tips: Vec<LatestValue>,
+        tips: Vec<LatestSeriesValue>,
     },
     /// The matching application states.
     States {
         /// The states, in unspecified order.
-        states: Vec<LatestState>,
+        states: Vec<LatestStateMetricValue>,
     },
 }
 
-impl SampleValue {
+impl MetricSampleValue {
     /// Converts the raw bits of a stored sample.
-    pub fn new(kind: SampleKind, bits: u64) -> SampleValue {
+    pub fn new(kind: SampleNumericType, bits: u64) -> MetricSampleValue {
         match kind {
-            SampleKind::Counter => SampleValue::Counter(bits),
-            SampleKind::Integer => SampleValue::Integer(bits as i64),
-            SampleKind::Float => SampleValue::Float(f64::from_bits(bits)),
+            SampleNumericType::Counter => MetricSampleValue::Counter(bits),
+            SampleNumericType::Integer => MetricSampleValue::Integer(bits as i64),
+            SampleNumericType::Float => MetricSampleValue::Float(f64::from_bits(bits)),
         }
     }
 
     /// Converts the value to `f64`, which may lose precision.
     pub fn to_f64(self) -> f64 {
         match self {
-            SampleValue::Counter(n) => n as f64,
-            SampleValue::Integer(n) => n as f64,
-            SampleValue::Float(n) => n,
+            MetricSampleValue::Counter(n) => n as f64,
+            MetricSampleValue::Integer(n) => n as f64,
+            MetricSampleValue::Float(n) => n,
         }
     }
 
-    fn plus(self, other: SampleValue) -> SampleValue {
+    fn plus(self, other: MetricSampleValue) -> MetricSampleValue {
         match (self, other) {
-            (SampleValue::Counter(a), SampleValue::Counter(b)) => SampleValue::Counter(a.saturating_add(b)),
-            (SampleValue::Integer(a), SampleValue::Integer(b)) => SampleValue::Integer(a.saturating_add(b)),
-            (a, b) => SampleValue::Float(a.to_f64() + b.to_f64()),
+            (MetricSampleValue::Counter(a), MetricSampleValue::Counter(b)) => {
+                MetricSampleValue::Counter(a.saturating_add(b))
+            }
+            (MetricSampleValue::Integer(a), MetricSampleValue::Integer(b)) => {
+                MetricSampleValue::Integer(a.saturating_add(b))
+            }
+            (a, b) => MetricSampleValue::Float(a.to_f64() + b.to_f64()),
         }
     }
 
@@ -132,27 +137,33 @@ impl SampleValue {
     ///
     /// A counter that dropped sharply was reset, so its increase is its current value. A counter that dropped
     /// by less than an eighth was only corrected, so its increase is unknown and reported as zero.
-    pub fn change_since(self, before: SampleValue) -> SampleValue {
+    pub fn change_since(self, before: MetricSampleValue) -> MetricSampleValue {
         match (self, before) {
-            (SampleValue::Counter(new), SampleValue::Counter(old)) if new >= old => {
-                SampleValue::Counter(new - old)
+            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) if new >= old => {
+                MetricSampleValue::Counter(new - old)
             }
-            (SampleValue::Counter(new), SampleValue::Counter(old)) if new > old - old / 8 => {
-                SampleValue::Counter(0)
+            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) if new > old - old / 8 => {
+                MetricSampleValue::Counter(0)
             }
-            (SampleValue::Counter(new), SampleValue::Counter(_)) => SampleValue::Counter(new),
-            (SampleValue::Integer(new), SampleValue::Integer(old)) => {
-                SampleValue::Integer(new.saturating_sub(old))
+            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(_)) => {
+                MetricSampleValue::Counter(new)
             }
-            (new, old) => SampleValue::Float(new.to_f64() - old.to_f64()),
+            (MetricSampleValue::Integer(new), MetricSampleValue::Integer(old)) => {
+                MetricSampleValue::Integer(new.saturating_sub(old))
+            }
+            (new, old) => MetricSampleValue::Float(new.to_f64() - old.to_f64()),
         }
     }
 }
 
-impl LatestState {
+impl LatestStateMetricValue {
     /// Converts a state stored in the history.
-    pub fn new(key: SeriesKey, state: &ApplicationStateSample, now: ClockReading) -> LatestState {
-        LatestState {
+    pub fn new(
+        key: TimeSeriesKey,
+        state: &ApplicationStateSample,
+        now: ClockReading,
+    ) -> LatestStateMetricValue {
+        LatestStateMetricValue {
             key,
             text: state.text.clone(),
             since: state.since,
@@ -161,23 +172,23 @@ impl LatestState {
     }
 }
 
-impl QueryRule {
+impl ParsedMetricQuery {
     /// Evaluates the query at time `now`. Returns an error message if the query is invalid or exceeds
     /// `budget`.
     pub fn evaluate(
         &self,
         history: &MetricHistory,
         now: ClockReading,
-        budget: &mut QueryBudget,
+        budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
-        if let QuerySource::Day(statistic) = self.source {
+        if let MetricQueryDataSource::Day(statistic) = self.source {
             return self.evaluate_day(statistic, history, now, budget);
         }
-        if self.source == QuerySource::States {
+        if self.source == MetricQueryDataSource::States {
             let found = self.filter_matching(history.states(), |(key, _)| key, budget)?;
             let states = found
                 .into_iter()
-                .map(|(key, state)| LatestState::new(key, state, now));
+                .map(|(key, state)| LatestStateMetricValue::new(key, state, now));
             return Ok(MetricQueryResult::States {
                 states: states.collect(),
             });
@@ -186,16 +197,16 @@ impl QueryRule {
         let count = self.extract.sample_count(&times);
         // A query for a time range omits series that ended before the range began.
         let max_age = match self.extract {
-            SampleSelection::Latest | SampleSelection::Difference(_) => u64::MAX,
-            SampleSelection::Samples(_) | SampleSelection::Time(_) => count as u64,
+            QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => u64::MAX,
+            QuerySampleSelector::Samples(_) | QuerySampleSelector::Time(_) => count as u64,
         };
         let present = history.series().filter(|view| view.last().1 < max_age);
         let found = self.filter_matching(present, |view| view.key(), budget)?;
         match self.extract {
-            SampleSelection::Latest => {
+            QuerySampleSelector::Latest => {
                 return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)))
             }
-            SampleSelection::Difference(max_samples) => {
+            QuerySampleSelector::Difference(max_samples) => {
                 budget.consume(found.len(), max_samples.min(times.len()))?;
                 return self.latest_values_result(
                     found
@@ -203,12 +214,14 @@ impl QueryRule {
                         .filter_map(|view| difference(view, max_samples, &times)),
                 );
             }
-            SampleSelection::Samples(_) | SampleSelection::Time(_) => budget.consume(found.len(), count)?,
+            QuerySampleSelector::Samples(_) | QuerySampleSelector::Time(_) => {
+                budget.consume(found.len(), count)?
+            }
         }
         let series = found.iter().map(|view| {
             let samples = view.samples(count).into_iter();
-            let values = samples.map(|bits| bits.map(|bits| SampleValue::new(view.kind(), bits)));
-            ResultSeries {
+            let values = samples.map(|bits| bits.map(|bits| MetricSampleValue::new(view.kind(), bits)));
+            QueryResultSeries {
                 key: view.key().clone(),
                 values: values.collect(),
             }
@@ -220,8 +233,8 @@ impl QueryRule {
     fn filter_matching<T>(
         &self,
         items: impl Iterator<Item = T>,
-        key: impl Fn(&T) -> &SeriesKey,
-        budget: &QueryBudget,
+        key: impl Fn(&T) -> &TimeSeriesKey,
+        budget: &MetricQueryBudget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
         // Check the time budget only periodically, because reading the clock costs more than a simple
@@ -241,15 +254,15 @@ impl QueryRule {
     fn apply_functions(
         &self,
         times: Vec<u64>,
-        series: Vec<ResultSeries>,
-        budget: &QueryBudget,
+        series: Vec<QueryResultSeries>,
+        budget: &MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
         let mut samples = (times, series);
         for function in &self.functions {
             budget.check_deadline()?;
             samples = apply(samples, function);
         }
-        let ((times, series), is_sum) = (samples, self.functions.contains(&QueryFunction::Sum));
+        let ((times, series), is_sum) = (samples, self.functions.contains(&SeriesTransformFunction::Sum));
         Ok(MetricQueryResult::Series {
             times,
             series,
@@ -260,14 +273,14 @@ impl QueryRule {
     /// Evaluates the query against the downsampled history of the last day.
     fn evaluate_day(
         &self,
-        statistic: BucketStatistic,
+        statistic: GaugeBucketStatistic,
         history: &MetricHistory,
         now: ClockReading,
-        budget: &mut QueryBudget,
+        budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
         if matches!(
             self.extract,
-            SampleSelection::Latest | SampleSelection::Difference(_)
+            QuerySampleSelector::Latest | QuerySampleSelector::Difference(_)
         ) {
             return Err(
                 "this source supports only sample history; set \"extract\" to HistoryByNum or HistoryByTime"
@@ -284,9 +297,9 @@ impl QueryRule {
         budget.consume(found.len(), count)?;
         let series = found.into_iter().filter_map(|key| {
             let (kind, values) = history.day().samples(&key, statistic, count)?;
-            let number = |bits: Option<u64>| bits.map(|bits| SampleValue::new(kind, bits));
+            let number = |bits: Option<u64>| bits.map(|bits| MetricSampleValue::new(kind, bits));
             let values = values.into_iter().map(number).collect();
-            Some(ResultSeries { key, values })
+            Some(QueryResultSeries { key, values })
         });
         self.apply_functions(
             times.iter().take(count).copied().collect(),
@@ -297,7 +310,7 @@ impl QueryRule {
 
     fn latest_values_result(
         &self,
-        latest_values_result: impl Iterator<Item = LatestValue>,
+        latest_values_result: impl Iterator<Item = LatestSeriesValue>,
     ) -> Result<MetricQueryResult, String> {
         match self.functions.first() {
             None => Ok(MetricQueryResult::LatestValues {
@@ -310,13 +323,13 @@ impl QueryRule {
     }
 }
 
-impl SampleSelection {
+impl QuerySampleSelector {
     /// Returns how many of `times`, counted from the newest, the query selects.
     fn sample_count(self, times: &[u64]) -> usize {
         match self {
-            SampleSelection::Latest | SampleSelection::Difference(_) => 0,
-            SampleSelection::Samples(count) => count.min(times.len()),
-            SampleSelection::Time(span) => {
+            QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => 0,
+            QuerySampleSelector::Samples(count) => count.min(times.len()),
+            QuerySampleSelector::Time(span) => {
                 let newest = times.first().copied().unwrap_or(0);
                 let enough = times.iter().position(|at| newest.saturating_sub(*at) >= span);
                 enough.map_or(times.len(), |at| at + 1)
@@ -326,11 +339,11 @@ impl SampleSelection {
 }
 
 /// Returns the latest value of a series.
-pub fn latest_value(view: &SeriesView<'_>, times: &[u64]) -> Option<LatestValue> {
+pub fn latest_value(view: &TimeSeriesView<'_>, times: &[u64]) -> Option<LatestSeriesValue> {
     let (bits, age) = view.last();
-    Some(LatestValue {
+    Some(LatestSeriesValue {
         key: view.key().clone(),
-        value: SampleValue::new(view.kind(), bits),
+        value: MetricSampleValue::new(view.kind(), bits),
         time: *times.get(usize::try_from(age).ok()?)?,
         since: None,
     })
@@ -338,32 +351,33 @@ pub fn latest_value(view: &SeriesView<'_>, times: &[u64]) -> Option<LatestValue>
 
 /// Returns the change of a series over the last `max_samples` scan intervals. The changes between adjacent
 /// samples are added up, so that a counter reset does not distort the result.
-fn difference(view: &SeriesView<'_>, max_samples: usize, times: &[u64]) -> Option<LatestValue> {
+fn difference(view: &TimeSeriesView<'_>, max_samples: usize, times: &[u64]) -> Option<LatestSeriesValue> {
     let samples = view.samples(max_samples.saturating_add(1)).into_iter().zip(times);
-    let present = samples.filter_map(|(bits, time)| Some((SampleValue::new(view.kind(), bits?), *time)));
-    let present: Vec<(SampleValue, u64)> = present.collect();
+    let present =
+        samples.filter_map(|(bits, time)| Some((MetricSampleValue::new(view.kind(), bits?), *time)));
+    let present: Vec<(MetricSampleValue, u64)> = present.collect();
     let steps = present
         .windows(2)
         .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0)));
-    Some(LatestValue {
+    Some(LatestSeriesValue {
         key: view.key().clone(),
-        value: steps.reduce(SampleValue::plus)?,
+        value: steps.reduce(MetricSampleValue::plus)?,
         time: present.first()?.1,
         since: present.last().map(|(_, time)| *time),
     })
 }
 
-type TimestampedSeries = (Vec<u64>, Vec<ResultSeries>);
+type TimestampedSeries = (Vec<u64>, Vec<QueryResultSeries>);
 
-fn apply((times, series): TimestampedSeries, function: &QueryFunction) -> TimestampedSeries {
+fn apply((times, series): TimestampedSeries, function: &SeriesTransformFunction) -> TimestampedSeries {
     match function {
-        QueryFunction::Derivative => derivative(times, series),
-        QueryFunction::Sum => {
-            let total = sum(&series.iter().collect::<Vec<_>>(), SeriesKey::new(&[]));
+        SeriesTransformFunction::Derivative => derivative(times, series),
+        SeriesTransformFunction::Sum => {
+            let total = sum(&series.iter().collect::<Vec<_>>(), TimeSeriesKey::new(&[]));
             (times, if series.is_empty() { series } else { vec![total] })
         }
-        QueryFunction::SumBy(name, total) => {
-            let mut groups: BTreeMap<&str, Vec<&ResultSeries>> = BTreeMap::new();
+        SeriesTransformFunction::SumBy(name, total) => {
+            let mut groups: BTreeMap<&str, Vec<&QueryResultSeries>> = BTreeMap::new();
             for member in &series {
                 member
                     .key
@@ -373,10 +387,10 @@ fn apply((times, series): TimestampedSeries, function: &QueryFunction) -> Timest
             }
             let sums = groups
                 .iter()
-                .map(|(value, parts)| sum(parts, SeriesKey::new(&[(name, value)])));
-            let mut sums: Vec<ResultSeries> = sums.collect();
+                .map(|(value, parts)| sum(parts, TimeSeriesKey::new(&[(name, value)])));
+            let mut sums: Vec<QueryResultSeries> = sums.collect();
             if *total && sums.len() > 1 {
-                sums.push(sum(&sums.iter().collect::<Vec<_>>(), SeriesKey::new(&[])));
+                sums.push(sum(&sums.iter().collect::<Vec<_>>(), TimeSeriesKey::new(&[])));
             }
             (times, sums)
         }
@@ -384,15 +398,17 @@ fn apply((times, series): TimestampedSeries, function: &QueryFunction) -> Timest
 }
 
 /// Computes the per-second rate between adjacent samples. Each rate gets the timestamp of the newer sample.
-fn derivative(times: Vec<u64>, series: Vec<ResultSeries>) -> TimestampedSeries {
-    let rate = |values: &[Option<SampleValue>], times: &[u64]| {
+fn derivative(times: Vec<u64>, series: Vec<QueryResultSeries>) -> TimestampedSeries {
+    let rate = |values: &[Option<MetricSampleValue>], times: &[u64]| {
         let (&[newer, older], &[end, start]) = (values, times) else {
             return None;
         };
         let seconds = end.saturating_sub(start) as f64 / 1000.0;
-        (seconds > 0.0).then_some(SampleValue::Float(newer?.change_since(older?).to_f64() / seconds))
+        (seconds > 0.0).then_some(MetricSampleValue::Float(
+            newer?.change_since(older?).to_f64() / seconds,
+        ))
     };
-    let rates = series.into_iter().map(|input| ResultSeries {
+    let rates = series.into_iter().map(|input| QueryResultSeries {
         values: input
             .values
             .windows(2)
@@ -413,15 +429,15 @@ fn derivative(times: Vec<u64>, series: Vec<ResultSeries>) -> TimestampedSeries {
 
 /// Sums the series sample by sample, skipping missing and non-finite values. A sum is missing only if all its
 /// inputs are skipped.
-fn sum(series: &[&ResultSeries], key: SeriesKey) -> ResultSeries {
+fn sum(series: &[&QueryResultSeries], key: TimeSeriesKey) -> QueryResultSeries {
     let max_len = series.iter().map(|input| input.values.len()).max().unwrap_or(0);
     let at = |index: usize| {
         let present = series.iter().filter_map(|input| *input.values.get(index)?);
         present
             .filter(|value| value.to_f64().is_finite())
-            .reduce(SampleValue::plus)
+            .reduce(MetricSampleValue::plus)
     };
-    ResultSeries {
+    QueryResultSeries {
         key,
         values: (0..max_len).map(at).collect(),
     }

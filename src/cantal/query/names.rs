@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_derive::Serialize;
 
 use super::descriptions::describe;
-use crate::cantal::history::{MetricHistory, SampleKind};
+use crate::cantal::history::{MetricHistory, SampleNumericType};
 
 /// Summary of all series that have the same metric name.
 #[derive(Debug, Default, PartialEq, Serialize)]
@@ -34,7 +34,7 @@ pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricSummary> 
         metric.about = metric
             .about
             .or_else(|| describe(name).filter(|_| !is_application_metric));
-        metric.is_counted |= view.kind() == SampleKind::Counter;
+        metric.is_counted |= view.kind() == SampleNumericType::Counter;
         metric.series += 1;
         let names = key.pairs().map(|(name, _)| name).filter(|name| *name != "metric");
         metric.names.extend(names.map(String::from));

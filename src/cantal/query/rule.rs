@@ -10,51 +10,51 @@
 use regex::{Regex, RegexBuilder};
 use serde_json::{json, Value as Json};
 
-use super::QueryBudget;
-use crate::cantal::history::{BucketStatistic, SeriesKey};
+use super::MetricQueryBudget;
+use crate::cantal::history::{GaugeBucketStatistic, TimeSeriesKey};
 
 /// Memory limit for a compiled regular expression. Any client can submit one.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A parsed query against the metric history.
 #[derive(Debug)]
-pub struct QueryRule {
+pub struct ParsedMetricQuery {
     /// The data set to query.
-    pub source: QuerySource,
+    pub source: MetricQueryDataSource,
     /// The filter that selects series by their labels.
-    pub condition: LabelCondition,
+    pub condition: SeriesLabelFilter,
     /// The samples to take from each selected series.
-    pub extract: SampleSelection,
+    pub extract: QuerySampleSelector,
     /// Functions to apply to the result, in order.
-    pub functions: Vec<QueryFunction>,
+    pub functions: Vec<SeriesTransformFunction>,
 }
 
 /// The data set that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QuerySource {
+pub enum MetricQueryDataSource {
     /// Full-resolution metrics of the last hour.
     Fine,
     /// State metrics of applications.
     States,
     /// Metrics of the last day, with one value per 30 seconds.
-    Day(BucketStatistic),
+    Day(GaugeBucketStatistic),
 }
 
 /// A filter on the labels of a series. Every comparison with a missing label is false, including `NotEq`.
 #[derive(Debug)]
-pub enum LabelCondition {
+pub enum SeriesLabelFilter {
     Eq(String, String),
     NotEq(String, String),
     Matches(String, Regex),
     Has(String),
-    And(Box<[LabelCondition; 2]>),
-    Or(Box<[LabelCondition; 2]>),
-    Not(Box<LabelCondition>),
+    And(Box<[SeriesLabelFilter; 2]>),
+    Or(Box<[SeriesLabelFilter; 2]>),
+    Not(Box<SeriesLabelFilter>),
 }
 
 /// The samples that a query takes from each series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SampleSelection {
+pub enum QuerySampleSelector {
     /// The latest value.
     Latest,
     /// The change over the given number of samples.
@@ -67,7 +67,7 @@ pub enum SampleSelection {
 
 /// A function that transforms the series in a query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum QueryFunction {
+pub enum SeriesTransformFunction {
     /// The rate of change per second.
     Derivative,
     /// The sum of all series.
@@ -76,23 +76,23 @@ pub enum QueryFunction {
     SumBy(String, bool),
 }
 
-impl QueryRule {
+impl ParsedMetricQuery {
     /// Parses a query from JSON. The error message describes the invalid part.
-    pub fn parse(json: &Json, budget: &QueryBudget) -> Result<QueryRule, String> {
+    pub fn parse(json: &Json, budget: &MetricQueryBudget) -> Result<ParsedMetricQuery, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
         let source = match series.get("source").and_then(Json::as_str) {
-            Some("Fine") => QuerySource::Fine,
-            Some("Tip") => QuerySource::States,
-            Some("Day") => QuerySource::Day(BucketStatistic::Mean),
-            Some("DayMin") => QuerySource::Day(BucketStatistic::Min),
-            Some("DayMax") => QuerySource::Day(BucketStatistic::Max),
+            Some("Fine") => MetricQueryDataSource::Fine,
+            Some("Tip") => MetricQueryDataSource::States,
+            Some("Day") => MetricQueryDataSource::Day(GaugeBucketStatistic::Mean),
+            Some("DayMin") => MetricQueryDataSource::Day(GaugeBucketStatistic::Min),
+            Some("DayMax") => MetricQueryDataSource::Day(GaugeBucketStatistic::Max),
             _ => return Err(
                 "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
                     .into(),
             ),
         };
         let functions = json.get("functions").and_then(Json::as_array);
-        Ok(QueryRule {
+        Ok(ParsedMetricQuery {
             source,
             condition: parse_condition(series.get("condition").ok_or("\"condition\" is missing")?, budget)?,
             extract: parse_sample_selection(json.get("extract").ok_or("\"extract\" is missing")?)?,
@@ -122,7 +122,7 @@ fn truncate_json(json: &Json) -> String {
     json.to_string().chars().take(100).collect()
 }
 
-fn parse_condition(json: &Json, budget: &QueryBudget) -> Result<LabelCondition, String> {
+fn parse_condition(json: &Json, budget: &MetricQueryBudget) -> Result<SeriesLabelFilter, String> {
     const EXPECTED: &str = "[\"Eq\", name, value], [\"NotEq\", name, value], [\"RegexLike\", name, regex], \
          [\"Has\", name], [\"And\", a, b], [\"Or\", a, b], [\"Not\", a]";
     let invalid = || invalid_value_message(json, EXPECTED);
@@ -136,8 +136,8 @@ fn parse_condition(json: &Json, budget: &QueryBudget) -> Result<LabelCondition, 
     };
     let part = |at: usize| parse_condition(arguments.get(at).ok_or_else(invalid)?, budget);
     Ok(match (name, arguments.len()) {
-        ("Eq", 2) => LabelCondition::Eq(text(0)?, text(1)?),
-        ("NotEq", 2) => LabelCondition::NotEq(text(0)?, text(1)?),
+        ("Eq", 2) => SeriesLabelFilter::Eq(text(0)?, text(1)?),
+        ("NotEq", 2) => SeriesLabelFilter::NotEq(text(0)?, text(1)?),
         ("RegexLike", 2) => {
             let expression = text(1)?;
             budget.check_deadline()?;
@@ -155,17 +155,17 @@ fn parse_condition(json: &Json, budget: &QueryBudget) -> Result<LabelCondition, 
                     truncate_json(&json!(expression))
                 )
             };
-            LabelCondition::Matches(text(0)?, built.map_err(invalid_regex)?)
+            SeriesLabelFilter::Matches(text(0)?, built.map_err(invalid_regex)?)
         }
-        ("Has", 1) => LabelCondition::Has(text(0)?),
-        ("And", 2) => LabelCondition::And(Box::new([part(0)?, part(1)?])),
-        ("Or", 2) => LabelCondition::Or(Box::new([part(0)?, part(1)?])),
-        ("Not", 1) => LabelCondition::Not(Box::new(part(0)?)),
+        ("Has", 1) => SeriesLabelFilter::Has(text(0)?),
+        ("And", 2) => SeriesLabelFilter::And(Box::new([part(0)?, part(1)?])),
+        ("Or", 2) => SeriesLabelFilter::Or(Box::new([part(0)?, part(1)?])),
+        ("Not", 1) => SeriesLabelFilter::Not(Box::new(part(0)?)),
         _ => return Err(invalid()),
     })
 }
 
-fn parse_sample_selection(json: &Json) -> Result<SampleSelection, String> {
+fn parse_sample_selection(json: &Json) -> Result<QuerySampleSelector, String> {
     const EXPECTED: &str =
         "[\"Tip\"], [\"DiffToAtMost\", samples], [\"HistoryByNum\", samples], [\"HistoryByTime\", ms]";
     let invalid = || invalid_value_message(json, EXPECTED);
@@ -173,52 +173,52 @@ fn parse_sample_selection(json: &Json) -> Result<SampleSelection, String> {
     let number = || arguments.first().and_then(Json::as_u64).ok_or_else(invalid);
     let count = || number().map(|n| usize::try_from(n).unwrap_or(usize::MAX));
     Ok(match (name, arguments.len()) {
-        ("Tip", 0) => SampleSelection::Latest,
-        ("DiffToAtMost", 1) => SampleSelection::Difference(count()?),
-        ("HistoryByNum", 1) => SampleSelection::Samples(count()?),
-        ("HistoryByTime", 1) => SampleSelection::Time(number()?),
+        ("Tip", 0) => QuerySampleSelector::Latest,
+        ("DiffToAtMost", 1) => QuerySampleSelector::Difference(count()?),
+        ("HistoryByNum", 1) => QuerySampleSelector::Samples(count()?),
+        ("HistoryByTime", 1) => QuerySampleSelector::Time(number()?),
         _ => return Err(invalid()),
     })
 }
 
-fn parse_function(json: &Json) -> Result<QueryFunction, String> {
+fn parse_function(json: &Json) -> Result<SeriesTransformFunction, String> {
     const EXPECTED: &str =
         "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", label, \"Ignore\", total], \
          where total is true to add a grand total, or false";
     let invalid = || invalid_value_message(json, EXPECTED);
     match split_call(json).ok_or_else(invalid)? {
-        ("NonNegativeDerivative", []) => Ok(QueryFunction::Derivative),
-        ("Sum", [mode]) if mode == "Ignore" => Ok(QueryFunction::Sum),
+        ("NonNegativeDerivative", []) => Ok(SeriesTransformFunction::Derivative),
+        ("Sum", [mode]) if mode == "Ignore" => Ok(SeriesTransformFunction::Sum),
         ("SumBy", [Json::String(name), mode, Json::Bool(total)]) if mode == "Ignore" => {
-            Ok(QueryFunction::SumBy(name.clone(), *total))
+            Ok(SeriesTransformFunction::SumBy(name.clone(), *total))
         }
         _ => Err(invalid()),
     }
 }
 
-impl LabelCondition {
+impl SeriesLabelFilter {
     /// Returns the worst-case cost of evaluating the condition, in units of one string comparison.
     pub fn cost(&self) -> usize {
         match self {
-            LabelCondition::Eq(..) | LabelCondition::NotEq(..) | LabelCondition::Has(_) => 1,
-            LabelCondition::Matches(..) => 64,
-            LabelCondition::And(parts) | LabelCondition::Or(parts) => {
-                parts.iter().map(LabelCondition::cost).sum()
+            SeriesLabelFilter::Eq(..) | SeriesLabelFilter::NotEq(..) | SeriesLabelFilter::Has(_) => 1,
+            SeriesLabelFilter::Matches(..) => 64,
+            SeriesLabelFilter::And(parts) | SeriesLabelFilter::Or(parts) => {
+                parts.iter().map(SeriesLabelFilter::cost).sum()
             }
-            LabelCondition::Not(part) => part.cost(),
+            SeriesLabelFilter::Not(part) => part.cost(),
         }
     }
 
     /// Returns `true` if `key` satisfies the condition.
-    pub fn matches(&self, key: &SeriesKey) -> bool {
+    pub fn matches(&self, key: &TimeSeriesKey) -> bool {
         match self {
-            LabelCondition::Eq(name, value) => key.get(name).is_some_and(|v| v == value),
-            LabelCondition::NotEq(name, value) => key.get(name).is_some_and(|v| v != value),
-            LabelCondition::Matches(name, regex) => key.get(name).is_some_and(|v| regex.is_match(v)),
-            LabelCondition::Has(name) => key.get(name).is_some(),
-            LabelCondition::And(parts) => parts.iter().all(|part| part.matches(key)),
-            LabelCondition::Or(parts) => parts.iter().any(|part| part.matches(key)),
-            LabelCondition::Not(part) => !part.matches(key),
+            SeriesLabelFilter::Eq(name, value) => key.get(name).is_some_and(|v| v == value),
+            SeriesLabelFilter::NotEq(name, value) => key.get(name).is_some_and(|v| v != value),
+            SeriesLabelFilter::Matches(name, regex) => key.get(name).is_some_and(|v| regex.is_match(v)),
+            SeriesLabelFilter::Has(name) => key.get(name).is_some(),
+            SeriesLabelFilter::And(parts) => parts.iter().all(|part| part.matches(key)),
+            SeriesLabelFilter::Or(parts) => parts.iter().any(|part| part.matches(key)),
+            SeriesLabelFilter::Not(part) => !part.matches(key),
         }
     }
 }
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn conditions_match_labels() {
-        let key = SeriesKey::new(&[("metric", "rss"), ("pid", "7")]);
+        let key = TimeSeriesKey::new(&[("metric", "rss"), ("pid", "7")]);
         for (json, expected) in [
             (json!(["Eq", "metric", "rss"]), true),
             (json!(["NotEq", "metric", "rss"]), false),
@@ -240,7 +240,9 @@ mod tests {
             (json!(["Or", ["Has", "pid"], ["Has", "cgroup"]]), true),
         ] {
             assert_eq!(
-                parse_condition(&json, &QueryBudget::new()).unwrap().matches(&key),
+                parse_condition(&json, &MetricQueryBudget::new())
+                    .unwrap()
+                    .matches(&key),
                 expected,
                 "{json}"
             );
@@ -251,7 +253,7 @@ mod tests {
     fn parse_errors_list_the_valid_forms() {
         let rule = |condition: Json, extract: Json, functions: Json| {
             let json = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-            QueryRule::parse(&json, &QueryBudget::new())
+            ParsedMetricQuery::parse(&json, &MetricQueryBudget::new())
                 .map(drop)
                 .unwrap_err()
         };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
-use crate::cluster::DualClock;
+use crate::cluster::WallAndMonotonicClock;
 use crate::metrics::values::MetricValue;
 use serde_json::{json, Value as Json};
 
@@ -12,8 +12,8 @@ const NOW: ClockReading = ClockReading {
 };
 
 /// Returns a budget of `samples` samples without a time limit.
-fn budget(samples: usize) -> QueryBudget {
-    QueryBudget {
+fn budget(samples: usize) -> MetricQueryBudget {
+    MetricQueryBudget {
         remaining_samples: samples,
         cpu_deadline_ms: u64::MAX,
     }
@@ -40,9 +40,10 @@ fn history() -> MetricHistory {
 
 fn run_query(condition: Json, extract: Json, functions: Json) -> Json {
     let rule = json!({"series": {"source": "Fine", "condition": condition}, "extract": extract, "functions": functions});
-    let result = QueryRule::parse(&rule, &budget(100))
-        .unwrap()
-        .evaluate(&history(), NOW, &mut budget(100));
+    let result =
+        ParsedMetricQuery::parse(&rule, &budget(100))
+            .unwrap()
+            .evaluate(&history(), NOW, &mut budget(100));
     result.map_or_else(
         |e| json!({ "error": e }),
         |result| serde_json::to_value(result).unwrap(),
@@ -90,7 +91,7 @@ fn omits_series_that_ended_before_the_range() {
     history.record(&[("metric", "level"), ("pid", "1")], MetricValue::Integer(7));
     let count = |samples: u64| {
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", samples], "functions": []});
-        let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+        let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
         match rule.evaluate(&history, NOW, &mut budget(100)) {
             Ok(MetricQueryResult::Series { series, .. }) => series.len(),
             other => panic!("{other:?}"),
@@ -132,7 +133,7 @@ fn returns_latest_values_and_differences() {
 #[test]
 fn states_are_queried_with_tip_source() {
     let rule = json!({"series": {"source": "Tip", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
-    let result = QueryRule::parse(&rule, &budget(100))
+    let result = ParsedMetricQuery::parse(&rule, &budget(100))
         .unwrap()
         .evaluate(&history(), NOW, &mut budget(100))
         .unwrap();
@@ -148,7 +149,7 @@ fn states_are_queried_with_tip_source() {
 #[test]
 fn handles_oversized_queries_empty_results_and_counter_corrections() {
     let all = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 5], "functions": []});
-    let refused = QueryRule::parse(&all, &budget(14))
+    let refused = ParsedMetricQuery::parse(&all, &budget(14))
         .unwrap()
         .evaluate(&history(), NOW, &mut budget(14))
         .unwrap_err();
@@ -162,10 +163,10 @@ fn handles_oversized_queries_empty_results_and_counter_corrections() {
         json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]),
     );
     assert_eq!(none["series"], json!([]));
-    let change = |new, old| SampleValue::Counter(new).change_since(SampleValue::Counter(old));
+    let change = |new, old| MetricSampleValue::Counter(new).change_since(MetricSampleValue::Counter(old));
     assert_eq!(
         [change(999, 1000), change(5, 1000)],
-        [SampleValue::Counter(0), SampleValue::Counter(5)]
+        [MetricSampleValue::Counter(0), MetricSampleValue::Counter(5)]
     );
 }
 
@@ -173,7 +174,7 @@ fn handles_oversized_queries_empty_results_and_counter_corrections() {
 #[test]
 fn wall_clock_jumps_do_not_affect_sample_spacing() {
     const HOUR: i64 = 3_600_000;
-    let (mut clock, mut history) = (DualClock::default(), MetricHistory::new(LIMITS));
+    let (mut clock, mut history) = (WallAndMonotonicClock::default(), MetricHistory::new(LIMITS));
     for (pass, jump) in [0, 0, HOUR, HOUR, -HOUR, -HOUR, 0].into_iter().enumerate() {
         let since = 2000 * pass as u64;
         let wall = (1_900_000_000_000 + since).saturating_add_signed(jump);
@@ -182,7 +183,7 @@ fn wall_clock_jumps_do_not_affect_sample_spacing() {
         history.record(&[("metric", "count")], MetricValue::Counter(pass as u64));
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "metric"]}, "extract": ["HistoryByNum", 99],
             "functions": [["NonNegativeDerivative"]]});
-        let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+        let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
         let result = serde_json::to_value(rule.evaluate(&history, now, &mut budget(100)).unwrap()).unwrap();
         let times: Vec<u64> = (0..pass as u64).map(|age| now.wall - 2000 * age).collect();
         assert_eq!(result["times"], json!(times));
@@ -192,8 +193,12 @@ fn wall_clock_jumps_do_not_affect_sample_spacing() {
 
 #[test]
 fn sums_tolerate_extreme_values() {
-    let change = |new, old| SampleValue::Counter(new).change_since(SampleValue::Counter(old));
-    assert_eq!(change(3, u64::MAX), SampleValue::Counter(3), "it has begun anew");
+    let change = |new, old| MetricSampleValue::Counter(new).change_since(MetricSampleValue::Counter(old));
+    assert_eq!(
+        change(3, u64::MAX),
+        MetricSampleValue::Counter(3),
+        "it has begun anew"
+    );
     let mut history = MetricHistory::new(LIMITS);
     history.begin_scan(NOW.monotonic);
     let values = [f64::NAN, f64::NEG_INFINITY, -0.0, 0.75];
@@ -207,7 +212,7 @@ fn sums_tolerate_extreme_values() {
     history.record(&[("metric", "low"), ("pid", "2")], MetricValue::Integer(-1));
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", 1],
         "functions": [["SumBy", "metric", "Ignore", false]]});
-    let rule = QueryRule::parse(&rule, &budget(100)).unwrap();
+    let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
     let result = serde_json::to_value(rule.evaluate(&history, NOW, &mut budget(100)).unwrap()).unwrap();
     assert_eq!(
         result["series"],
@@ -218,12 +223,12 @@ fn sums_tolerate_extreme_values() {
 #[test]
 fn query_times_out_when_cpu_budget_is_exhausted() {
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
-    let mut exhausted = QueryBudget {
+    let mut exhausted = MetricQueryBudget {
         remaining_samples: 100,
         cpu_deadline_ms: 0,
     };
     while crate::sys::monotonic::thread_cpu_millis() == 0 {}
-    let rule = QueryRule::parse(&rule, &exhausted).unwrap();
+    let rule = ParsedMetricQuery::parse(&rule, &exhausted).unwrap();
     let error = rule.evaluate(&history(), NOW, &mut exhausted).unwrap_err();
     assert!(error.starts_with("the query timed out after 500 ms"), "{error}");
 }

@@ -29,7 +29,7 @@ use super::command_line::ProcessLaunchInfo;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::processes::{ProcessSnapshot, TrackedProcess};
 use crate::cantal::history::MetricHistory;
-use crate::sys::proc::{find_field, parse_numbers, ProcReader};
+use crate::sys::proc::{find_field, parse_numbers, ProcfsReader};
 
 /// Maximum size of the values that are read from one `.values` file.
 const MAX_VALUES_BYTES: usize = 1 << 20;
@@ -40,7 +40,7 @@ const MAX_RETRY_INTERVAL_SCANS: u64 = 5;
 
 /// A process that publishes metrics, with the location and state of its metric files.
 #[derive(Debug)]
-struct MetricPublisher {
+struct MetricPublishingProcess {
     prefix: PathBuf,
     /// PID of the process in its own PID namespace. Metric files whose name has this PID as a suffix belong
     /// to this process alone.
@@ -73,8 +73,8 @@ struct MetricPublisher {
 
 /// Collects the metrics that applications publish through `CANTAL_PATH` files.
 #[derive(Default)]
-pub struct ApplicationCollector {
-    publishers: BTreeMap<u32, MetricPublisher>,
+pub struct ApplicationMetricCollector {
+    publishers: BTreeMap<u32, MetricPublishingProcess>,
     /// Responses from the helper process that have not been processed yet.
     responses: Vec<(OpenMetricFilesRequest, io::Result<OpenedMetricFiles>)>,
     seen: MetricFileScanProgress,
@@ -98,12 +98,12 @@ struct MetricFileScanProgress {
     counts: BTreeMap<u32, usize>,
 }
 
-impl ApplicationCollector {
+impl ApplicationMetricCollector {
     /// Starts or stops collecting the application metrics of a process, depending on `CANTAL_PATH` and
     /// `CANTAL_APPNAME` in its environment.
     pub fn update_process(
         &mut self,
-        proc: &mut ProcReader,
+        proc: &mut ProcfsReader,
         process: &ProcessSnapshot,
         started: &ProcessLaunchInfo<'_>,
     ) {
@@ -129,10 +129,10 @@ impl ApplicationCollector {
         let status = proc.read(process.pid, "status").unwrap_or_default();
         let namespace_pid = find_field(status, "NSpid").and_then(|ids| parse_numbers(ids).last());
         let namespace_pid = namespace_pid.and_then(|pid| u32::try_from(pid).ok());
-        let mut application = MetricPublisher {
+        let mut application = MetricPublishingProcess {
             name: name.map(String::from),
             start_time: process.start_time,
-            ..MetricPublisher::new(prefix, namespace_pid.unwrap_or(process.pid))
+            ..MetricPublishingProcess::new(prefix, namespace_pid.unwrap_or(process.pid))
         };
         self.warnings.extend(application.report_problem(process, problem));
         self.publishers.insert(process.pid, application);
@@ -280,9 +280,9 @@ impl ApplicationCollector {
     }
 }
 
-impl MetricPublisher {
-    fn new(prefix: &Path, namespace_pid: u32) -> MetricPublisher {
-        MetricPublisher {
+impl MetricPublishingProcess {
+    fn new(prefix: &Path, namespace_pid: u32) -> MetricPublishingProcess {
+        MetricPublishingProcess {
             prefix: prefix.to_path_buf(),
             namespace_pid,
             start_time: 0,

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use chips::DeviceSleepDetector;
 
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::{parse_number, ProcFuseMounts};
@@ -40,7 +40,7 @@ const MAX_FILES_PER_REQUEST: usize = 16;
 
 /// The conversion from the contents of an attribute file to a metric value.
 #[derive(Debug, Clone, Copy)]
-enum AttributeConversion {
+enum SysfsValueConversion {
     /// The integer is used unchanged.
     Unscaled,
     /// The integer is divided by this divisor.
@@ -53,7 +53,7 @@ enum AttributeConversion {
     Label,
 }
 
-use AttributeConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
+use SysfsValueConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
 
 /// Attribute files below `/proc/sys`, and their metric names.
 const SYSCTL_ATTRIBUTES: [(&str, &str); 7] = [
@@ -67,7 +67,7 @@ const SYSCTL_ATTRIBUTES: [(&str, &str); 7] = [
 ];
 
 /// Attribute files of a network interface, with metric name and conversion.
-const INTERFACE_ATTRIBUTES: [(&str, &str, AttributeConversion); 5] = [
+const INTERFACE_ATTRIBUTES: [(&str, &str, SysfsValueConversion); 5] = [
     ("carrier", "link.carrier", Unscaled),
     ("mtu", "link.mtu", Unscaled),
     ("operstate", "link.up", IsUp),
@@ -79,7 +79,7 @@ const INTERFACE_ATTRIBUTES: [(&str, &str, AttributeConversion); 5] = [
 /// Directory of the CPUs, relative to `/sys`.
 const CPU_DIR: &str = "devices/system/cpu";
 /// The cpufreq attribute files of a CPU. The kernel reports kHz.
-const CPU_FREQUENCY_ATTRIBUTES: [(&str, &str, AttributeConversion); 3] = [
+const CPU_FREQUENCY_ATTRIBUTES: [(&str, &str, SysfsValueConversion); 3] = [
     ("scaling_cur_freq", "frequency.current", MultiplyBy(1000)),
     ("scaling_max_freq", "frequency.max", MultiplyBy(1000)),
     ("scaling_min_freq", "frequency.min", MultiplyBy(1000)),
@@ -89,8 +89,8 @@ const CPU_FREQUENCY_ATTRIBUTES: [(&str, &str, AttributeConversion); 3] = [
 #[derive(Debug)]
 struct SysfsAttribute {
     file: Box<str>,
-    unit: AttributeConversion,
-    key: SeriesKey,
+    unit: SysfsValueConversion,
+    key: TimeSeriesKey,
     slot: CachedSeriesIndex,
     value: Option<MetricValue>,
 }
@@ -122,7 +122,7 @@ struct DevicePollSchedule {
 
 /// A request to the helper process to read the attribute files of one device.
 #[derive(Debug)]
-pub struct ReadAttributesRequest {
+pub struct ReadSysfsAttributesRequest {
     device_id: SysfsDeviceId,
     files: Vec<Box<str>>,
 }
@@ -134,7 +134,7 @@ struct SysfsInventory {
     /// Total number of attribute files of all devices.
     count: usize,
     /// Series whose value was determined during discovery.
-    static_values: Vec<(SeriesKey, CachedSeriesIndex, i64)>,
+    static_values: Vec<(TimeSeriesKey, CachedSeriesIndex, i64)>,
     /// The node_exporter label of each hwmon chip, by chip name.
     chip_labels: BTreeMap<String, String>,
 }
@@ -193,7 +193,7 @@ impl SysfsCollector {
                 continue;
             }
             device.schedule.pending_since = Some(scan_number);
-            let request = ReadAttributesRequest {
+            let request = ReadSysfsAttributesRequest {
                 device_id: device_id.clone(),
                 files: device.attributes.iter().map(|item| item.file.clone()).collect(),
             };
@@ -205,7 +205,7 @@ impl SysfsCollector {
     /// unresponsive.
     pub fn handle_response(
         &mut self,
-        request: &ReadAttributesRequest,
+        request: &ReadSysfsAttributesRequest,
         response: io::Result<ScanHelperResponse>,
         scan_number: u64,
     ) -> Option<String> {
@@ -364,13 +364,13 @@ impl SysfsAttribute {
             } else {
                 Some((&*self.file, text))
             };
-            let key = SeriesKey::new(&others.chain(label).collect::<Vec<_>>());
+            let key = TimeSeriesKey::new(&others.chain(label).collect::<Vec<_>>());
             (self.key, self.slot) = (key, CachedSeriesIndex::default());
         }
     }
 }
 
-impl ReadAttributesRequest {
+impl ReadSysfsAttributesRequest {
     /// Serializes the request for the helper process.
     pub fn to_message(&self) -> Vec<u8> {
         let files = self.files.iter().map(|file| file.as_bytes());
@@ -403,7 +403,7 @@ impl ReadAttributesRequest {
 
 impl SysfsInventory {
     /// Registers an attribute file of the device in `dir`. The file does not have to exist.
-    fn add(&mut self, dir: &Path, file: &str, unit: AttributeConversion, key: &[(&str, &str)]) {
+    fn add(&mut self, dir: &Path, file: &str, unit: SysfsValueConversion, key: &[(&str, &str)]) {
         if self.count >= MAX_ATTRIBUTES {
             return;
         }
@@ -421,7 +421,7 @@ impl SysfsInventory {
         attributes.push(SysfsAttribute {
             file: file.into(),
             unit,
-            key: SeriesKey::new(key),
+            key: TimeSeriesKey::new(key),
             slot: CachedSeriesIndex::default(),
             value: None,
         });
@@ -431,7 +431,7 @@ impl SysfsInventory {
     fn add_static_value(&mut self, value: i64, key: &[(&str, &str)]) {
         if self.static_values.len() < MAX_ATTRIBUTES {
             self.static_values
-                .push((SeriesKey::new(key), CachedSeriesIndex::default(), value));
+                .push((TimeSeriesKey::new(key), CachedSeriesIndex::default(), value));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::system::{gauge, words};
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 use crate::metrics::values::MetricValue;
 use crate::sys::cgroup::layout::{
     cgroup_path_in, parse_memberships, parse_mounts, relative_to_mount, CgroupMembership, CgroupMount,
@@ -333,14 +333,14 @@ impl CgroupCollector {
                         _ => {}
                     }
                     if let Some(value) = value {
-                        let key = || SeriesKey::new(&[("cgroup", name), ("metric", metric)]);
+                        let key = || TimeSeriesKey::new(&[("cgroup", name), ("metric", metric)]);
                         history.record_cached(slot, key, value.clone());
                     }
                 }
             }
             // The working set excludes inactive file cache, which the kernel can reclaim immediately.
             if let Some(memory) = memory {
-                let key = || SeriesKey::new(&[("cgroup", name), ("metric", "cgroup.memory.working_set")]);
+                let key = || TimeSeriesKey::new(&[("cgroup", name), ("metric", "cgroup.memory.working_set")]);
                 history.record_cached(&mut group.working_set, key, gauge(memory.saturating_sub(cache)));
             }
         }

@@ -7,14 +7,14 @@ use std::io;
 
 use super::helper::ScanHelperResponse;
 use crate::metrics::reader;
-use crate::sys::proc::{find_env_var, parse_number, ProcReader};
+use crate::sys::proc::{find_env_var, parse_number, ProcfsReader};
 
 /// Maximum stored length of a command line or an environment variable value.
 const MAX_VALUE_BYTES: usize = 4096;
 
 /// A request to the helper process to read the command line and environment of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CommandLineRequest {
+pub struct ReadProcessCmdlineRequest {
     pub pid: u32,
     /// Start time of the process, used to detect PID reuse.
     pub start_time: u64,
@@ -32,14 +32,14 @@ pub struct ProcessLaunchInfo<'a> {
     pub command_line: &'a [u8],
 }
 
-impl CommandLineRequest {
+impl ReadProcessCmdlineRequest {
     /// Serializes the request for the helper process.
     pub fn to_message(self) -> Vec<u8> {
         self.pid.to_string().into_bytes()
     }
 
     /// Handles a serialized request in the helper process. Fails if the process has exited.
-    pub fn handle_message(message: &[u8], proc: &mut ProcReader) -> io::Result<ScanHelperResponse> {
+    pub fn handle_message(message: &[u8], proc: &mut ProcfsReader) -> io::Result<ScanHelperResponse> {
         let pid: u32 = parse_number(message).ok_or(io::ErrorKind::InvalidInput)?;
         let truncate = |text: &[u8]| text.get(..MAX_VALUE_BYTES).unwrap_or(text).to_vec();
         let command_line = truncate(proc.read(pid, "cmdline")?);
@@ -114,7 +114,7 @@ mod tests {
         let (mut helper, pid) = (ScanHelperClient::default(), child.id());
         let mut send_request = || {
             helper.enqueue(
-                ScanHelperRequest::CommandLine(CommandLineRequest { pid, start_time: 0 }),
+                ScanHelperRequest::CommandLine(ReadProcessCmdlineRequest { pid, start_time: 0 }),
                 false,
             );
             helper

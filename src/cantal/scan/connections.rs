@@ -10,7 +10,7 @@ use serde_derive::Serialize;
 
 use super::sockets::{each_line, parse_hex, tcp_state_name};
 use super::system::words;
-use crate::sys::proc::{parse_number, ProcReader};
+use crate::sys::proc::{parse_number, ProcfsReader};
 
 /// Maximum number of sockets in one list of the response. A longer list is serialized as `null`, but the
 /// statistics of its sockets remain correct.
@@ -72,7 +72,7 @@ pub struct TcpConnectionReport {
 
 impl TcpConnectionReport {
     /// Reads all TCP sockets. Returns `None` if `/proc/net/tcp` is not accessible.
-    pub fn read(proc: &ProcReader) -> Option<TcpConnectionReport> {
+    pub fn read(proc: &ProcfsReader) -> Option<TcpConnectionReport> {
         let mut sockets = Vec::new();
         each_line(proc.open_file("net/tcp").ok()?.into(), |line| {
             sockets.extend(parse_socket(line))
@@ -208,7 +208,7 @@ mod tests {
     fn returns_none_if_sockets_are_inaccessible() {
         let empty_dir = crate::sys::fs::tests::TestTempDir::new();
         assert_eq!(
-            TcpConnectionReport::read(&ProcReader::open(&empty_dir.0).unwrap()),
+            TcpConnectionReport::read(&ProcfsReader::open(&empty_dir.0).unwrap()),
             None
         );
     }

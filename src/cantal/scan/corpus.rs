@@ -12,7 +12,7 @@ use super::{
 };
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::tests::TestTempDir;
-use crate::sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcessStat};
+use crate::sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};
 
 /// Returns the corpus directory `name`, if it exists.
 fn corpus_dir(name: &str) -> Option<PathBuf> {
@@ -53,7 +53,11 @@ const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
 
 /// Returns the sum and the count of all per-CPU or per-interrupt values of `metric`. The table of expected
 /// values lists such metrics in this form.
-fn sum(parse: fn(&[u8], &mut super::system::EmitMetric<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
+fn sum(
+    parse: fn(&[u8], &mut super::system::EmitMetricCallback<'_>),
+    metric: &str,
+    text: &[u8],
+) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
         if let (true, MetricValue::Counter(n)) = (pairs.contains(&("metric", metric)), value) {
@@ -66,7 +70,7 @@ fn sum(parse: fn(&[u8], &mut super::system::EmitMetric<'_>), metric: &str, text:
 /// Returns the value that the parsers extract for `field` from a file in `/proc/PID`.
 fn parse_process_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
     if file.ends_with("/stat") {
-        let stat = ProcessStat::parse(text)?;
+        let stat = ProcPidStatFields::parse(text)?;
         return Some(match field {
             "ppid" => stat.parent_pid.to_string(),
             "utime" => stat.cpu_ticks[0].to_string(),

@@ -31,7 +31,7 @@ const ZERO_COUNTER_GRACE_SCANS: u64 = 30;
 
 /// Removes spurious decreases and jumps from the kernel's CPU time and network interface counters.
 #[derive(Debug, Default)]
-pub struct CounterCorrector {
+pub struct KernelCounterCorrector {
     /// The highest CPU time seen so far, by CPU mode and CPU number (`None` for the total of all CPUs).
     /// Values that were read only for a Prometheus scrape count too.
     highest: RefCell<BTreeMap<(EstimatedCpuMode, Option<u32>), u64>>,
@@ -80,7 +80,7 @@ impl CpuTimeTotal {
     }
 }
 
-impl CounterCorrector {
+impl KernelCounterCorrector {
     /// Corrects a value read from the kernel and records it.
     pub fn record(&mut self, history: &mut MetricHistory, pairs: &[(&str, &str)], value: MetricValue) {
         if let [("interface", _), ("metric", metric)] = pairs {
@@ -160,7 +160,10 @@ mod tests {
 
     /// Returns the corrected values for a sequence of raw values.
     fn corrected(metric: &str, values: &[u64]) -> Vec<u64> {
-        let (estimates, pairs) = (CounterCorrector::default(), [("core", "0"), ("metric", metric)]);
+        let (estimates, pairs) = (
+            KernelCounterCorrector::default(),
+            [("core", "0"), ("metric", metric)],
+        );
         let correct_one = |value: &u64| match estimates.correct(&pairs, MetricValue::Counter(*value)) {
             MetricValue::Counter(shown) => shown,
             other => panic!("{other:?}"),

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::remote::RemoteFilesystems;
+use super::remote::RemoteFilesystemPollStates;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::space;
@@ -90,7 +90,7 @@ pub struct FilesystemCollector {
     mounted: Vec<MeasuredMount>,
     /// Whether each file system was read-only when it was first seen, by device number and mount point.
     initially_readonly: BTreeMap<(String, PathBuf), bool>,
-    pub remote: RemoteFilesystems,
+    pub remote: RemoteFilesystemPollStates,
     pub disks: Vec<FilesystemUsage>,
     /// Whether `/proc` is mounted with `hidepid`, so that users see only their own processes.
     pub hides_processes: bool,
@@ -107,7 +107,7 @@ impl FilesystemCollector {
             init_mountinfo,
             mounted: Vec::new(),
             initially_readonly: BTreeMap::new(),
-            remote: RemoteFilesystems::default(),
+            remote: RemoteFilesystemPollStates::default(),
             disks: Vec::new(),
             hides_processes: false,
         }

@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::applications::opener::OpenMetricFilesRequest;
-use super::attributes::ReadAttributesRequest;
-use super::command_line::CommandLineRequest;
+use super::attributes::ReadSysfsAttributesRequest;
+use super::command_line::ReadProcessCmdlineRequest;
 use super::{remote, sources};
 use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
-use crate::sys::proc::ProcReader;
-use crate::sys::process::{wait, ChildProcess, WaitOptions};
+use crate::sys::proc::ProcfsReader;
+use crate::sys::process::{wait, ChildProcess, ChildWaitOptions};
 use crate::sys::{descriptors, handover, memory, poll};
 
 /// Process name of the helper, which runs the same executable as the agent.
@@ -49,9 +49,9 @@ pub enum ScanHelperRequest {
     /// Open the metric files of an application.
     MetricFiles(OpenMetricFilesRequest),
     /// Read the command line and environment of a process.
-    CommandLine(CommandLineRequest),
+    CommandLine(ReadProcessCmdlineRequest),
     /// Read the attribute files of a device.
-    DeviceAttributes(ReadAttributesRequest),
+    DeviceAttributes(ReadSysfsAttributesRequest),
     /// Get the usage of the file system at this mount point.
     FilesystemUsage(PathBuf),
     /// Read `/proc` files that a FUSE server such as lxcfs provides.
@@ -144,9 +144,9 @@ impl ScanHelperClient {
 
     /// Reaps the killed helper processes that have exited.
     pub fn reap(&mut self) {
-        let options = || WaitOptions {
+        let options = || ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         let is_alive =
             |child: &ChildProcess| wait(Some(child.pid), options()).is_ok_and(|status| status.is_none());
@@ -269,7 +269,7 @@ impl ScanHelperProcess {
 /// plain fork would keep a copy of the agent's memory.
 #[cfg(not(test))]
 fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
-    crate::sys::process::spawn(&crate::sys::process::SpawnOptions {
+    crate::sys::process::spawn(&crate::sys::process::ProcessSpawnOptions {
         program: Path::new("/proc/self/exe"),
         argv: &[HELPER_PROCESS_NAME.into()],
         env: &[],
@@ -310,12 +310,12 @@ pub fn main() -> i32 {
 /// Serves requests until the agent closes the socket. The first byte of a response gives its type: `=` for an
 /// inline payload, `>` for a payload in a passed file, `?` for "not found", and `!` for an error message.
 fn serve(socket: &FdPassingSocket) -> io::Result<()> {
-    let mut proc = ProcReader::open(Path::new("/proc"))?;
+    let mut proc = ProcfsReader::open(Path::new("/proc"))?;
     while let Some((text, _)) = socket.receive()? {
         let result = match text.split_first() {
             Some((b'f', text)) => OpenMetricFilesRequest::handle_message(text),
-            Some((b'p', text)) => CommandLineRequest::handle_message(text, &mut proc),
-            Some((b'd', text)) => Ok(ReadAttributesRequest::handle_message(text)),
+            Some((b'p', text)) => ReadProcessCmdlineRequest::handle_message(text, &mut proc),
+            Some((b'd', text)) => Ok(ReadSysfsAttributesRequest::handle_message(text)),
             Some((b's', mount_point)) => remote::handle_usage_request(mount_point),
             Some((b'm', paths)) => sources::handle_read_request(paths),
             _ => Err(io::ErrorKind::InvalidInput.into()),

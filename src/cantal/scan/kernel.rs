@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::processes::system_units;
-use super::system::{gauge, lines, text, words, EmitMetric};
+use super::system::{gauge, lines, text, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 
@@ -32,7 +32,7 @@ const PER_CPU_METRICS: [&str; 10] = [
 ];
 
 /// Parses the per-CPU times and event counters in `/proc/stat`. Offline CPUs have no line.
-pub fn parse_stat_details(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_stat_details(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for line in lines(content) {
         let mut words = line.splitn(2, |b| *b == b' ');
         let (Some(name), Some(rest)) = (words.next(), words.next()) else {
@@ -73,7 +73,7 @@ const VMSTAT_NR_COUNTERS: [&[u8]; 6] = [
 
 /// Parses `/proc/vmstat`, with lines such as `pgfault 123`. Most `nr_` fields are gauges of current page
 /// counts.
-pub fn parse_vmstat(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_vmstat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
@@ -93,7 +93,7 @@ pub fn parse_vmstat(content: &[u8], emit: &mut EmitMetric<'_>) {
 }
 
 /// Parses `/proc/net/snmp6`, with lines such as `Ip6InReceives 123`. The protocol name ends at the `6`.
-pub fn parse_snmp6(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_snmp6(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
@@ -111,7 +111,7 @@ pub fn parse_snmp6(content: &[u8], emit: &mut EmitMetric<'_>) {
 }
 
 /// Parses `/proc/net/sockstat`, with lines such as `TCP: inuse 1 orphan 0 mem 3`. `mem` is in pages.
-pub fn parse_sockstat(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_sockstat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
@@ -144,25 +144,25 @@ const IO_PRESSURE: PressureMetricNames = [("some", "pressure.io.some"), ("full",
 const IRQ_PRESSURE: PressureMetricNames = [("some", "pressure.irq.some"), ("full", "pressure.irq.full")];
 
 /// Parses `/proc/pressure/cpu`.
-pub fn parse_cpu_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_cpu_pressure(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     parse_pressure(content, &CPU_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/memory`.
-pub fn parse_memory_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_memory_pressure(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     parse_pressure(content, &MEMORY_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/io`.
-pub fn parse_io_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_io_pressure(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     parse_pressure(content, &IO_PRESSURE, emit);
 }
 /// Parses `/proc/pressure/irq`.
-pub fn parse_irq_pressure(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_irq_pressure(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     parse_pressure(content, &IRQ_PRESSURE, emit);
 }
 
 /// Parses PSI lines such as `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`. `total` is the stall time in
 /// microseconds.
-fn parse_pressure(content: &[u8], names: &PressureMetricNames, emit: &mut EmitMetric<'_>) {
+fn parse_pressure(content: &[u8], names: &PressureMetricNames, emit: &mut EmitMetricCallback<'_>) {
     for line in lines(content) {
         let total = words(line)
             .find_map(|word| word.strip_prefix(b"total="))
@@ -178,7 +178,7 @@ fn parse_pressure(content: &[u8], names: &PressureMetricNames, emit: &mut EmitMe
 
 /// Parses `/proc/schedstat`, with lines such as `cpu0 0 0 0 0 0 0 1 2 3`. The last three fields are the run
 /// time in nanoseconds, the run queue wait time in nanoseconds, and the number of time slices.
-pub fn parse_schedstat(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_schedstat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for line in lines(content) {
         let Some(core) = line.strip_prefix(b"cpu") else {
             continue;
@@ -209,7 +209,7 @@ const SOFTNET_CPU_COLUMN: usize = 12;
 const SOFTNET_MIN_COLUMNS: usize = 9;
 
 /// Parses `/proc/net/softnet_stat`, which has one line of hexadecimal numbers per CPU.
-pub fn parse_softnet_stat(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_softnet_stat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for (index, line) in lines(content).enumerate() {
         let hexadecimal = |word: &[u8]| u64::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok();
         let numbers: Vec<u64> = words(line).map_while(hexadecimal).collect();
@@ -231,7 +231,7 @@ pub fn parse_softnet_stat(content: &[u8], emit: &mut EmitMetric<'_>) {
 
 /// Parses `/proc/interrupts` and sums each interrupt over all CPUs. Per-CPU values would create thousands of
 /// series.
-pub fn parse_interrupts(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_interrupts(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     each_interrupt(content, |key, counts| {
         let sum = counts.iter().fold(0u64, |sum, count| sum.saturating_add(*count));
         let [devices, info, kind] = key;
@@ -288,7 +288,7 @@ pub fn each_interrupt(content: &[u8], mut visit: impl FnMut([(&str, &str); 3], &
 }
 
 /// Counts the entries of `/proc/net/arp` per interface. The interface is the last field of each line.
-pub fn parse_arp(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_arp(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut counts: BTreeMap<&[u8], u64> = BTreeMap::new();
     for interface in lines(content)
         .skip(1)

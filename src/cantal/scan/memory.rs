@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::system::{gauge, lines, words, EmitMetric};
+use super::system::{gauge, lines, words, EmitMetricCallback};
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{find_field, parse_number, OpenProcFile};
@@ -18,7 +18,7 @@ const ZFS_ARC_FIELDS: [(&[u8], &str, bool); 5] = [
 ];
 
 /// Parses `/proc/spl/kstat/zfs/arcstats`, with lines such as `size 4 123` (name, data type, value).
-pub fn parse_zfs_arcstats(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_zfs_arcstats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for line in lines(content) {
         let mut words = words(line);
         let label = words.next();

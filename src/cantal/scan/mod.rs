@@ -49,27 +49,27 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use applications::ApplicationCollector;
+use applications::ApplicationMetricCollector;
 use attributes::SysfsCollector;
 use cgroups::CgroupCollector;
 use command_line::ProcessLaunchInfo;
 use connections::TcpConnectionReport;
-use counter_correction::CounterCorrector;
+use counter_correction::KernelCounterCorrector;
 use filesystems::FilesystemCollector;
 pub use filesystems::FilesystemUsage;
 pub use helper::{main as help, HELPER_PROCESS_NAME as HELPER};
 use helper::{ScanHelperClient, ScanHelperRequest};
 use memory::MeminfoScope;
 pub use processes::{ExitedProcessUsage, ProcessSnapshot};
-use processes::{ProcessCollector, SystemUnits};
+use processes::{ProcStatUnitConstants, ProcessMetricCollector};
 use scan_fmt::scan_fmt;
 use sockets::SocketStatsCollector;
 use sources::ProcFileReader;
 
-use super::history::{MetricHistory, SeriesKey};
+use super::history::{MetricHistory, TimeSeriesKey};
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcReader};
+use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcfsReader};
 
 /// Amount by which the maximum number of tracked processes is reduced. Each tracked process uses file
 /// descriptors, and this reserve leaves descriptors for everything else.
@@ -82,21 +82,21 @@ const FIRST_SCAN_HELPER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects all metrics of this node, and keeps the open files and state needed between scans.
 pub struct MetricScanner {
-    proc: ProcReader,
+    proc: ProcfsReader,
     sources: ProcFileReader,
-    estimates: CounterCorrector,
+    estimates: KernelCounterCorrector,
     memory: MeminfoScope,
     filesystems: FilesystemCollector,
     degraded_arrays: Vec<(String, i64)>,
     attributes: SysfsCollector,
     sockets: SocketStatsCollector,
-    processes: ProcessCollector,
+    processes: ProcessMetricCollector,
     groups: CgroupCollector,
-    applications: ApplicationCollector,
+    applications: ApplicationMetricCollector,
     helper: ScanHelperClient,
     /// Pending log messages about unresponsive metric sources.
     warnings: Vec<String>,
-    units: SystemUnits,
+    units: ProcStatUnitConstants,
     kernel_release: String,
     buffer: Vec<u8>,
     scan_number: u64,
@@ -106,8 +106,8 @@ impl MetricScanner {
     /// Opens the files that are read on every scan. `root` is `/` except in tests. `max_processes` limits the
     /// number of tracked processes, each of which needs three file descriptors. Fails if `/proc` is missing.
     pub fn new(root: &Path, max_processes: usize) -> io::Result<MetricScanner> {
-        let mut proc = ProcReader::open(&root.join("proc"))?;
-        let units = SystemUnits {
+        let mut proc = ProcfsReader::open(&root.join("proc"))?;
+        let units = ProcStatUnitConstants {
             boot_time: estimate_boot_time(),
             ..processes::system_units()
         };
@@ -120,7 +120,7 @@ impl MetricScanner {
         Ok(MetricScanner {
             sources: ProcFileReader::new(root),
             memory,
-            estimates: CounterCorrector::default(),
+            estimates: KernelCounterCorrector::default(),
             filesystems: FilesystemCollector::new(
                 proc.open_file("self/mountinfo").ok(),
                 proc.open_file("1/mountinfo").ok(),
@@ -128,9 +128,12 @@ impl MetricScanner {
             degraded_arrays: Vec::new(),
             attributes,
             sockets: SocketStatsCollector::default(),
-            processes: ProcessCollector::new(units, max_processes.saturating_sub(RESERVED_PROCESS_SLOTS)),
+            processes: ProcessMetricCollector::new(
+                units,
+                max_processes.saturating_sub(RESERVED_PROCESS_SLOTS),
+            ),
             groups,
-            applications: ApplicationCollector::default(),
+            applications: ApplicationMetricCollector::default(),
             helper: ScanHelperClient::default(),
             warnings: Vec::new(),
             units,
@@ -270,7 +273,7 @@ impl MetricScanner {
 
     /// Reads the current system-wide metrics from the kernel, for clients such as Prometheus that compute
     /// rates from their own request times.
-    pub fn read_live_metrics(&self) -> HashMap<SeriesKey, f64> {
+    pub fn read_live_metrics(&self) -> HashMap<TimeSeriesKey, f64> {
         let mut values = HashMap::new();
         self.sources.read_live(|(_, parse), text| {
             parse(text, &mut |pairs, value| {
@@ -280,7 +283,7 @@ impl MetricScanner {
                     MetricValue::Float(number) => number,
                     MetricValue::State(..) => return,
                 };
-                values.entry(SeriesKey::new(pairs)).or_insert(number);
+                values.entry(TimeSeriesKey::new(pairs)).or_insert(number);
             });
         });
         values

@@ -166,7 +166,7 @@ fn process_age_is_correct_in_a_container() {
     );
     unpack(&stat, &machine.root.0);
     machine.scan_and_render();
-    let started = crate::sys::proc::ProcReader::open(Path::new("/proc"))
+    let started = crate::sys::proc::ProcfsReader::open(Path::new("/proc"))
         .unwrap()
         .boot_time()
         .unwrap();

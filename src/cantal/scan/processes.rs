@@ -24,12 +24,12 @@ use serde_derive::Serialize;
 pub use tracked::TrackedProcess;
 
 use super::cgroups::CgroupCollector;
-use super::command_line::CommandLineRequest;
+use super::command_line::ReadProcessCmdlineRequest;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::ProcReader;
+use crate::sys::proc::ProcfsReader;
 
 /// Number of initial scans in which all details of a new process are read.
 const NEW_PROCESS_SCANS: u64 = 3;
@@ -77,7 +77,7 @@ pub struct ProcessSnapshot {
 
 /// System constants needed to convert the values in `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy)]
-pub struct SystemUnits {
+pub struct ProcStatUnitConstants {
     pub ticks_per_second: u64,
     /// Page size in bytes.
     pub page_size: u64,
@@ -85,7 +85,7 @@ pub struct SystemUnits {
     pub boot_time: u64,
 }
 
-impl SystemUnits {
+impl ProcStatUnitConstants {
     /// Converts milliseconds since boot to milliseconds since the Unix epoch.
     fn to_unix_millis(&self, since_boot: u64) -> u64 {
         self.boot_time.saturating_mul(1000).saturating_add(since_boot)
@@ -93,14 +93,14 @@ impl SystemUnits {
 }
 
 /// Returns the clock tick rate and page size from sysconf(3). `boot_time` is set to 0.
-pub fn system_units() -> SystemUnits {
+pub fn system_units() -> ProcStatUnitConstants {
     let sysconf = |name| nix::unistd::sysconf(name).ok().flatten();
     let sysconf_or = |name, default| {
         sysconf(name)
             .and_then(|n| u64::try_from(n).ok())
             .unwrap_or(default)
     };
-    SystemUnits {
+    ProcStatUnitConstants {
         ticks_per_second: sysconf_or(nix::unistd::SysconfVar::CLK_TCK, 100),
         page_size: sysconf_or(nix::unistd::SysconfVar::PAGE_SIZE, 4096),
         boot_time: 0,
@@ -123,8 +123,8 @@ pub fn has_hidepid(mountinfo: &[u8]) -> bool {
 }
 
 /// Tracks all processes of the host and records their metrics.
-pub struct ProcessCollector {
-    units: SystemUnits,
+pub struct ProcessMetricCollector {
+    units: ProcStatUnitConstants,
     max_processes: usize,
     /// Whether `/proc` uses `hidepid`. Command lines are not stored then, because the agent's API would
     /// reveal them to all users.
@@ -139,7 +139,7 @@ pub struct ProcessCollector {
     buffer: Vec<u8>,
 }
 
-impl ProcessCollector {
+impl ProcessMetricCollector {
     /// Updates the boot time and all process start timestamps after the system clock was set. On small
     /// devices, this happens when the network comes up.
     pub fn set_boot_time(&mut self, seconds: u64) {
@@ -150,8 +150,8 @@ impl ProcessCollector {
     }
 
     /// Creates a collector that tracks at most `max_processes` processes.
-    pub fn new(units: SystemUnits, max_processes: usize) -> ProcessCollector {
-        ProcessCollector {
+    pub fn new(units: ProcStatUnitConstants, max_processes: usize) -> ProcessMetricCollector {
+        ProcessMetricCollector {
             units,
             max_processes: max_processes.max(100),
             hidepid_enabled: false,
@@ -177,7 +177,7 @@ impl ProcessCollector {
     /// cannot be listed.
     pub fn read(
         &mut self,
-        proc: &mut ProcReader,
+        proc: &mut ProcfsReader,
         cgroups: &mut CgroupCollector,
         scan_number: u64,
         swap_in_use: bool,
@@ -233,7 +233,7 @@ impl ProcessCollector {
     }
 
     /// Starts tracking the processes in `pids` that are new.
-    fn track_new(&mut self, proc: &mut ProcReader, pids: Vec<u32>) {
+    fn track_new(&mut self, proc: &mut ProcfsReader, pids: Vec<u32>) {
         self.untracked_count = 0;
         self.states_in_exec.clear();
         for pid in pids {
@@ -274,7 +274,7 @@ impl ProcessCollector {
                     ..
                 } = tracked.process;
                 helper.enqueue(
-                    ScanHelperRequest::CommandLine(CommandLineRequest { pid, start_time }),
+                    ScanHelperRequest::CommandLine(ReadProcessCmdlineRequest { pid, start_time }),
                     backoff > 0 || state == 'D',
                 );
             }
@@ -285,7 +285,7 @@ impl ProcessCollector {
     /// the process has exited.
     pub fn handle_response(
         &mut self,
-        request: CommandLineRequest,
+        request: ReadProcessCmdlineRequest,
         line: Result<&[u8], &io::Error>,
     ) -> Option<&ProcessSnapshot> {
         let tracked = self.tracked.get_mut(&request.pid);

@@ -1,6 +1,6 @@
 //! Parses the status of software RAID arrays from `/proc/mdstat` (see md(4)).
 
-use super::system::{gauge, lines, text, words, EmitMetric};
+use super::system::{gauge, lines, text, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 
@@ -20,7 +20,7 @@ const ARRAY_STATES: [(&[u8], &str); 5] = [
 ///       195310144 blocks [2/1] [U_]
 ///       [=>...................]  recovery =  8.5% (16775552/195310144) finish=17.0min speed=259783K/sec
 /// ```
-pub fn parse_mdstat(content: &[u8], emit: &mut EmitMetric<'_>) {
+pub fn parse_mdstat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut lines = lines(content).peekable();
     while let Some(line) = lines.next() {
         let mut words = words(line);
@@ -30,7 +30,7 @@ pub fn parse_mdstat(content: &[u8], emit: &mut EmitMetric<'_>) {
         if !name.starts_with(b"md") {
             continue;
         }
-        let mut array = RaidArray::new(state, words);
+        let mut array = RaidArrayStatus::new(state, words);
         while let Some(detail_line) = lines.next_if(|line| line.starts_with(b" ")) {
             array.parse_detail_line(detail_line);
         }
@@ -40,7 +40,7 @@ pub fn parse_mdstat(content: &[u8], emit: &mut EmitMetric<'_>) {
 
 /// The state and disk counts of one software RAID array.
 #[derive(Default)]
-struct RaidArray<'a> {
+struct RaidArrayStatus<'a> {
     state: &'a [u8],
     failed: u64,
     spare: u64,
@@ -50,13 +50,13 @@ struct RaidArray<'a> {
     synced: Option<u64>,
 }
 
-impl<'a> RaidArray<'a> {
+impl<'a> RaidArrayStatus<'a> {
     /// Parses the first line of an array. `parts` are the RAID level and the disks, such as `sda1[0]` or
     /// `sdb1[1](F)`.
-    fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> RaidArray<'a> {
-        let mut array = RaidArray {
+    fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> RaidArrayStatus<'a> {
+        let mut array = RaidArrayStatus {
             state,
-            ..RaidArray::default()
+            ..RaidArrayStatus::default()
         };
         let mut reported = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
@@ -104,7 +104,7 @@ impl<'a> RaidArray<'a> {
         }
     }
 
-    fn emit(&self, device: &str, emit: &mut EmitMetric<'_>) {
+    fn emit(&self, device: &str, emit: &mut EmitMetricCallback<'_>) {
         for (kind, count) in [
             ("active", self.active),
             ("failed", self.failed),

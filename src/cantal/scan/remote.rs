@@ -20,7 +20,7 @@ pub fn handle_usage_request(mount_point: &[u8]) -> io::Result<ScanHelperResponse
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]
-pub struct RemoteFilesystems(BTreeMap<PathBuf, RemoteFilesystemState>);
+pub struct RemoteFilesystemPollStates(BTreeMap<PathBuf, RemoteFilesystemState>);
 
 #[derive(Debug, Default)]
 struct RemoteFilesystemState {
@@ -32,7 +32,7 @@ struct RemoteFilesystemState {
     backoff: u64,
 }
 
-impl RemoteFilesystems {
+impl RemoteFilesystemPollStates {
     /// Takes the usage received since the last scan. Returns `None` if there is no response yet, and
     /// `Some(None)` if the last request failed.
     pub fn take(&mut self, mount_point: &Path) -> Option<Option<FileSystemSpace>> {

@@ -13,7 +13,7 @@ use super::system::words;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
-use crate::sys::proc::ProcReader;
+use crate::sys::proc::ProcfsReader;
 
 /// Minimum time between two reads of the socket tables.
 const MIN_READ_INTERVAL_MS: u64 = 10_000;
@@ -49,7 +49,7 @@ pub struct SocketStatsCollector {
 
 impl SocketStatsCollector {
     /// Rereads the socket tables if they are due, and records the cached counts.
-    pub fn record(&mut self, proc: &ProcReader, history: &mut MetricHistory) {
+    pub fn record(&mut self, proc: &ProcfsReader, history: &mut MetricHistory) {
         let now = monotonic::millis();
         if now >= self.next_read_at {
             let start = monotonic::thread_cpu_millis();

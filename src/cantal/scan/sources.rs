@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::system::{ProcFileParser, PROC_FILE_PARSERS};
-use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcReader};
+use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
 
 /// Number of scans between searches for files that did not exist before.
 pub const DISCOVERY_INTERVAL_SCANS: u64 = 30;
@@ -76,7 +76,7 @@ impl ProcFileReader {
     /// unreadable.
     pub fn scan(
         &mut self,
-        proc: &mut ProcReader,
+        proc: &mut ProcfsReader,
         scan_number: u64,
         buffer: &mut Vec<u8>,
         mut visit: impl FnMut(&ProcFileParser, &[u8]),
@@ -140,7 +140,7 @@ impl ProcFileReader {
 
     /// Opens files that did not exist before. The ZFS and RAID files appear when their kernel modules are
     /// loaded.
-    fn discover(&mut self, proc: &mut ProcReader) {
+    fn discover(&mut self, proc: &mut ProcfsReader) {
         let fuse_mounts = ProcFuseMounts::new(proc.read_all("self/mountinfo").unwrap_or_default());
         let fuse_sources = &mut self.fuse_files.get_mut().sources;
         for source in &PROC_FILE_PARSERS {

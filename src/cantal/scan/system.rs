@@ -11,10 +11,10 @@ use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 
 /// Callback that receives the labels and value of one parsed metric.
-pub type EmitMetric<'a> = dyn FnMut(&[(&str, &str)], MetricValue) + 'a;
+pub type EmitMetricCallback<'a> = dyn FnMut(&[(&str, &str)], MetricValue) + 'a;
 
 /// The path of a file relative to `/proc`, and its parser.
-pub type ProcFileParser = (&'static str, fn(&[u8], &mut EmitMetric<'_>));
+pub type ProcFileParser = (&'static str, fn(&[u8], &mut EmitMetricCallback<'_>));
 
 /// The system-wide `/proc` files that are read on every scan.
 pub const PROC_FILE_PARSERS: [ProcFileParser; 23] = [
@@ -109,7 +109,7 @@ pub(super) fn gauge(number: u64) -> MetricValue {
 
 /// Parses `/proc/uptime`, such as `12345.67 2345.67`: the seconds since boot and the idle seconds of all
 /// CPUs.
-fn parse_uptime(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_uptime(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for (name, word) in ["uptime", "idle_time"].iter().zip(words(content)) {
         float(word)
             .into_iter()
@@ -118,7 +118,7 @@ fn parse_uptime(content: &[u8], emit: &mut EmitMetric<'_>) {
 }
 
 /// Parses `/proc/loadavg`, such as `0.21 0.40 0.50 1/719 12345`.
-fn parse_loadavg(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_loadavg(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let words: Vec<&[u8]> = words(content).collect();
     for (name, word) in ["load_avg_1min", "load_avg_5min", "load_avg_15min"]
         .iter()
@@ -140,7 +140,7 @@ fn parse_loadavg(content: &[u8], emit: &mut EmitMetric<'_>) {
     }
 }
 
-fn parse_file_nr(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_file_nr(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     // Skip the middle field, the number of free file handles, which is always 0 since Linux 2.6.
     for (name, value) in ["open_files", "open_files_limit"]
         .iter()
@@ -151,7 +151,7 @@ fn parse_file_nr(content: &[u8], emit: &mut EmitMetric<'_>) {
 }
 
 /// Parses `/proc/stat`: the total CPU times in the first line, then the per-CPU times and event counters.
-fn parse_stat(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_stat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     // Use the last `cpu` line, because lxcfs 4.0.3 emits an extra line of zeros before the real one.
     let totals = lines(content).map_while(|line| line.strip_prefix(b"cpu ")).last();
     for (name, ticks) in TOTAL_CPU_METRICS
@@ -164,7 +164,7 @@ fn parse_stat(content: &[u8], emit: &mut EmitMetric<'_>) {
 }
 
 /// Parses `/proc/meminfo`, with lines such as `MemTotal:  123 kB`. Some lines have no unit.
-fn parse_meminfo(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_meminfo(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut name = String::new();
     for line in lines(content) {
         let mut words = words(line);
@@ -188,7 +188,7 @@ fn parse_meminfo(content: &[u8], emit: &mut EmitMetric<'_>) {
 /// Parses `/proc/net/dev`. In its two header lines, `|` separates the receive columns from the transmit
 /// columns. Each further line starts with an interface name, which may contain colons and may be followed by
 /// the first number without a space.
-fn parse_net_dev(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_net_dev(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut lines = lines(content).skip(1);
     let mut parts = lines.next().unwrap_or_default().split(|b| *b == b'|').skip(1);
     let mut names = Vec::new();
@@ -227,7 +227,7 @@ const SNMP_GAUGES: [&[u8]; 7] = [
 
 /// Parses `/proc/net/snmp` or `/proc/net/netstat`, which consist of line pairs such as `TcpExt: NAME NAME`
 /// and `TcpExt: 1 2`.
-fn parse_protocol_stats(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_protocol_stats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut lines = lines(content);
     let mut name = String::new();
     while let (Some(names), Some(values)) = (lines.next(), lines.next()) {
@@ -254,7 +254,7 @@ fn parse_protocol_stats(content: &[u8], emit: &mut EmitMetric<'_>) {
 
 /// Parses `/proc/diskstats`. Each line has `MAJOR MINOR NAME`, followed by `DISKSTATS_COLUMNS` or
 /// `OLD_PARTITION_COLUMNS`.
-fn parse_diskstats(content: &[u8], emit: &mut EmitMetric<'_>) {
+fn parse_diskstats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     for line in lines(content) {
         let mut words = words(line).skip(2);
         let Some(device) = words

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde_json::Value as Json;
 
 use crate::cluster::api_client::DaemonApiClient;
-use crate::cluster::{auth, ClusterKey};
+use crate::cluster::{auth, ClusterSecretKey};
 
 /// Timeout for a request to the agent, long enough for history queries.
 const REQUEST_TIMEOUT_MS: u64 = 5000;
@@ -14,7 +14,7 @@ const REQUEST_TIMEOUT_MS: u64 = 5000;
 /// A blocking HTTP client for one cantal agent.
 pub struct CantalAgentClient {
     address: SocketAddr,
-    key: Option<ClusterKey>,
+    key: Option<ClusterSecretKey>,
 }
 
 impl CantalAgentClient {
@@ -25,7 +25,7 @@ impl CantalAgentClient {
         let invalid_address =
             |_| format!("--agent {text}: expected an IP address and port, such as 10.1.0.2:22682");
         let address = text.parse().map_err(invalid_address)?;
-        let key = ClusterKey::load(key)?;
+        let key = ClusterSecretKey::load(key)?;
         Ok(CantalAgentClient { address, key })
     }
 

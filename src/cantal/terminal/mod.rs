@@ -18,8 +18,8 @@ use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::output::{print, print_stderr, redraw};
 use crate::cli::{
-    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, ParsedArgs, PositionalArg,
-    PositionalArity,
+    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
+    PositionalArgArity, ShellCompletionSource,
 };
 use crate::sys::tty;
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
@@ -90,47 +90,47 @@ const QUERY_FLAGS: &[CliOption<CantalCliOption>] = &[
 const METRIC_ARGS: &[PositionalArg] = &[
     PositionalArg {
         name: "metric",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "Metric name, or a regular expression such as 'cpu.*'",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
     PositionalArg {
         name: "name=value",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Select only the series with this label, such as device=sda",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ];
 
 const ADDRESS_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "addr",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Address of the node's agent, such as 10.1.0.2:22682",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 }];
 const HOST_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "host",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Name, machine ID or address of the node",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 }];
 
 /// The command-line definition of `cantal`.
-pub const TOOL: CliDefinition<CantalCliOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
     commands: &[
-        CliCommand { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON_FLAGS, positionals: &[] },
-        CliCommand { name: "query", about: "Print metric values", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
-        CliCommand { name: "watch", about: "Show a live chart of a metric", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
-        CliCommand { name: "peers", about: "List the other nodes of the cluster", flags: COMMON_FLAGS, positionals: &[] },
-        CliCommand { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: ADDRESS_ARGS },
-        CliCommand { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
-        CliCommand { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
-        CliCommand { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON_FLAGS, positionals: &[] },
-        CliCommand {
+        CliSubcommandSpec { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON_FLAGS, positionals: &[] },
+        CliSubcommandSpec { name: "query", about: "Print metric values", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
+        CliSubcommandSpec { name: "watch", about: "Show a live chart of a metric", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
+        CliSubcommandSpec { name: "peers", about: "List the other nodes of the cluster", flags: COMMON_FLAGS, positionals: &[] },
+        CliSubcommandSpec { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: ADDRESS_ARGS },
+        CliSubcommandSpec { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
+        CliSubcommandSpec { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
+        CliSubcommandSpec { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON_FLAGS, positionals: &[] },
+        CliSubcommandSpec {
             name: "show",
             about: "Print the metrics in a file or of a process, without an agent",
             flags: &[JSON_FLAG],
-            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArity::Rest, help: "A .values file or a process ID", completion: CompletionSource::Files }],
+            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArgArity::Rest, help: "A .values file or a process ID", completion: ShellCompletionSource::Files }],
         },
     ],
     version_names: &["-V", "--version"],
@@ -151,7 +151,7 @@ pub const TOOL: CliDefinition<CantalCliOption> = CliDefinition {
         )],
         see_also: &["cantal-agent(8)"],
     },
-    ..CliDefinition::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
+    ..CliProgramSpec::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
 };
 
 /// Message shown when a query matches no series.

@@ -10,7 +10,7 @@ use crate::cli::output::{print, print_stderr};
 use crate::config::suggest::closest;
 use crate::metrics::reader;
 use crate::metrics::values::MetricValue;
-use crate::sys::proc::{find_env_var, ProcReader};
+use crate::sys::proc::{find_env_var, ProcfsReader};
 
 /// Prints the metrics of each file or process ID in `targets`. Returns the exit code.
 pub fn run(targets: &[String], as_json: bool) -> Result<i32, String> {
@@ -96,7 +96,7 @@ fn read_metrics(target: &str) -> Result<Vec<(String, MetricValue)>, String> {
 /// Returns the path prefixes of a process's metric files: `CANTAL_PATH` if it is set, otherwise the files
 /// that the process has mapped from `XDG_RUNTIME_DIR` (by default `/tmp`).
 fn metric_file_prefixes(pid: u32) -> std::io::Result<Vec<PathBuf>> {
-    let mut proc = ProcReader::open(Path::new("/proc"))?;
+    let mut proc = ProcfsReader::open(Path::new("/proc"))?;
     let environment = proc.read(pid, "environ")?;
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let in_process_root = |path: &[u8]| {

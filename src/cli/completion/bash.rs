@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-use super::super::{CliDefinition, CliOption, CompletionSource, PositionalArg, PositionalArity};
+use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
 use super::quote;
 
 /// Returns a script that defines and registers a completion function `_NAME`.
-pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     let name = tool.name;
     let mut text = format!("# Completion of {name} for bash.\n_{name}() {{\n");
     text.push_str(
@@ -24,13 +24,13 @@ pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     text
 }
 
-fn all_flags<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> impl Iterator<Item = &'static CliOption<K>> {
+fn all_flags<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> impl Iterator<Item = &'static CliOption<K>> {
     let command_flags = tool.commands.iter().flat_map(|c| c.flags);
     tool.flags.iter().chain(command_flags)
 }
 
 /// Writes the code that completes the value of the preceding option.
-fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let mut seen: Vec<&str> = Vec::new();
     let mut arms = String::new();
     for flag in all_flags(tool) {
@@ -56,13 +56,13 @@ fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliDefi
 
 /// Returns a bash command that fills `COMPREPLY`, followed by `; `. Returns an empty string if there is
 /// nothing to complete.
-fn compreply_command(completion: CompletionSource) -> String {
+fn compreply_command(completion: ShellCompletionSource) -> String {
     let source = match completion {
-        CompletionSource::Nothing | CompletionSource::Dynamic(_) => return String::new(),
-        CompletionSource::Files => "compgen -f -- \"$cur\"".to_string(),
-        CompletionSource::Directories => "compgen -d -- \"$cur\"".to_string(),
-        CompletionSource::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
-        CompletionSource::NamesIn(dir, suffix) => format!(
+        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => return String::new(),
+        ShellCompletionSource::Files => "compgen -f -- \"$cur\"".to_string(),
+        ShellCompletionSource::Directories => "compgen -d -- \"$cur\"".to_string(),
+        ShellCompletionSource::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
+        ShellCompletionSource::NamesIn(dir, suffix) => format!(
             "cd {} 2>/dev/null && compgen -f -X {} -- \"$cur\" | sed s/{}\\$// | sort",
             quote(dir),
             quote(&format!("!*{suffix}")),
@@ -72,7 +72,7 @@ fn compreply_command(completion: CompletionSource) -> String {
     format!("mapfile -t COMPREPLY < <({source}); ")
 }
 
-fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let top_level = names(tool.flags)
         .chain(["--help"])
         .chain(tool.version_names.iter().copied());
@@ -102,7 +102,7 @@ fn names<K>(flags: &'static [CliOption<K>]) -> impl Iterator<Item = &'static str
 }
 
 /// Writes the code that counts the positional arguments and completes the argument at the cursor.
-fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let value_flags = all_flags(tool).filter(|f| tool.value_completion(f).is_some());
     let mut value_flag_names: Vec<&str> = value_flags.flat_map(|f| f.names.iter().copied()).collect();
     value_flag_names.sort_unstable();
@@ -133,7 +133,7 @@ fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &Cl
 }
 
 /// Writes the code that completes the positional arguments of a subcommand.
-fn write_subcommand_positionals<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn write_subcommand_positionals<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let mut arms = String::new();
     for command in tool.commands {
         for (i, positional) in command.positionals.iter().enumerate() {
@@ -154,7 +154,7 @@ fn write_subcommand_positionals<K: Copy + PartialEq>(text: &mut String, tool: &C
 
 fn pattern(index: usize, positional: &PositionalArg) -> String {
     match positional.arity {
-        PositionalArity::Rest => "*".to_string(),
-        PositionalArity::Required | PositionalArity::Optional => index.to_string(),
+        PositionalArgArity::Rest => "*".to_string(),
+        PositionalArgArity::Required | PositionalArgArity::Optional => index.to_string(),
     }
 }

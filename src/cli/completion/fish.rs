@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
-use super::super::{CliDefinition, CliOption, CompletionSource};
+use super::super::{CliOption, CliProgramSpec, ShellCompletionSource};
 
 /// Returns a script with one `complete` command for each option, subcommand and argument.
-pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     let mut text = format!("complete -c {} -f\n", tool.name);
     for flag in tool.flags {
         write_complete(&mut text, tool.name, &flag_arguments(tool, flag));
@@ -36,7 +36,7 @@ pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
     text
 }
 
-fn write_subcommands<K: Copy + PartialEq>(text: &mut String, tool: &CliDefinition<K>) {
+fn write_subcommands<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     for command in tool.commands {
         let (name, about) = (command.name, quote(command.about));
         write_complete(
@@ -62,7 +62,7 @@ fn write_complete(text: &mut String, name: &str, words: &str) {
     let _ = writeln!(text, "complete -c {name} {words}");
 }
 
-fn flag_arguments<K: Copy + PartialEq>(tool: &CliDefinition<K>, flag: &CliOption<K>) -> String {
+fn flag_arguments<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> String {
     let value = tool
         .value_completion(flag)
         .map(|(_, completion)| completion_arguments(completion).unwrap_or_default());
@@ -78,13 +78,13 @@ fn name_arguments(names: &[&str]) -> String {
     names.iter().map(format_name).collect::<Vec<_>>().join(" ")
 }
 
-fn completion_arguments(completion: CompletionSource) -> Option<String> {
+fn completion_arguments(completion: ShellCompletionSource) -> Option<String> {
     match completion {
-        CompletionSource::Nothing | CompletionSource::Dynamic(_) => None,
-        CompletionSource::Files => Some("-F".to_string()),
-        CompletionSource::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
-        CompletionSource::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
-        CompletionSource::NamesIn(dir, suffix) => Some(format!(
+        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => None,
+        ShellCompletionSource::Files => Some("-F".to_string()),
+        ShellCompletionSource::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
+        ShellCompletionSource::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
+        ShellCompletionSource::NamesIn(dir, suffix) => Some(format!(
             "-a '(for f in {dir}/*{suffix}; basename $f {suffix}; end)'"
         )),
     }

@@ -1,14 +1,14 @@
-//! Generates bash, zsh and fish completion scripts for a [`CliDefinition`]. The scripts are self-contained and never
+//! Generates bash, zsh and fish completion scripts for a [`CliProgramSpec`]. The scripts are self-contained and never
 //! run the program.
 
 mod bash;
 mod fish;
 mod zsh;
 
-use super::{CliDefinition, CliOption, CompletionSource, OptionValueKind};
+use super::{CliOption, CliProgramSpec, OptionValueKind, ShellCompletionSource};
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
-pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>, shell: &str) -> Option<String> {
+pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, shell: &str) -> Option<String> {
     match shell {
         "bash" => Some(bash::script(tool)),
         "zsh" => Some(zsh::script(tool)),
@@ -17,10 +17,10 @@ pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>, shell: &str) -> Opti
     }
 }
 
-impl<K: Copy + PartialEq> CliDefinition<K> {
+impl<K: Copy + PartialEq> CliProgramSpec<K> {
     /// Returns the placeholder name and the completions for the value of `flag`, or `None` if it takes no
     /// value.
-    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, CompletionSource)> {
+    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, ShellCompletionSource)> {
         let (OptionValueKind::One(name) | OptionValueKind::Many(name)) = flag.value else {
             return None;
         };
@@ -30,7 +30,7 @@ impl<K: Copy + PartialEq> CliDefinition<K> {
             .find(|(value_name, _)| *value_name == name);
         Some((
             name,
-            entry.map_or(CompletionSource::Nothing, |(_, completion)| *completion),
+            entry.map_or(ShellCompletionSource::Nothing, |(_, completion)| *completion),
         ))
     }
 }
@@ -47,7 +47,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     /// Returns the completions that bash generates for the last of `words`.
-    fn bash_completions<K: Copy + PartialEq>(tool: &CliDefinition<K>, words: &[&str]) -> Vec<String> {
+    fn bash_completions<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, words: &[&str]) -> Vec<String> {
         let script = bash::script(tool);
         let line: Vec<String> = words.iter().map(|w| quote(w)).collect();
         let command = format!(
@@ -98,7 +98,7 @@ mod tests {
         for name in ["shop.yaml", "blog.yaml", "x.bak"] {
             std::fs::write(dir.join(name), "").unwrap();
         }
-        let completion = CompletionSource::NamesIn(
+        let completion = ShellCompletionSource::NamesIn(
             Box::leak(dir.to_str().unwrap().to_string().into_boxed_str()),
             ".yaml",
         );
@@ -106,7 +106,7 @@ mod tests {
             completion,
             ..SIMPLE_TOOL.positionals[0]
         }];
-        let tool = CliDefinition {
+        let tool = CliProgramSpec {
             positionals: Box::leak(Box::new(positionals)),
             ..SIMPLE_TOOL
         };

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
-use super::super::{CliDefinition, CliOption, CompletionSource, PositionalArg, PositionalArity};
+use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
 use super::quote;
 
 /// Returns the contents of the `#compdef` file for `tool`.
-pub fn script<K: Copy + PartialEq>(tool: &CliDefinition<K>) -> String {
+pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     let mut text = format!("#compdef {}\n", tool.name);
     let mut specs = specifications(tool, tool.flags, tool.positionals);
     specs.push(option_spec(tool.version_names, VERSION_HELP, "", false));
@@ -42,7 +42,7 @@ fn write_arguments_call(text: &mut String, specifications: &[String]) {
 }
 
 fn specifications<K: Copy + PartialEq>(
-    tool: &CliDefinition<K>,
+    tool: &CliProgramSpec<K>,
     flags: &[CliOption<K>],
     positionals: &[PositionalArg],
 ) -> Vec<String> {
@@ -57,7 +57,7 @@ fn specifications<K: Copy + PartialEq>(
     specs
 }
 
-fn flag<K: Copy + PartialEq>(tool: &CliDefinition<K>, flag: &CliOption<K>) -> String {
+fn flag<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> String {
     let value = tool.value_completion(flag);
     let value = value.map_or(String::new(), |(name, completion)| {
         format!(":{name}:{}", action(completion))
@@ -83,19 +83,19 @@ fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String 
 fn positional_spec(number: usize, positional: &PositionalArg) -> String {
     let (name, action) = (positional.name, action(positional.completion));
     quote(&match positional.arity {
-        PositionalArity::Required => format!("{number}:{name}:{action}"),
-        PositionalArity::Optional => format!("{number}::{name}:{action}"),
-        PositionalArity::Rest => format!("*:{name}:{action}"),
+        PositionalArgArity::Required => format!("{number}:{name}:{action}"),
+        PositionalArgArity::Optional => format!("{number}::{name}:{action}"),
+        PositionalArgArity::Rest => format!("*:{name}:{action}"),
     })
 }
 
-fn action(completion: CompletionSource) -> String {
+fn action(completion: ShellCompletionSource) -> String {
     match completion {
-        CompletionSource::Nothing | CompletionSource::Dynamic(_) => " ".to_string(),
-        CompletionSource::Files => "_files".to_string(),
-        CompletionSource::Directories => "_files -/".to_string(),
-        CompletionSource::Words(words) => format!("({})", words.join(" ")),
-        CompletionSource::NamesIn(dir, suffix) => {
+        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => " ".to_string(),
+        ShellCompletionSource::Files => "_files".to_string(),
+        ShellCompletionSource::Directories => "_files -/".to_string(),
+        ShellCompletionSource::Words(words) => format!("({})", words.join(" ")),
+        ShellCompletionSource::NamesIn(dir, suffix) => {
             format!("($(cd {dir} 2>/dev/null && print -rl -- *{suffix}(N:r)))")
         }
     }

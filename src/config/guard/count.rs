@@ -24,7 +24,7 @@ pub struct ExpandedYamlSize {
 
 /// The condition that ends an anchored YAML node.
 #[derive(Debug, Clone, Copy)]
-enum AnchoredNodeEnd {
+enum YamlAnchorEndCondition {
     /// The node ends after the token with this index.
     After(usize),
     /// The node ends when the bracket depth returns to this value.
@@ -38,7 +38,7 @@ enum AnchoredNodeEnd {
 
 struct OpenYamlAnchor<'a> {
     name: &'a str,
-    end: AnchoredNodeEnd,
+    end: YamlAnchorEndCondition,
     /// Index of the first token of the anchored node.
     first: usize,
     /// Number of nodes counted before the anchored node.
@@ -180,10 +180,10 @@ impl<'a> YamlNodeCounter<'a> {
             let has_ended = match (anchor.end, self.tokens.get(index)) {
                 (_, None) => true,
                 _ if index <= anchor.first => false,
-                (AnchoredNodeEnd::After(last), _) => index > last,
-                (AnchoredNodeEnd::Brackets(flow), Some(token)) => token.flow_depth <= flow,
-                (AnchoredNodeEnd::Level(level), Some(token)) => token.level < level,
-                (AnchoredNodeEnd::Dashes(level), Some(token)) => {
+                (YamlAnchorEndCondition::After(last), _) => index > last,
+                (YamlAnchorEndCondition::Brackets(flow), Some(token)) => token.flow_depth <= flow,
+                (YamlAnchorEndCondition::Level(level), Some(token)) => token.level < level,
+                (YamlAnchorEndCondition::Dashes(level), Some(token)) => {
                     token.level < level
                         || (token.level == level
                             && token.flow_depth == 0
@@ -209,7 +209,7 @@ impl<'a> YamlNodeCounter<'a> {
 
     /// Returns the index of the first token of the node that is anchored at `index`, and the condition that
     /// ends the node.
-    fn end_of(&self, index: usize) -> (usize, AnchoredNodeEnd) {
+    fn end_of(&self, index: usize) -> (usize, YamlAnchorEndCondition) {
         let content = |t: &(usize, &YamlToken)| {
             !matches!(
                 t.1.kind,
@@ -218,19 +218,21 @@ impl<'a> YamlNodeCounter<'a> {
         };
         let mut following = self.tokens.iter().enumerate().skip(index + 1).filter(content);
         let (Some(anchor), Some((first, token))) = (self.tokens.get(index), following.next()) else {
-            return (index, AnchoredNodeEnd::After(index));
+            return (index, YamlAnchorEndCondition::After(index));
         };
         let colon = following
             .next()
             .filter(|(_, t)| t.kind == YamlTokenKind::Colon && t.line == token.line);
         let end = match token.kind {
-            _ if token.level < anchor.level => return (index, AnchoredNodeEnd::After(index)),
-            YamlTokenKind::Open if token.level == anchor.level => AnchoredNodeEnd::Brackets(token.flow_depth),
-            _ if token.flow_depth > 0 => AnchoredNodeEnd::After(first),
-            _ if token.level > anchor.level => AnchoredNodeEnd::Level(token.level),
-            YamlTokenKind::Dash => AnchoredNodeEnd::Dashes(token.level),
-            YamlTokenKind::Scalar if colon.is_some() => AnchoredNodeEnd::Level(token.level),
-            _ => AnchoredNodeEnd::After(first),
+            _ if token.level < anchor.level => return (index, YamlAnchorEndCondition::After(index)),
+            YamlTokenKind::Open if token.level == anchor.level => {
+                YamlAnchorEndCondition::Brackets(token.flow_depth)
+            }
+            _ if token.flow_depth > 0 => YamlAnchorEndCondition::After(first),
+            _ if token.level > anchor.level => YamlAnchorEndCondition::Level(token.level),
+            YamlTokenKind::Dash => YamlAnchorEndCondition::Dashes(token.level),
+            YamlTokenKind::Scalar if colon.is_some() => YamlAnchorEndCondition::Level(token.level),
+            _ => YamlAnchorEndCondition::After(first),
         };
         (first, end)
     }

@@ -3,19 +3,23 @@
 use std::io;
 use std::path::Path;
 
-use crate::container::plan::{MountOp, MountOpSource};
+use crate::container::plan::{MountOpSource, MountOperation};
 
 /// Name resolution files that every container gets from the host, unless it is configured otherwise.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 
 /// Returns a hint for the `error` with which `op` failed. `previous_ops` are the operations that ran before
 /// `op`.
-pub(super) fn for_error(previous_ops: &[MountOp], op: &MountOp, error: &io::Error) -> Option<String> {
+pub(super) fn for_error(
+    previous_ops: &[MountOperation],
+    op: &MountOperation,
+    error: &io::Error,
+) -> Option<String> {
     if !is_mount_op(op) {
         return None;
     }
     // Match on the error kind. An error from copying a snapshot wraps the file name, so it has no errno.
-    if matches!(op, MountOp::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
+    if matches!(op, MountOperation::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
         return Some(
             "the path belongs to a user that is not mapped into this container; check the container's \
              `uids` and `gids`"
@@ -34,7 +38,7 @@ pub(super) fn for_error(previous_ops: &[MountOp], op: &MountOp, error: &io::Erro
             )))
         }
         libc::ENOTDIR => "a directory can only be mounted on a directory, and a file on a file",
-        libc::ENOSPC if matches!(op, MountOp::Snapshot { .. }) => {
+        libc::ENOSPC if matches!(op, MountOperation::Snapshot { .. }) => {
             "the snapshot does not fit in the volume; increase its `size`"
         }
         _ => return None,
@@ -57,31 +61,31 @@ fn missing_mount_point_hint(parent_mount: Option<&Path>) -> String {
 
 /// Returns the mount point that contains `target`, taken from the last such mount in `previous_ops`. Returns
 /// `None` if `target` is in the image itself.
-fn find_parent_mount<'a>(previous_ops: &'a [MountOp], target: &Path) -> Option<&'a Path> {
+fn find_parent_mount<'a>(previous_ops: &'a [MountOperation], target: &Path) -> Option<&'a Path> {
     let mount_points = previous_ops
         .iter()
         .rev()
         .filter(|op| is_mount_op(op))
-        .map(MountOp::target);
+        .map(MountOperation::target);
     mount_points
         .into_iter()
         .find(|dir| *dir != target && target.starts_with(dir))
 }
 
-fn is_mount_op(op: &MountOp) -> bool {
+fn is_mount_op(op: &MountOperation) -> bool {
     !matches!(
         op,
-        MountOp::Mask { .. }
-            | MountOp::Dir { .. }
-            | MountOp::File { .. }
-            | MountOp::Symlink { .. }
-            | MountOp::Device { .. }
+        MountOperation::Mask { .. }
+            | MountOperation::Dir { .. }
+            | MountOperation::File { .. }
+            | MountOperation::Symlink { .. }
+            | MountOperation::Device { .. }
     )
 }
 
-fn binds_resolver_file(op: &MountOp) -> bool {
+fn binds_resolver_file(op: &MountOperation) -> bool {
     match op {
-        MountOp::Bind {
+        MountOperation::Bind {
             source: MountOpSource::Host(path) | MountOpSource::Root(path),
             ..
         } => RESOLVER_FILES
@@ -98,17 +102,17 @@ mod tests {
     #[test]
     fn hint_names_volume_that_lacks_mount_point() {
         let volumes = [
-            MountOp::read_only("/host/data", "/data"),
-            MountOp::read_only("/host/x", "/data/x"),
+            MountOperation::read_only("/host/data", "/data"),
+            MountOperation::read_only("/host/x", "/data/x"),
         ];
         let hint = |target: &str| {
             let error = io::Error::from_raw_os_error(libc::ENOENT);
-            for_error(&volumes, &MountOp::read_only("/host/y", target), &error).unwrap_or_default()
+            for_error(&volumes, &MountOperation::read_only("/host/y", target), &error).unwrap_or_default()
         };
         assert!(hint("/data/y").contains("in the parent volume /data,"));
         assert!(hint("/data/x/y").contains("in the parent volume /data/x,"));
         assert!(hint("/srv").contains("in the image") && hint("/database").contains("in the image"));
-        let resolver = MountOp::read_only("/etc/resolv.conf", "/etc/resolv.conf");
+        let resolver = MountOperation::read_only("/etc/resolv.conf", "/etc/resolv.conf");
         let error = io::Error::from_raw_os_error(libc::EROFS);
         assert!(for_error(&[], &resolver, &error).is_some_and(|hint| hint.contains("resolv-conf-path")));
     }

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::stat::{umask, Mode};
 
-use super::plan::{MountOp, MountOpSource, MountPlan, OwnerOverride, RootfsBase};
+use super::plan::{FileOwnerOverride, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileKind;
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use prepare::SYSFS_FLAGS;
 pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
 pub use snapshot::overlay_in_memory;
@@ -58,7 +58,7 @@ impl std::error::Error for MountOpError {}
 
 /// The host resource that a mount operation uses. All sources are opened before anything is mounted.
 #[derive(Debug)]
-enum OpenedSource {
+enum OpenedMountSource {
     Nothing,
     /// A detached mount.
     DetachedMount(OwnedFd),
@@ -116,7 +116,7 @@ impl MountPlan {
         &self,
         builder: &mut RootfsBuilder,
         n: usize,
-        input: &OpenedSource,
+        input: &OpenedMountSource,
     ) -> Result<(), MountOpError> {
         let (previous_ops, rest) = self.ops.split_at(n.min(self.ops.len()));
         let Some(op) = rest.first() else {
@@ -139,7 +139,7 @@ impl MountPlan {
     }
 }
 
-fn op_error(op: &MountOp, (path, error): PathAndError) -> MountOpError {
+fn op_error(op: &MountOperation, (path, error): PathAndError) -> MountOpError {
     MountOpError {
         operation: op.to_string(),
         path,
@@ -169,7 +169,7 @@ fn open_source(source: &MountOpSource) -> Result<OwnedFd, PathAndError> {
             let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
             nix::fcntl::open(dir, flags, Mode::empty()).map_err(|e| (dir.clone(), e.into()))
         }
-        MountOpSource::Beneath { dir, path } => ConfinedRoot::open(dir)
+        MountOpSource::Beneath { dir, path } => ConfinedRootDir::open(dir)
             .and_then(|root| root.open_with(path, OFlag::O_PATH, 0))
             .map_err(with_path(dir.join(path.strip_prefix("/").unwrap_or(path)))),
         // A path inside the new root cannot be the base of that root.
@@ -179,42 +179,42 @@ fn open_source(source: &MountOpSource) -> Result<OwnedFd, PathAndError> {
     }
 }
 
-fn open_input(op: &MountOp) -> Result<OpenedSource, PathAndError> {
+fn open_input(op: &MountOperation) -> Result<OpenedMountSource, PathAndError> {
     Ok(match op {
-        MountOp::Bind {
+        MountOperation::Bind {
             source: MountOpSource::Root(_),
             ..
-        } => OpenedSource::Nothing,
-        MountOp::Bind {
+        } => OpenedMountSource::Nothing,
+        MountOperation::Bind {
             source: source @ MountOpSource::Host(path),
             write,
             ..
         } if contains_staging_dir(path) => {
             let fd = open_source(source)?;
             match mount::detached_private_bind(fd.as_fd(), access_flags(*write)) {
-                Ok(tree) => OpenedSource::DetachedMount(tree),
+                Ok(tree) => OpenedMountSource::DetachedMount(tree),
                 // Before Linux 5.12, a detached mount cannot be created. If the source is the host's `/`,
                 // fall back to a plain bind mount. Everything except the host's `/dev` is still usable in
                 // that mount.
-                Err(_) if path == Path::new("/") => OpenedSource::Path(fd),
+                Err(_) if path == Path::new("/") => OpenedMountSource::Path(fd),
                 Err(e) => return Err((path.clone(), e)),
             }
         }
-        MountOp::Bind { source, .. } | MountOp::Volume { source, .. } => {
-            OpenedSource::Path(open_source(source)?)
+        MountOperation::Bind { source, .. } | MountOperation::Volume { source, .. } => {
+            OpenedMountSource::Path(open_source(source)?)
         }
-        MountOp::Snapshot {
+        MountOperation::Snapshot {
             from: Some(source), ..
-        } => OpenedSource::Path(open_source(source)?),
-        MountOp::Device {
+        } => OpenedMountSource::Path(open_source(source)?),
+        MountOperation::Device {
             path,
             source,
             optional,
         } => match open_device(source.as_ref().unwrap_or(path)) {
-            Err((_, e)) if *optional && e.kind() == io::ErrorKind::NotFound => OpenedSource::Nothing,
+            Err((_, e)) if *optional && e.kind() == io::ErrorKind::NotFound => OpenedMountSource::Nothing,
             result => result?,
         },
-        _ => OpenedSource::Nothing,
+        _ => OpenedMountSource::Nothing,
     })
 }
 
@@ -225,23 +225,23 @@ fn contains_staging_dir(path: &Path) -> bool {
     Path::new(STAGING_DIR).starts_with(path)
 }
 
-fn open_device(path: &Path) -> Result<OpenedSource, PathAndError> {
+fn open_device(path: &Path) -> Result<OpenedMountSource, PathAndError> {
     match mount::detached_device(path).map_err(with_path(path))? {
-        Some(tree) => Ok(OpenedSource::DetachedMount(tree)),
-        None => open_host(path).map(OpenedSource::Path),
+        Some(tree) => Ok(OpenedMountSource::DetachedMount(tree)),
+        None => open_host(path).map(OpenedMountSource::Path),
     }
 }
 
 /// Mounts the base file system at `STAGING_DIR` and opens it.
-fn attach_base(base: &RootfsBase) -> Result<ConfinedRoot, PathAndError> {
-    let host = ConfinedRoot::open("/").map_err(with_path("/"))?;
+fn attach_base(base: &RootfsBaseFilesystem) -> Result<ConfinedRootDir, PathAndError> {
+    let host = ConfinedRootDir::open("/").map_err(with_path("/"))?;
     match base {
-        RootfsBase::Bind { source, write } => {
+        RootfsBaseFilesystem::Bind { source, write } => {
             let source = open_source(source)?;
             mount::bind(source.as_fd(), &host, STAGING_DIR, true, access_flags(*write))
                 .map_err(with_path("/"))?;
         }
-        RootfsBase::Overlay { lower, upper, work } => {
+        RootfsBaseFilesystem::Overlay { lower, upper, work } => {
             let (lower, upper, work) = (open_source(lower)?, open_source(upper)?, open_source(work)?);
             mount::overlay(
                 &host,
@@ -253,11 +253,11 @@ fn attach_base(base: &RootfsBase) -> Result<ConfinedRoot, PathAndError> {
             )
             .map_err(with_path("/"))?;
         }
-        RootfsBase::Tmpfs => {
+        RootfsBaseFilesystem::Tmpfs => {
             mount::tmpfs(&host, STAGING_DIR, None, 0o755, None, None).map_err(with_path("/"))?;
         }
     }
-    ConfinedRoot::open(STAGING_DIR).map_err(with_path("/"))
+    ConfinedRootDir::open(STAGING_DIR).map_err(with_path("/"))
 }
 
 fn access_flags(write: bool) -> MountFlags {
@@ -270,10 +270,10 @@ fn access_flags(write: bool) -> MountFlags {
 
 /// Builds a root file system by executing mount operations one by one.
 struct RootfsBuilder {
-    root: ConfinedRoot,
+    root: ConfinedRootDir,
     /// The most recently used parent directory. It stays open because consecutive entries often share a
     /// parent, as in `/dev`.
-    cached_parent: Option<(PathBuf, ConfinedRoot)>,
+    cached_parent: Option<(PathBuf, ConfinedRootDir)>,
     /// True if the image is untrusted and the host must not be exposed. See `PreparedMountPlan`.
     strict: bool,
     /// A mount of `/dev/null` for masking files, and whether that mount is already attached.
@@ -283,16 +283,16 @@ struct RootfsBuilder {
 }
 
 impl RootfsBuilder {
-    fn run(&mut self, op: &MountOp, input: &OpenedSource) -> Result<(), PathAndError> {
+    fn run(&mut self, op: &MountOperation, input: &OpenedMountSource) -> Result<(), PathAndError> {
         match op {
-            MountOp::Bind { .. }
-            | MountOp::Volume { .. }
-            | MountOp::Sysfs { .. }
-            | MountOp::Tmpfs { .. }
-            | MountOp::Proc { .. }
-            | MountOp::Devpts { .. }
-            | MountOp::Empty { .. }
-            | MountOp::Snapshot { .. } => {
+            MountOperation::Bind { .. }
+            | MountOperation::Volume { .. }
+            | MountOperation::Sysfs { .. }
+            | MountOperation::Tmpfs { .. }
+            | MountOperation::Proc { .. }
+            | MountOperation::Devpts { .. }
+            | MountOperation::Empty { .. }
+            | MountOperation::Snapshot { .. } => {
                 self.cached_parent = None;
                 let is_not_found = |e: &io::Error| e.kind() == io::ErrorKind::NotFound;
                 let result = match self.mount(op, input) {
@@ -307,40 +307,40 @@ impl RootfsBuilder {
                 };
                 result.map_err(with_path(op.target()))
             }
-            MountOp::Mask { target } => self.mask(target).map_err(with_path(target)),
-            MountOp::Dir { path, mode, owner } => {
+            MountOperation::Mask { target } => self.mask(target).map_err(with_path(target)),
+            MountOperation::Dir { path, mode, owner } => {
                 self.create_dir(path, *mode, *owner).map_err(with_path(path))
             }
-            MountOp::File { path, mode, content } => {
+            MountOperation::File { path, mode, content } => {
                 self.create_file(path, *mode, content).map_err(with_path(path))
             }
-            MountOp::Symlink { path, to } => self
+            MountOperation::Symlink { path, to } => self
                 .open_parent(path)
                 .and_then(|(dir, name)| dir.symlink(to, name))
                 .map_err(with_path(path)),
-            MountOp::Device { path, .. } => self.mount_device(path, input).map_err(with_path(path)),
+            MountOperation::Device { path, .. } => self.mount_device(path, input).map_err(with_path(path)),
         }
     }
 
-    fn mount(&mut self, op: &MountOp, input: &OpenedSource) -> io::Result<()> {
+    fn mount(&mut self, op: &MountOperation, input: &OpenedMountSource) -> io::Result<()> {
         let root = &self.root;
         if self.strict {
             self.validate_target(op)?;
         }
         match op {
-            MountOp::Volume {
+            MountOperation::Volume {
                 source,
                 target,
                 flags,
             } => match input {
-                OpenedSource::Path(fd) => mount::bind(fd.as_fd(), root, target, true, *flags),
+                OpenedMountSource::Path(fd) => mount::bind(fd.as_fd(), root, target, true, *flags),
                 _ => self.attach(input, target, matches!(source, MountOpSource::Detached(_))),
             },
-            MountOp::Sysfs { target, .. } => match input {
-                OpenedSource::DetachedMount(_) => self.attach(input, target, false),
+            MountOperation::Sysfs { target, .. } => match input {
+                OpenedMountSource::DetachedMount(_) => self.attach(input, target, false),
                 _ => mount::filesystem("sysfs", root, target, SYSFS_FLAGS, "".as_ref()),
             },
-            MountOp::Bind {
+            MountOperation::Bind {
                 source,
                 target,
                 write,
@@ -351,8 +351,8 @@ impl RootfsBuilder {
                         inside = root.open_with(path, OFlag::O_PATH, 0)?;
                         (&inside, false)
                     }
-                    (_, OpenedSource::Path(fd)) => (fd, true),
-                    (_, OpenedSource::DetachedMount(tree)) => {
+                    (_, OpenedMountSource::Path(fd)) => (fd, true),
+                    (_, OpenedMountSource::DetachedMount(tree)) => {
                         let mount_point = root.open_with(target, OFlag::O_PATH, 0)?;
                         return mount::attach(tree.as_fd(), mount_point.as_fd());
                     }
@@ -360,7 +360,7 @@ impl RootfsBuilder {
                 };
                 mount::bind(fd.as_fd(), root, target, recursive, access_flags(*write))
             }
-            MountOp::Tmpfs {
+            MountOperation::Tmpfs {
                 target,
                 size,
                 mode,
@@ -370,22 +370,22 @@ impl RootfsBuilder {
                 let (at, target) = match self.strict {
                     true => {
                         mount_point =
-                            ConfinedRoot::from_fd(self.open_checked_mount_point(target)?, target.clone());
+                            ConfinedRootDir::from_fd(self.open_checked_mount_point(target)?, target.clone());
                         (&mount_point, Path::new("."))
                     }
                     false => (root, target.as_path()),
                 };
                 mount::tmpfs(at, target, *size, *mode, owner.uid, owner.gid)
             }
-            MountOp::Proc { target, guard } => self.mount_proc(target, *guard),
-            MountOp::Devpts { target, tty } => self.mount_devpts(target, *tty),
-            MountOp::Empty { target, mode } => {
+            MountOperation::Proc { target, guard } => self.mount_proc(target, *guard),
+            MountOperation::Devpts { target, tty } => self.mount_devpts(target, *tty),
+            MountOperation::Empty { target, mode } => {
                 let flags =
                     MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
                 let options = format!("mode={mode:03o},size=4096");
                 mount::filesystem("tmpfs", root, target, flags, options.as_ref())
             }
-            MountOp::Snapshot {
+            MountOperation::Snapshot {
                 target, size, owner, ..
             } => snapshot::mount(&self.root, target, input, *size, *owner),
             _ => Err(io::ErrorKind::InvalidInput.into()),
@@ -395,17 +395,17 @@ impl RootfsBuilder {
     /// Creates the missing mount point for `op`: an empty file if the source is a file, otherwise a
     /// directory. If the target of a file mount is a symlink (such as `/etc/resolv.conf` pointing into
     /// `/run`), the file is created at the symlink's destination.
-    fn create_mount_point(&self, op: &MountOp, input: &OpenedSource) -> io::Result<()> {
+    fn create_mount_point(&self, op: &MountOperation, input: &OpenedMountSource) -> io::Result<()> {
         let target = op.target();
         let kind = match (op, input) {
             (
-                MountOp::Bind {
+                MountOperation::Bind {
                     source: MountOpSource::Root(path),
                     ..
                 },
                 _,
             ) => self.root.stat(path)?.kind(),
-            (MountOp::Bind { .. }, OpenedSource::Path(source)) => {
+            (MountOperation::Bind { .. }, OpenedMountSource::Path(source)) => {
                 crate::sys::at::fstat(source.as_fd())?.kind()
             }
             _ => FileKind::Dir,
@@ -458,18 +458,18 @@ impl RootfsBuilder {
         }
     }
 
-    fn create_dir(&mut self, path: &Path, mode: u32, owner: OwnerOverride) -> io::Result<()> {
+    fn create_dir(&mut self, path: &Path, mode: u32, owner: FileOwnerOverride) -> io::Result<()> {
         let (dir, name) = self.open_parent(path)?;
         match dir.mkdir(name, mode) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => dir.chmod(name, mode)?,
             result => result?,
         }
-        if owner != OwnerOverride::default() {
+        if owner != FileOwnerOverride::default() {
             let stat = dir.lstat(name)?;
             dir.chown(name, owner.uid.unwrap_or(stat.uid), owner.gid.unwrap_or(stat.gid))?;
         }
         // mkdir(2) ignores the setuid and setgid bits.
-        if mode & 0o6000 != 0 || owner != OwnerOverride::default() {
+        if mode & 0o6000 != 0 || owner != FileOwnerOverride::default() {
             dir.chmod(name, mode)?;
         }
         Ok(())
@@ -487,15 +487,15 @@ impl RootfsBuilder {
         file.write_all(content)
     }
 
-    fn mount_device(&mut self, path: &Path, input: &OpenedSource) -> io::Result<()> {
+    fn mount_device(&mut self, path: &Path, input: &OpenedMountSource) -> io::Result<()> {
         match input {
-            OpenedSource::Nothing => Ok(()),
-            OpenedSource::DetachedMount(tree) => {
+            OpenedMountSource::Nothing => Ok(()),
+            OpenedMountSource::DetachedMount(tree) => {
                 let (dir, name) = self.open_parent(path)?;
                 dir.mknod(name, libc::S_IFREG | 0o666, 0)?;
                 mount::attach_at(tree.as_fd(), dir, name)
             }
-            OpenedSource::Path(source) => {
+            OpenedMountSource::Path(source) => {
                 let (dir, name) = self.open_parent(path)?;
                 let target = dir.create_new(name, 0o666)?;
                 mount::bind_device(source.as_fd(), dir, name, target.as_fd())
@@ -505,7 +505,7 @@ impl RootfsBuilder {
 
     /// Opens the parent directory of `path`, and returns it together with the file name of `path`. The caller
     /// must ensure that the parent is not a symlink in an image.
-    fn open_parent<'a>(&'a mut self, path: &'a Path) -> io::Result<(&'a ConfinedRoot, &'a Path)> {
+    fn open_parent<'a>(&'a mut self, path: &'a Path) -> io::Result<(&'a ConfinedRootDir, &'a Path)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };

@@ -14,13 +14,13 @@ use nix::sys::stat::Mode;
 use nix::sys::statfs::{fstatfs, FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC};
 
 use super::{
-    op_error, open_host, open_source, with_path, MountOpError, OpenedSource, PathAndError, RootfsBuilder,
-    STAGING_DIR,
+    op_error, open_host, open_source, with_path, MountOpError, OpenedMountSource, PathAndError,
+    RootfsBuilder, STAGING_DIR,
 };
-use crate::container::plan::{MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::container::plan::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileKind;
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Mount flags for every sysfs.
 pub(super) const SYSFS_FLAGS: MountFlags = MountFlags::READ_ONLY
@@ -40,7 +40,7 @@ const NULL_DEVICE: (u32, u32) = (1, 3);
 pub struct PreparedMountPlan<'a> {
     plan: &'a MountPlan,
     base: OwnedFd,
-    inputs: Vec<OpenedSource>,
+    inputs: Vec<OpenedMountSource>,
     /// A detached mount of `/dev/null`, shared by all mask operations.
     null_mount: Option<OwnedFd>,
 }
@@ -50,7 +50,7 @@ impl MountPlan {
     ///
     /// The plan's base must be a bind mount. The caller passes the source of that bind mount in `base`, as a
     /// detached mount. `base` and its submounts are made `nosuid,nodev`. Overlays, snapshots and bind mounts
-    /// other than `MountOp::Volume` are not supported.
+    /// other than `MountOperation::Volume` are not supported.
     ///
     /// Errors are reported as in `MountPlan::enter`. Fails with `ENOSYS` if the kernel lacks the mount system
     /// calls of Linux 5.12.
@@ -60,7 +60,10 @@ impl MountPlan {
         for op in &self.ops {
             inputs.push(detach_input(op).map_err(|e| op_error(op, e))?);
         }
-        let has_masks = self.ops.iter().any(|op| matches!(op, MountOp::Mask { .. }));
+        let has_masks = self
+            .ops
+            .iter()
+            .any(|op| matches!(op, MountOperation::Mask { .. }));
         let null = has_masks
             .then(detach_dev_null)
             .transpose()
@@ -117,8 +120,8 @@ impl PreparedMountPlan<'_> {
     }
 }
 
-fn restrict_base(base: &RootfsBase, tree: BorrowedFd<'_>) -> io::Result<()> {
-    let RootfsBase::Bind { write, .. } = base else {
+fn restrict_base(base: &RootfsBaseFilesystem, tree: BorrowedFd<'_>) -> io::Result<()> {
+    let RootfsBaseFilesystem::Bind { write, .. } = base else {
         return Err(io::ErrorKind::Unsupported.into());
     };
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
@@ -133,33 +136,33 @@ fn restrict_base(base: &RootfsBase, tree: BorrowedFd<'_>) -> io::Result<()> {
     )
 }
 
-fn attach_base(tree: OwnedFd) -> Result<ConfinedRoot, PathAndError> {
+fn attach_base(tree: OwnedFd) -> Result<ConfinedRootDir, PathAndError> {
     mount::attach_to_path(tree.as_fd(), STAGING_DIR).map_err(with_path(STAGING_DIR))?;
     // Now that it is attached, the descriptor `tree` refers to the mounted root.
-    Ok(ConfinedRoot::from_fd(tree, STAGING_DIR.into()))
+    Ok(ConfinedRootDir::from_fd(tree, STAGING_DIR.into()))
 }
 
-fn detach_input(op: &MountOp) -> Result<OpenedSource, PathAndError> {
+fn detach_input(op: &MountOperation) -> Result<OpenedMountSource, PathAndError> {
     let tree = match op {
-        MountOp::Volume {
+        MountOperation::Volume {
             source: MountOpSource::Detached(number),
             ..
         } => open_host(Path::new(&format!("/proc/self/fd/{number}"))).map_err(|(_, e)| e),
-        MountOp::Volume { source, flags, .. } => {
+        MountOperation::Volume { source, flags, .. } => {
             mount::detached_private_bind(open_source(source)?.as_fd(), *flags)
         }
-        MountOp::Sysfs {
+        MountOperation::Sysfs {
             own_network: false, ..
         } => mount::detached_filesystem("sysfs", SYSFS_FLAGS, "".as_ref()),
-        MountOp::Tmpfs { .. }
-        | MountOp::Proc { .. }
-        | MountOp::Devpts { .. }
-        | MountOp::Empty { .. }
-        | MountOp::Sysfs { .. }
-        | MountOp::Mask { .. } => return Ok(OpenedSource::Nothing),
+        MountOperation::Tmpfs { .. }
+        | MountOperation::Proc { .. }
+        | MountOperation::Devpts { .. }
+        | MountOperation::Empty { .. }
+        | MountOperation::Sysfs { .. }
+        | MountOperation::Mask { .. } => return Ok(OpenedMountSource::Nothing),
         _ => Err(io::ErrorKind::Unsupported.into()),
     };
-    tree.map(OpenedSource::DetachedMount)
+    tree.map(OpenedMountSource::DetachedMount)
         .map_err(with_path(op.target()))
 }
 
@@ -181,11 +184,13 @@ fn detach_dev_null() -> io::Result<OwnedFd> {
 impl RootfsBuilder {
     /// Rejects `/proc`, `/sys` and `/dev` targets that are not real directories. An image could otherwise use
     /// a symlink to redirect the mounts that confine it.
-    pub(super) fn validate_target(&self, op: &MountOp) -> io::Result<()> {
+    pub(super) fn validate_target(&self, op: &MountOperation) -> io::Result<()> {
         let target = op.target();
         match op {
-            MountOp::Proc { .. } | MountOp::Sysfs { .. } => self.require_real_directory(target),
-            MountOp::Volume { .. } if target == Path::new("/dev") => self.require_real_directory(target),
+            MountOperation::Proc { .. } | MountOperation::Sysfs { .. } => self.require_real_directory(target),
+            MountOperation::Volume { .. } if target == Path::new("/dev") => {
+                self.require_real_directory(target)
+            }
             _ => Ok(()),
         }
     }
@@ -218,8 +223,13 @@ impl RootfsBuilder {
 
     /// Attaches the detached mount `input` at `target`. `is_trusted` means that neither the source nor the
     /// target was chosen by an image.
-    pub(super) fn attach(&self, input: &OpenedSource, target: &Path, is_trusted: bool) -> io::Result<()> {
-        let OpenedSource::DetachedMount(tree) = input else {
+    pub(super) fn attach(
+        &self,
+        input: &OpenedMountSource,
+        target: &Path,
+        is_trusted: bool,
+    ) -> io::Result<()> {
+        let OpenedMountSource::DetachedMount(tree) = input else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let mount_point = match is_trusted && target == Path::new(CGROUP_MOUNT_POINT) {
@@ -265,7 +275,7 @@ impl RootfsBuilder {
         let Some(first) = &self.first_masked_dir else {
             self.first_masked_dir = Some(target.to_path_buf());
             let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-            let at = ConfinedRoot::from_fd(mount_point, target.to_path_buf());
+            let at = ConfinedRootDir::from_fd(mount_point, target.to_path_buf());
             return mount::filesystem("tmpfs", &at, ".", flags, "mode=000,size=4096".as_ref());
         };
         let empty = self.root.open_with(first, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;

@@ -10,11 +10,11 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::OpenedSource;
-use crate::container::plan::OwnerOverride;
-use crate::sys::fs::{copy_tree, xattr, FileStatus, TreeCopyOptions};
+use super::OpenedMountSource;
+use crate::container::plan::FileOwnerOverride;
+use crate::sys::fs::{copy_tree, xattr, DirTreeCopyOptions, FileStatMetadata};
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Name of the overlay's upper directory in the tmpfs.
 const UPPER_DIR: &str = "upper";
@@ -27,14 +27,16 @@ const PROBE_XATTR: &str = "user.overlay.vagga";
 /// snapshot shows the path `target` below that directory. Otherwise, it shows the current contents of
 /// `target`.
 pub(super) fn mount(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     target: &Path,
-    input: &OpenedSource,
+    input: &OpenedMountSource,
     size: u64,
-    owner: OwnerOverride,
+    owner: FileOwnerOverride,
 ) -> io::Result<()> {
     let source = match input {
-        OpenedSource::Path(fd) => ConfinedRoot::from_fd(fd.try_clone()?, "/".into()).subroot(target)?,
+        OpenedMountSource::Path(fd) => {
+            ConfinedRootDir::from_fd(fd.try_clone()?, "/".into()).subroot(target)?
+        }
         _ => root.subroot(target)?,
     };
     let stat = source.stat("/")?;
@@ -43,7 +45,9 @@ pub(super) fn mount(
     let tmpfs_root = root.subroot(target)?;
     // Use an overlay only if no owner is set. Setting the owner changes every file, so an overlay would have
     // to copy all of them anyway.
-    if owner == OwnerOverride::default() && mount_overlay(root, target, &source, &tmpfs_root, &stat).is_ok() {
+    if owner == FileOwnerOverride::default()
+        && mount_overlay(root, target, &source, &tmpfs_root, &stat).is_ok()
+    {
         return Ok(());
     }
     for dir in [UPPER_DIR, WORK_DIR] {
@@ -51,11 +55,11 @@ pub(super) fn mount(
             tmpfs_root.remove_all(dir)?;
         }
     }
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         uid: owner.uid,
         gid: owner.gid,
         ignore_chown_errors: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     copy_tree(&source, Path::new("/"), &tmpfs_root, Path::new("/"), &options).map(drop)
 }
@@ -65,7 +69,7 @@ pub(super) fn mount(
 ///
 /// Fails before Linux 6.6, where a tmpfs cannot be the upper layer of such an overlay. There is no fallback
 /// to copying the directory.
-pub fn overlay_in_memory(root: &ConfinedRoot, target: &Path, submounts: &[&Path]) -> io::Result<()> {
+pub fn overlay_in_memory(root: &ConfinedRootDir, target: &Path, submounts: &[&Path]) -> io::Result<()> {
     let mut mounted = Vec::new();
     for path in submounts {
         mounted.push((path, root.open_with(path, OFlag::O_PATH, 0)?));
@@ -95,11 +99,11 @@ pub fn overlay_in_memory(root: &ConfinedRoot, target: &Path, submounts: &[&Path]
 /// Mounts an overlay on top of the tmpfs at `target`. The overlay's root shows the mode and owner of the
 /// upper directory, so these are copied from the source.
 fn mount_overlay(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     target: &Path,
-    source: &ConfinedRoot,
-    tmpfs_root: &ConfinedRoot,
-    stat: &FileStatus,
+    source: &ConfinedRootDir,
+    tmpfs_root: &ConfinedRootDir,
+    stat: &FileStatMetadata,
 ) -> io::Result<()> {
     for dir in [UPPER_DIR, WORK_DIR] {
         tmpfs_root.mkdir(dir, 0o700)?;

@@ -29,9 +29,9 @@ fn create_fixture() -> Option<PathBuf> {
     Some(t.0.clone())
 }
 
-fn plan(dir: &Path, ops: Vec<MountOp>) -> MountPlan {
+fn plan(dir: &Path, ops: Vec<MountOperation>) -> MountPlan {
     MountPlan {
-        base: RootfsBase::Bind {
+        base: RootfsBaseFilesystem::Bind {
             source: MountOpSource::Host(dir.join("root")),
             write: false,
         },
@@ -39,8 +39,8 @@ fn plan(dir: &Path, ops: Vec<MountOp>) -> MountPlan {
     }
 }
 
-fn bind_beneath(dir: &Path, path: &str, target: &str) -> MountOp {
-    MountOp::Bind {
+fn bind_beneath(dir: &Path, path: &str, target: &str) -> MountOperation {
+    MountOperation::Bind {
         source: MountOpSource::Beneath {
             dir: dir.join("host"),
             path: path.into(),
@@ -50,12 +50,12 @@ fn bind_beneath(dir: &Path, path: &str, target: &str) -> MountOp {
     }
 }
 
-fn tmpfs(target: &str) -> MountOp {
-    MountOp::Tmpfs {
+fn tmpfs(target: &str) -> MountOperation {
+    MountOperation::Tmpfs {
         target: target.into(),
         size: Some(1 << 20),
         mode: 0o1777,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }
 }
 
@@ -67,29 +67,29 @@ fn check_all_operations() {
     let Some(dir) = create_fixture() else { return };
     let mut ops = crate::container::dev::minimal();
     ops.extend([
-        MountOp::Proc {
+        MountOperation::Proc {
             target: "/proc".into(),
             guard: true,
         },
         tmpfs("/tmp"),
-        MountOp::Dir {
+        MountOperation::Dir {
             path: "/tmp/set".into(),
             mode: 0o2775,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         },
-        MountOp::File {
+        MountOperation::File {
             path: "/tmp/set/f".into(),
             mode: 0o640,
             content: b"text".to_vec(),
         },
         bind_beneath(&dir, "/d", "/mnt"),
-        MountOp::Snapshot {
+        MountOperation::Snapshot {
             target: "/snap/d".into(),
             from: None,
             size: 1 << 20,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         },
-        MountOp::Empty {
+        MountOperation::Empty {
             target: "/work".into(),
             mode: 0,
         },
@@ -207,7 +207,7 @@ fn check_dangling_symlink_target() {
     symlink("../tmp/resolve/stub", dir.join("root/etc/resolv.conf")).unwrap();
     let ops = vec![
         tmpfs("/tmp"),
-        MountOp::Bind {
+        MountOperation::Bind {
             source: MountOpSource::Host(dir.join("host/d/f")),
             target: "/etc/resolv.conf".into(),
             write: false,
@@ -234,20 +234,20 @@ fn check_prepared_plans() {
     let root = dir.join("root");
     symlink("/tmp", root.join("sys")).unwrap();
     symlink("/proc/sys", root.join("into-proc")).unwrap();
-    let volume = |target: &str, flags| MountOp::Volume {
+    let volume = |target: &str, flags| MountOperation::Volume {
         source: MountOpSource::Host(dir.join("host/d")),
         target: target.into(),
         flags,
     };
-    let proc = MountOp::Proc {
+    let proc = MountOperation::Proc {
         target: "/proc".into(),
         guard: true,
     };
-    let sysfs = MountOp::Sysfs {
+    let sysfs = MountOperation::Sysfs {
         target: "/sys".into(),
         own_network: false,
     };
-    let mask = |target: &str| MountOp::Mask {
+    let mask = |target: &str| MountOperation::Mask {
         target: target.into(),
     };
     let good = plan(
@@ -265,7 +265,7 @@ fn check_prepared_plans() {
         plan(&dir, vec![proc, volume("/into-proc", MountFlags::empty())]),
     ];
     let base =
-        || mount::detached_private_bind(ConfinedRoot::open(&root).unwrap().as_fd(), MountFlags::empty());
+        || mount::detached_private_bind(ConfinedRootDir::open(&root).unwrap().as_fd(), MountFlags::empty());
     let Ok(tree) = base() else {
         return skip("the kernel has no open_tree");
     };
@@ -289,8 +289,8 @@ fn check_prepared_plans() {
 
 /// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
-    use crate::sys::namespace::{write_maps, IdMap, IdMapMethod};
-    use crate::sys::process::{exit_now, fork, pipe, wait, ForkOutcome, NamespaceFlags, WaitOptions};
+    use crate::sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
+    use crate::sys::process::{exit_now, fork, pipe, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
     let (go, release) = pipe().unwrap();
     let ns = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID;
     match fork(ns).unwrap() {
@@ -300,10 +300,12 @@ fn in_user_namespace(test: impl FnOnce() -> bool) {
             exit_now(if test() { 0 } else { 1 })
         }
         ForkOutcome::Parent(child) => {
-            let map = IdMap::parse("0 100000 1000").unwrap();
-            write_maps(child.pid, &map, &map, &IdMapMethod::Direct).unwrap();
+            let map = UserNamespaceIdMap::parse("0 100000 1000").unwrap();
+            write_maps(child.pid, &map, &map, &IdMapWriteMethod::Direct).unwrap();
             drop(release);
-            let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+            let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+                .unwrap()
+                .unwrap();
             assert_eq!(status.exit_code(), 0);
         }
     }

@@ -24,7 +24,7 @@ use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
 use super::output::{HttpOutputQueue, HttpOutputSegment};
-use super::request::{find_end_of_head, parse, HttpRequest, ResponseNegotiation};
+use super::request::{find_end_of_head, parse, HttpRequest, HttpResponseNegotiation};
 use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
 use super::{HttpLimits, HttpRejection, HttpResponse};
 use crate::sys::calendar::format_http_date;
@@ -48,7 +48,7 @@ pub enum HttpServerEvent {
 
 /// The I/O that a server connection needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConnectionInterest {
+pub enum HttpConnectionIoInterest {
     /// Read from the client.
     Read,
     /// Write the pending output.
@@ -82,7 +82,7 @@ pub struct HttpServerConnection {
     /// The number of input bytes that were already searched for the end of the request head.
     scanned_bytes: usize,
     output: HttpOutputQueue,
-    negotiation: ResponseNegotiation,
+    negotiation: HttpResponseNegotiation,
     deadline: u64,
     /// The number of bytes written since the deadline was last extended.
     written: u64,
@@ -107,7 +107,7 @@ impl HttpServerConnection {
             input: HttpInputBuffer::default(),
             scanned_bytes: 0,
             output: HttpOutputQueue::default(),
-            negotiation: ResponseNegotiation::default(),
+            negotiation: HttpResponseNegotiation::default(),
             deadline: now + limits.head_timeout_ms,
             written: 0,
             idle_since: now,
@@ -382,7 +382,7 @@ impl HttpServerConnection {
         self.state = HttpConnectionState::ReadingHead;
         // Reset the negotiated options. They must not apply to the next request, which may be rejected before
         // it is parsed.
-        self.negotiation = ResponseNegotiation::default();
+        self.negotiation = HttpResponseNegotiation::default();
         self.idle_since = now;
         let time = if self.input.is_empty() {
             self.limits.idle_timeout_ms
@@ -393,16 +393,16 @@ impl HttpServerConnection {
     }
 
     /// Returns the I/O that the connection needs next.
-    pub fn interest(&self) -> ConnectionInterest {
+    pub fn interest(&self) -> HttpConnectionIoInterest {
         match (&self.state, self.output.is_empty()) {
-            (HttpConnectionState::Closing { linger: false }, true) => ConnectionInterest::Close,
-            (HttpConnectionState::Closing { linger: true }, true) => ConnectionInterest::Linger,
+            (HttpConnectionState::Closing { linger: false }, true) => HttpConnectionIoInterest::Close,
+            (HttpConnectionState::Closing { linger: true }, true) => HttpConnectionIoInterest::Linger,
             (HttpConnectionState::ReadingHead | HttpConnectionState::ReadingBody(..), true)
-            | (HttpConnectionState::WebSocket(_), true) => ConnectionInterest::Read,
-            (HttpConnectionState::WebSocket(_), false) => ConnectionInterest::Both,
-            (HttpConnectionState::AwaitingResponse, true) => ConnectionInterest::Wait,
-            (_, false) => ConnectionInterest::Write,
-            (HttpConnectionState::WritingResponse, true) => ConnectionInterest::Wait,
+            | (HttpConnectionState::WebSocket(_), true) => HttpConnectionIoInterest::Read,
+            (HttpConnectionState::WebSocket(_), false) => HttpConnectionIoInterest::Both,
+            (HttpConnectionState::AwaitingResponse, true) => HttpConnectionIoInterest::Wait,
+            (_, false) => HttpConnectionIoInterest::Write,
+            (HttpConnectionState::WritingResponse, true) => HttpConnectionIoInterest::Wait,
         }
     }
 

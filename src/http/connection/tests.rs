@@ -111,7 +111,7 @@ fn slow_input_does_not_extend_head_timeout() {
         assert_eq!(connection.deadline(), 10);
     }
     connection.handle_timeout(10);
-    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Close);
     assert!(connection.next_event(10).is_none(), "nobody waits for it");
 }
 
@@ -123,17 +123,17 @@ fn sends_100_continue_and_enforces_body_timeout() {
         5,
     );
     assert!(connection.next_event(5).is_none());
-    assert_eq!(connection.interest(), ConnectionInterest::Write);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Write);
     assert_eq!(drain_output(&mut connection, 5), "HTTP/1.1 100 Continue\r\n\r\n");
     assert_eq!(
         (connection.interest(), connection.deadline()),
-        (ConnectionInterest::Read, 25)
+        (HttpConnectionIoInterest::Read, 25)
     );
     connection.receive(b"ab", 20);
     assert!(connection.next_event(20).is_none());
     assert_eq!(connection.deadline(), 25);
     connection.handle_timeout(25);
-    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Close);
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn connection_is_idle_only_between_requests() {
     assert!(connection.next_event(1).is_some());
     assert_eq!(
         (connection.idle_since(), connection.interest()),
-        (None, ConnectionInterest::Wait)
+        (None, HttpConnectionIoInterest::Wait)
     );
     assert!(connection.respond(HttpResponse::new(204), 2));
     drain_output(&mut connection, 3);
@@ -154,7 +154,7 @@ fn connection_is_idle_only_between_requests() {
             connection.interest(),
             connection.deadline()
         ),
-        (Some(3), ConnectionInterest::Read, 603)
+        (Some(3), HttpConnectionIoInterest::Read, 603)
     );
 }
 
@@ -167,9 +167,9 @@ fn sends_503_when_response_times_out() {
     assert_eq!(connection.next_event(100), None, "told once");
     assert!(!connection.respond(HttpResponse::new(200), 101), "too late");
     assert!(drain_output(&mut connection, 101).starts_with("HTTP/1.1 503 "));
-    assert_eq!(connection.interest(), ConnectionInterest::Linger);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Linger);
     connection.handle_timeout(2100);
-    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Close);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn slow_reader_must_make_progress() {
     connection.handle_timeout(55);
     assert_eq!(
         (connection.interest(), connection.output().is_some()),
-        (ConnectionInterest::Close, false)
+        (HttpConnectionIoInterest::Close, false)
     );
 }
 
@@ -195,12 +195,12 @@ fn lingers_so_rejected_client_can_read_error() {
     connection.receive(b"POST / HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n", 0);
     assert!(connection.next_event(0).is_none());
     assert!(drain_output(&mut connection, 0).contains("{\"error\":\"the body is too large\"}"));
-    assert_eq!(connection.interest(), ConnectionInterest::Linger);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Linger);
     connection.receive(&[0; 1000], 1);
     assert!(connection.next_event(1).is_none());
     assert_eq!(
         (connection.interest(), connection.deadline()),
-        (ConnectionInterest::Linger, LINGER_TIMEOUT_MS),
+        (HttpConnectionIoInterest::Linger, LINGER_TIMEOUT_MS),
         "and no longer"
     );
 }
@@ -236,12 +236,12 @@ fn pings_then_closes_unresponsive_websocket() {
     for now in [170, 220, 270] {
         assert_eq!(
             (connection.interest(), connection.deadline()),
-            (ConnectionInterest::Read, now)
+            (HttpConnectionIoInterest::Read, now)
         );
         connection.handle_timeout(now);
         drain_output(&mut connection, now);
     }
-    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Close);
     assert_eq!(connection.next_event(270), Some(HttpServerEvent::Closed));
 }
 
@@ -259,7 +259,7 @@ fn closes_websocket_when_send_queue_overflows() {
     let sent = (0..10).take_while(|_| connection.send(&message)).count();
     assert_eq!(sent, 3);
     assert_eq!(connection.next_event(0), Some(HttpServerEvent::Closed));
-    assert_eq!(connection.interest(), ConnectionInterest::Close);
+    assert_eq!(connection.interest(), HttpConnectionIoInterest::Close);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use std::sync::OnceLock;
 
-use super::{CachedHttpBody, HttpMethod, HttpResponse, HttpRoute, RouteTable};
+use super::{CachedHttpBody, HttpMethod, HttpResponse, HttpRoute, HttpRouteTable};
 
 /// The header and navigation menu that surround every page of a tool's web UI.
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +55,7 @@ impl WebPageLayout<'_> {
     }
 
     /// Renders the API reference page from `routes`.
-    pub fn api<H>(&self, path: &str, routes: &RouteTable<H>) -> CachedHttpBody {
+    pub fn api<H>(&self, path: &str, routes: &HttpRouteTable<H>) -> CachedHttpBody {
         let row = |route: &HttpRoute<H>| {
             let cells = [route.summary, route.request_doc, route.response_doc]
                 .map(|text| format!("<td>{}</td>", render_code_spans(text)));
@@ -160,8 +160,8 @@ mod tests {
 
     #[test]
     fn pages_escape_text_and_have_no_inline_code() {
-        const ROUTES: RouteTable<()> =
-            RouteTable(&[HttpRoute::get("/a/{b}", "Tells <i>.", "`{\"b\": 1}`, JSON", ())]);
+        const ROUTES: HttpRouteTable<()> =
+            HttpRouteTable(&[HttpRoute::get("/a/{b}", "Tells <i>.", "`{\"b\": 1}`, JSON", ())]);
         let page = LAYOUT.api("/api", &ROUTES);
         let html = String::from_utf8(page.bytes().to_vec()).unwrap();
         assert!(

@@ -2,11 +2,11 @@ use super::super::index::ImageIndex;
 use super::super::{content_digest, scan};
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use std::fs;
 use std::os::unix::fs::{symlink, PermissionsExt};
 
-fn sample() -> (TestTempDir, ConfinedRoot) {
+fn sample() -> (TestTempDir, ConfinedRootDir) {
     let t = TestTempDir::new();
     for dir in ["a", "a b", "a/z"] {
         fs::create_dir(t.0.join(dir)).unwrap();
@@ -17,11 +17,11 @@ fn sample() -> (TestTempDir, ConfinedRoot) {
     fs::write(t.0.join("z"), "last of the files, before the directories").unwrap();
     fs::set_permissions(t.0.join("z"), fs::Permissions::from_mode(0o4755)).unwrap();
     symlink("../../etc", t.0.join("a/link")).unwrap();
-    let root = ConfinedRoot::open(&t.0).unwrap();
+    let root = ConfinedRootDir::open(&t.0).unwrap();
     (t, root)
 }
 
-fn description_text(root: &ConfinedRoot) -> String {
+fn description_text(root: &ConfinedRootDir) -> String {
     let description = scan::describe(root, &|uid, gid| (uid, gid)).unwrap();
     description.index + &description.attributes
 }
@@ -30,7 +30,7 @@ fn description_text(root: &ConfinedRoot) -> String {
 fn description_round_trips() {
     let (_t, root) = sample();
     let texts = description_text(&root);
-    let layout = ImageLayout::parse(&texts).unwrap();
+    let layout = ImageBlockLayout::parse(&texts).unwrap();
     let description = layout.description();
     assert_eq!(
         (
@@ -70,7 +70,7 @@ fn with_replacement(texts: &str, from: &str, to: &str) -> String {
 fn rejects_invalid_description_with_line_number() {
     let (_t, root) = sample();
     let texts = description_text(&root);
-    assert!(ImageLayout::parse(&with_replacement(&texts, "/a", "/a")).is_ok());
+    assert!(ImageBlockLayout::parse(&with_replacement(&texts, "/a", "/a")).is_ok());
     for (from, to, part) in [
         ("  a- f", "  ../a f", "line 3: invalid file name"),
         ("  a- f", "  a\\x2fb f", "line 3: invalid file name"),
@@ -125,17 +125,17 @@ fn rejects_invalid_description_with_line_number() {
             "the attributes section is missing",
         ),
     ] {
-        let error = ImageLayout::parse(&with_replacement(&texts, from, to)).unwrap_err();
+        let error = ImageBlockLayout::parse(&with_replacement(&texts, from, to)).unwrap_err();
         assert!(error.contains(part), "{from:?} {to:?}: {error}");
     }
     let short = texts.trim_end().rsplit_once('\n').unwrap().0;
-    assert!(ImageLayout::parse(short)
+    assert!(ImageBlockLayout::parse(short)
         .unwrap_err()
         .contains("no line in the attributes"));
-    assert!(ImageLayout::parse(&(texts.clone() + "755 0 0 0 -\n"))
+    assert!(ImageBlockLayout::parse(&(texts.clone() + "755 0 0 0 -\n"))
         .unwrap_err()
         .contains("line 11"));
-    assert!(ImageLayout::parse("").is_err() && ImageLayout::parse(ATTRIBUTES_HEADER).is_err());
+    assert!(ImageBlockLayout::parse("").is_err() && ImageBlockLayout::parse(ATTRIBUTES_HEADER).is_err());
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn single_file_image_has_small_blocks_and_matching_digest() {
     let (t, root) = sample();
     let file = fs::File::open(t.0.join("a/big")).unwrap();
     let description = scan::describe_file(&file).unwrap();
-    let layout = ImageLayout::parse(&(description.index + &description.attributes)).unwrap();
+    let layout = ImageBlockLayout::parse(&(description.index + &description.attributes)).unwrap();
     assert!(layout.is_single_file());
     assert_eq!(
         (layout.block_count(), layout.block_location(17).unwrap().length),
@@ -156,7 +156,7 @@ fn single_file_image_has_small_blocks_and_matching_digest() {
     );
     fs::remove_file(t.0.join("a/big")).unwrap();
     let error =
-        ImageLayout::parse(&with_replacement(&description_text(&root), "=32768", "=4096")).unwrap_err();
+        ImageBlockLayout::parse(&with_replacement(&description_text(&root), "=32768", "=4096")).unwrap_err();
     assert!(error.contains("unsupported block size of 4096 bytes"), "{error}");
 }
 
@@ -169,6 +169,6 @@ proptest::proptest! {
         let mut texts = SAMPLE_DESCRIPTION.clone();
         let at = from.min(texts.len());
         texts.replace_range(at..(at + text.len()).min(texts.len()), &text);
-        let _ = ImageLayout::parse(&texts);
+        let _ = ImageBlockLayout::parse(&texts);
     }
 }

@@ -5,8 +5,10 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::lithos::config::{self, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig, SandboxConfig};
-use crate::lithos::instance::{InstanceConfig, InstanceName};
+use crate::lithos::config::{
+    self, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry, SandboxConfig,
+};
+use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::lithos::knot::planning::load;
 use crate::lithos::policy;
 
@@ -20,7 +22,7 @@ const PLACEHOLDER_COMMAND_PID: u32 = 0;
 /// `alternate` is a processes file to read instead of the sandbox's current one. An error is a single line
 /// that names the faulty file or container.
 pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> Result<String, String> {
-    let master: MasterConfig = config::read(master_path).map_err(|e| e.to_string())?;
+    let master: LithosMasterConfig = config::read(master_path).map_err(|e| e.to_string())?;
     let (sandbox_name, rest) = name
         .split_once('/')
         .ok_or_else(|| format!("--explain {name:?}: expected SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER"))?;
@@ -32,7 +34,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
         Some(path) => path.clone(),
         None => sandbox.processes_file(sandbox_name, &master, master_path),
     };
-    let processes: ProcessesConfig = config::read(&path).map_err(|e| e.to_string())?;
+    let processes: ProcessesFileConfig = config::read(&path).map_err(|e| e.to_string())?;
     let (process, entry, index) = find_process(&processes, rest).ok_or_else(|| {
         let all: Vec<&str> = processes.keys().map(String::as_str).collect();
         let all = all.join(", ");
@@ -42,7 +44,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
         )
     })?;
     let instance_name = self::container_name(sandbox_name, process, entry, index);
-    let instance = InstanceConfig::from_entry(entry, index);
+    let instance = ContainerInstanceConfig::from_entry(entry, index);
     let loaded = load::load(master_path, &instance_name.to_string(), &instance.to_json())
         .map_err(|e| format!("{instance_name}: {e}"))?;
     let spec = loaded
@@ -55,17 +57,27 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
 }
 
 /// Returns the name of instance `index` of a process entry.
-pub fn container_name(sandbox: &str, process: &str, entry: &ProcessEntry, index: u32) -> InstanceName {
+pub fn container_name(
+    sandbox: &str,
+    process: &str,
+    entry: &ProcessesFileEntry,
+    index: u32,
+) -> ContainerInstanceName {
     match entry.kind {
-        ProcessKind::Daemon => InstanceName::daemon(sandbox, process, index),
-        ProcessKind::Command => InstanceName::command(sandbox, process, PLACEHOLDER_COMMAND_PID),
+        ProcessEntryKind::Daemon => ContainerInstanceName::daemon(sandbox, process, index),
+        ProcessEntryKind::Command => {
+            ContainerInstanceName::command(sandbox, process, PLACEHOLDER_COMMAND_PID)
+        }
     }
 }
 
 /// Looks up `name` in `processes` and returns the process name, its entry and the instance number.
 ///
 /// `web.1` means instance 1 of `web`, unless a process is literally named `web.1`.
-fn find_process<'a>(processes: &'a ProcessesConfig, name: &str) -> Option<(&'a str, &'a ProcessEntry, u32)> {
+fn find_process<'a>(
+    processes: &'a ProcessesFileConfig,
+    name: &str,
+) -> Option<(&'a str, &'a ProcessesFileEntry, u32)> {
     if let Some((key, entry)) = processes.get_key_value(name) {
         return Some((key, entry, 0));
     }
@@ -78,8 +90,8 @@ fn find_process<'a>(processes: &'a ProcessesConfig, name: &str) -> Option<(&'a s
 /// secrets.
 fn describe_host_settings(
     loaded: &load::LoadedContainerConfig,
-    name: &InstanceName,
-    entry: &ProcessEntry,
+    name: &ContainerInstanceName,
+    entry: &ProcessesFileEntry,
 ) -> String {
     let (master, container) = (&loaded.master, &loaded.container);
     let mut text = format!(
@@ -95,13 +107,13 @@ fn describe_host_settings(
         None => writeln!(text, "cgroup none"),
     };
     let _ = match entry.kind {
-        ProcessKind::Daemon => writeln!(
+        ProcessEntryKind::Daemon => writeln!(
             text,
             "instances {} restart-timeout {:?}",
             entry.instances,
             Duration::from_millis(container.restart_timeout)
         ),
-        ProcessKind::Command => writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process),
+        ProcessEntryKind::Command => writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process),
     };
     let names: Vec<&str> = container.secret_environ.keys().map(String::as_str).collect();
     if !names.is_empty() {

@@ -1,6 +1,6 @@
 //! Command-line options of `lithos_check`.
 
-use crate::cli::{CliDefinition, CliOption, ManPageContent};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
@@ -63,7 +63,7 @@ const FLAGS: &[CliOption<LithosCheckFlag>] = &[
 ];
 
 /// Command-line definition and manual page of `lithos_check`.
-pub const TOOL: CliDefinition<LithosCheckFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosCheckFlag> = CliProgramSpec {
     flags: FLAGS,
     value_completions: options::VALUE_COMPLETIONS,
     manual: ManPageContent {
@@ -82,5 +82,5 @@ pub const TOOL: CliDefinition<LithosCheckFlag> = CliDefinition {
         ],
         see_also: &["lithos_switch(8)", "lithos_tree(8)"],
     },
-    ..CliDefinition::new("lithos_check", "validates the configuration and images before they are used")
+    ..CliProgramSpec::new("lithos_check", "validates the configuration and images before they are used")
 };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::ConfigCheckReport;
 use crate::daemon::executable;
-use crate::lithos::config::MasterConfig;
+use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::knot::planning::load::public_hostname_entry;
 use crate::sys::mount;
 
@@ -23,7 +23,7 @@ pub fn check_required_programs(report: &mut ConfigCheckReport) {
 
 /// Checks that the kernel has the required mount API, that the device directory is usable, and that the
 /// directories in `master` exist or can be created.
-pub fn check_host(master: &MasterConfig, report: &mut ConfigCheckReport) {
+pub fn check_host(master: &LithosMasterConfig, report: &mut ConfigCheckReport) {
     if !mount::has_mount_setattr() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         report.error(format!(

@@ -14,17 +14,17 @@ use self::flags::{LithosCheckFlag, TOOL};
 use self::simulated_root::ContainerSetupProblem;
 use super::config::master::DEFAULT_PATH;
 use super::config::{
-    self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,
-    SandboxConfig,
+    self, sandboxes, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig,
+    ProcessesFileEntry, SandboxConfig,
 };
 use super::image::trust::{self, ImageVerificationMode};
 use super::image::OpenedImage;
 use super::instance::origin::ContainerConfigFingerprints;
-use super::instance::{InstanceConfig, InstanceName};
+use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::planning::load::LoadedContainerConfig;
 use super::knot::setup::decryption;
 use super::policy::{BridgeAddress, BridgeAddressRegistry, OutputLogOwners};
-use super::tree::{self, BlockingContainer};
+use super::tree::{self, StartBlockingContainer};
 use super::{image, policy};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
@@ -146,7 +146,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
     let alternates = alternate_configs(parsed, report);
     host::check_required_programs(report);
-    let master: MasterConfig = match config::read(&path) {
+    let master: LithosMasterConfig = match config::read(&path) {
         Ok(master) => master,
         Err(problems) => return report.error(problems.to_string()),
     };
@@ -223,7 +223,7 @@ fn warn_about_blocked_starts(
     let preview = tree::preview_reload(&master, alternates).unwrap_or_default();
     for (
         name,
-        BlockingContainer {
+        StartBlockingContainer {
             name: other,
             resource: what,
         },
@@ -273,7 +273,7 @@ fn alternate_configs(
 
 fn check_sandbox(
     name: &str,
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     sandbox: &SandboxConfig,
     processes: &Path,
     claims: &mut ExclusiveResourceClaims,
@@ -305,7 +305,7 @@ fn check_sandbox(
             report.error(format!("sandbox {name}: image-keys {}: {e}", key.display()));
         }
     }
-    let processes: ProcessesConfig = match config::read(processes) {
+    let processes: ProcessesFileConfig = match config::read(processes) {
         Ok(processes) => processes,
         Err(problems) => return report.error(format!("sandbox {name}: {problems}")),
     };
@@ -334,7 +334,7 @@ struct ExclusiveResourceClaims {
 
 struct SandboxChecker<'a> {
     sandbox_name: &'a str,
-    master: &'a MasterConfig,
+    master: &'a LithosMasterConfig,
     sandbox: &'a SandboxConfig,
     /// Names of the images that were already opened.
     images: BTreeSet<String>,
@@ -347,23 +347,29 @@ struct SandboxChecker<'a> {
 impl SandboxChecker<'_> {
     /// Checks one process entry with the same policy functions as `lithos_tree` and `lithos_knot`, so that
     /// all three reject the same configurations.
-    fn check_entry(&mut self, process: &str, check_entry: &ProcessEntry, report: &mut ConfigCheckReport) {
+    fn check_entry(
+        &mut self,
+        process: &str,
+        check_entry: &ProcessesFileEntry,
+        report: &mut ConfigCheckReport,
+    ) {
         let location = format!("{}/{process}", self.sandbox_name);
         if check_entry.standby.is_some() {
             report.warning(&format!("{location}: standby {OBSOLETE_KEY_MESSAGE}"));
         }
-        if check_entry.kind == ProcessKind::Daemon && check_entry.instances == 0 {
+        if check_entry.kind == ProcessEntryKind::Daemon && check_entry.instances == 0 {
             // With zero instances nothing runs, so the image does not have to exist.
             return;
         }
-        let mut violations = policy::check_image(self.sandbox, &InstanceConfig::from_entry(check_entry, 0));
+        let mut violations =
+            policy::check_image(self.sandbox, &ContainerInstanceConfig::from_entry(check_entry, 0));
         violations.extend(policy::check_instance_count(check_entry));
         if !violations.is_empty() {
             return violations
                 .iter()
                 .for_each(|v| report.error(format!("{location}: {v}")));
         }
-        if check_entry.kind == ProcessKind::Command && !is_command_name(process) {
+        if check_entry.kind == ProcessEntryKind::Command && !is_command_name(process) {
             report.error(format!(
                 "{location}: a command name may contain only letters, digits, - and _"
             ));
@@ -382,15 +388,15 @@ impl SandboxChecker<'_> {
         let count = match check_entry.kind {
             // Surge instances of a rolling update are numbered after the regular ones, and need addresses
             // too.
-            ProcessKind::Daemon => check_entry
+            ProcessEntryKind::Daemon => check_entry
                 .instances
                 .saturating_add(check_entry.max_surge)
                 .min(policy::MAX_INSTANCES),
-            ProcessKind::Command => 1,
+            ProcessEntryKind::Command => 1,
         };
         for index in 0..count {
-            let name = InstanceName::daemon(self.sandbox_name, process, index);
-            let instance = InstanceConfig::from_entry(check_entry, index);
+            let name = ContainerInstanceName::daemon(self.sandbox_name, process, index);
+            let instance = ContainerInstanceConfig::from_entry(check_entry, index);
             let violations = match policy::check(self.sandbox, &container, &instance, &name) {
                 Err(violations) => violations,
                 Ok(effective) => {
@@ -428,7 +434,7 @@ impl SandboxChecker<'_> {
         }
     }
 
-    fn container(&mut self, entry: &ProcessEntry) -> &Result<LithosContainerConfig, String> {
+    fn container(&mut self, entry: &ProcessesFileEntry) -> &Result<LithosContainerConfig, String> {
         let key = (entry.image.clone(), entry.config.clone());
         if !self.containers.contains_key(&key) {
             let image = self.open_image(&entry.image);
@@ -454,7 +460,7 @@ impl SandboxChecker<'_> {
     fn dry_run_start(
         &mut self,
         process: &str,
-        entry: &ProcessEntry,
+        entry: &ProcessesFileEntry,
         container: LithosContainerConfig,
     ) -> Vec<ContainerSetupProblem> {
         let error = |reason: String| vec![ContainerSetupProblem::Error(reason)];
@@ -467,7 +473,7 @@ impl SandboxChecker<'_> {
             master: self.master.clone(),
             sandbox: self.sandbox.clone(),
             container,
-            instance: InstanceConfig::from_entry(entry, 0),
+            instance: ContainerInstanceConfig::from_entry(entry, 0),
             image,
             fingerprints: ContainerConfigFingerprints::default(),
         };

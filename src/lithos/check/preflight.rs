@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use super::simulated_root::{ContainerSetupProblem, MountContents, ResolvedContainerPath, SimulatedRootfs};
-use crate::container::{MountOp, MountOpSource};
+use super::simulated_root::{
+    ContainerSetupProblem, ResolvedContainerPath, SimulatedMountContents, SimulatedRootfs,
+};
+use crate::container::{MountOpSource, MountOperation};
 use crate::lithos::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
 use crate::lithos::policy;
 use crate::sys::at;
-use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::interpreter;
 use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum depth of nested `#!` interpreters. Matches the kernel's limit.
 const MAX_INTERPRETER_DEPTH: usize = 4;
@@ -26,7 +28,7 @@ const TMP: &str = "/tmp";
 /// name for messages.
 pub fn check_container(
     spec: &ContainerSpec,
-    image: ConfinedRoot,
+    image: ConfinedRootDir,
     name: &str,
     has_secrets: bool,
 ) -> Vec<ContainerSetupProblem> {
@@ -83,13 +85,13 @@ fn prefix_with(key: &str) -> impl FnOnce(ContainerSetupProblem) -> ContainerSetu
 
 fn simulate_mount(
     view: &mut SimulatedRootfs<'_>,
-    op: &MountOp,
+    op: &MountOperation,
     planned_dirs: &[VolumeDirectorySpec],
 ) -> Result<(), ContainerSetupProblem> {
     let target = op.target();
-    let is_kernel_fs =
-        matches!(op, MountOp::Proc { .. } | MountOp::Sysfs { .. }) || target == Path::new("/dev");
-    if !matches!(op, MountOp::Mask { .. }) {
+    let is_kernel_fs = matches!(op, MountOperation::Proc { .. } | MountOperation::Sysfs { .. })
+        || target == Path::new("/dev");
+    if !matches!(op, MountOperation::Mask { .. }) {
         let resolved = view.resolve_as_root(target).map_err(prefix_with("mount point"))?;
         // The mount points of procfs, sysfs and `/dev` must not be symlinks, because these mounts confine the
         // container.
@@ -103,8 +105,8 @@ fn simulate_mount(
         }
     }
     match op {
-        MountOp::Mask { .. } => Ok(()),
-        MountOp::Volume { source, flags, .. } => {
+        MountOperation::Mask { .. } => Ok(()),
+        MountOperation::Volume { source, flags, .. } => {
             let contents = inspect_volume_source(source, planned_dirs).map_err(|problem| match problem {
                 ContainerSetupProblem::Error(reason) => {
                     ContainerSetupProblem::Error(format!("volume {}: {reason}", target.display()))
@@ -113,12 +115,16 @@ fn simulate_mount(
             });
             let (contents, problem) = match contents {
                 Ok(contents) => (contents, Ok(())),
-                Err(problem) => (MountContents::Unknown, Err(problem)),
+                Err(problem) => (SimulatedMountContents::Unknown, Err(problem)),
             };
             view.mount(target, contents, *flags).and(problem)
         }
-        MountOp::Tmpfs { .. } => view.mount(target, MountContents::EmptyDirectory, MountFlags::empty()),
-        _ => view.mount(target, MountContents::Unknown, MountFlags::empty()),
+        MountOperation::Tmpfs { .. } => view.mount(
+            target,
+            SimulatedMountContents::EmptyDirectory,
+            MountFlags::empty(),
+        ),
+        _ => view.mount(target, SimulatedMountContents::Unknown, MountFlags::empty()),
     }
 }
 
@@ -127,22 +133,22 @@ fn simulate_mount(
 fn inspect_volume_source(
     source: &MountOpSource,
     planned_dirs: &[VolumeDirectorySpec],
-) -> Result<MountContents, ContainerSetupProblem> {
+) -> Result<SimulatedMountContents, ContainerSetupProblem> {
     let (dir, path) = match source {
         MountOpSource::Beneath { dir, path } => (dir, path),
-        MountOpSource::Host(dir) => match ConfinedRoot::open(dir) {
-            Ok(root) => return Ok(MountContents::Directory(root)),
+        MountOpSource::Host(dir) => match ConfinedRootDir::open(dir) {
+            Ok(root) => return Ok(SimulatedMountContents::Directory(root)),
             // This mount source is the device directory. If it is missing, the host check already reports
             // that.
-            Err(_) => return Ok(MountContents::Unknown),
+            Err(_) => return Ok(SimulatedMountContents::Unknown),
         },
-        _ => return Ok(MountContents::Unknown),
+        _ => return Ok(SimulatedMountContents::Unknown),
     };
     let planned = planned_dirs
         .iter()
         .find(|directory| directory.beneath == *dir && directory.path == *path);
     if planned.is_some_and(|directory| directory.reset_if_exists) {
-        return Ok(MountContents::EmptyDirectory);
+        return Ok(SimulatedMountContents::EmptyDirectory);
     }
     let to_problem = |path: &Path, hint: &str, e: &io::Error| match e.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -153,7 +159,7 @@ fn inspect_volume_source(
         }
         _ => ContainerSetupProblem::Error(format!("{}: {e}", path.display())),
     };
-    let root = ConfinedRoot::open(dir).map_err(|e| {
+    let root = ConfinedRootDir::open(dir).map_err(|e| {
         to_problem(
             dir,
             "create this directory, or correct the path in the sandbox file",
@@ -163,7 +169,7 @@ fn inspect_volume_source(
     let display_path: PathBuf = dir.join(path.strip_prefix("/").unwrap_or(path));
     match root.open_with(path, OFlag::O_PATH, 0) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && planned.is_some() => {
-            Ok(MountContents::EmptyDirectory)
+            Ok(SimulatedMountContents::EmptyDirectory)
         }
         Err(e) => Err(to_problem(
             &display_path,
@@ -171,8 +177,11 @@ fn inspect_volume_source(
             &e,
         )),
         Ok(fd) => match at::fstat(fd.as_fd()) {
-            Ok(stat) if stat.kind() != FileKind::Dir => Ok(MountContents::File(stat)),
-            _ => Ok(MountContents::Directory(ConfinedRoot::from_fd(fd, display_path))),
+            Ok(stat) if stat.kind() != FileKind::Dir => Ok(SimulatedMountContents::File(stat)),
+            _ => Ok(SimulatedMountContents::Directory(ConfinedRootDir::from_fd(
+                fd,
+                display_path,
+            ))),
         },
     }
 }
@@ -238,11 +247,11 @@ fn check_executable(
 /// therefore causes a warning only if the user cannot enter it or if it has an unexpected owner.
 fn check_volume_writable(
     view: &SimulatedRootfs<'_>,
-    op: &MountOp,
+    op: &MountOperation,
     spec: &ContainerSpec,
 ) -> Option<ContainerSetupProblem> {
     let ids = &spec.ids;
-    let MountOp::Volume {
+    let MountOperation::Volume {
         source: MountOpSource::Beneath { dir, path },
         target,
         flags,
@@ -294,7 +303,7 @@ fn check_output_file(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), Cont
     let resolved = view
         .resolve_as_user(path)
         .or_else(|_| view.resolve_as_user(parent))?;
-    let is_file_or_dir = |stat: &FileStatus| matches!(stat.kind(), FileKind::File | FileKind::Dir);
+    let is_file_or_dir = |stat: &FileStatMetadata| matches!(stat.kind(), FileKind::File | FileKind::Dir);
     let display_path = path.display();
     match resolved.stat.as_ref().is_some_and(is_file_or_dir) {
         true if resolved.has_mount_flag(MountFlags::READ_ONLY) => Err(ContainerSetupProblem::Error(format!(

@@ -11,9 +11,9 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::lithos::knot::planning::spec::ContainerCredentials;
 use crate::sys::at;
-use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of symlinks followed while resolving a path. See path_resolution(7).
 const MAX_SYMLINKS: usize = 40;
@@ -31,11 +31,11 @@ pub enum ContainerSetupProblem {
 
 /// The contents of a simulated mount.
 #[derive(Debug)]
-pub enum MountContents {
+pub enum SimulatedMountContents {
     /// A directory on the host.
-    Directory(ConfinedRoot),
+    Directory(ConfinedRootDir),
     /// A host file of any type other than a directory.
-    File(FileStatus),
+    File(FileStatMetadata),
     /// An empty directory that is created together with the container.
     EmptyDirectory,
     /// A kernel file system, or a source that cannot be inspected. Every path below it is assumed to exist.
@@ -46,7 +46,7 @@ pub enum MountContents {
 struct SimulatedMount {
     /// The mount point, with symlinks resolved.
     point: PathBuf,
-    contents: MountContents,
+    contents: SimulatedMountContents,
     /// Description of the mount in error messages.
     name: String,
     flags: MountFlags,
@@ -65,7 +65,7 @@ pub struct ResolvedContainerPath<'a> {
     /// The path inside the container, with symlinks resolved.
     pub path: PathBuf,
     /// File metadata. `None` if the path is assumed to exist but cannot be inspected.
-    pub stat: Option<FileStatus>,
+    pub stat: Option<FileStatMetadata>,
     mounted: &'a SimulatedMount,
 }
 
@@ -92,7 +92,7 @@ impl ResolvedContainerPath<'_> {
     /// Returns `true` if the path is an empty directory on the host.
     pub fn is_empty(&self) -> bool {
         match &self.mounted.contents {
-            MountContents::Directory(root) => {
+            SimulatedMountContents::Directory(root) => {
                 let below = match self.path_in_mount() {
                     top if top.as_os_str().is_empty() => Path::new("."),
                     below => below,
@@ -106,7 +106,7 @@ impl ResolvedContainerPath<'_> {
     /// Opens the file for reading. Returns `None` if it is not a readable regular file.
     pub fn open(&self) -> Option<File> {
         match &self.mounted.contents {
-            MountContents::Directory(root) => root.open_read(self.path_in_mount()).ok(),
+            SimulatedMountContents::Directory(root) => root.open_read(self.path_in_mount()).ok(),
             _ => None,
         }
     }
@@ -114,7 +114,7 @@ impl ResolvedContainerPath<'_> {
     /// Returns `true` if an ACL may grant permissions beyond the file mode. See acl(5).
     fn may_have_acl(&self) -> bool {
         match &self.mounted.contents {
-            MountContents::Directory(root) => {
+            SimulatedMountContents::Directory(root) => {
                 let list = root.get_xattr(self.path_in_mount(), "system.posix_acl_access".as_ref());
                 matches!(list, Ok(Some(_)))
             }
@@ -126,10 +126,10 @@ impl ResolvedContainerPath<'_> {
 impl<'a> SimulatedRootfs<'a> {
     /// Creates a root file system that contains only `image`. Permission checks use the user and group in
     /// `ids`.
-    pub fn new(image: ConfinedRoot, name: &str, ids: &'a ContainerCredentials) -> SimulatedRootfs<'a> {
+    pub fn new(image: ConfinedRootDir, name: &str, ids: &'a ContainerCredentials) -> SimulatedRootfs<'a> {
         let image = SimulatedMount {
             point: "/".into(),
-            contents: MountContents::Directory(image),
+            contents: SimulatedMountContents::Directory(image),
             name: format!("image {name}"),
             flags: MountFlags::READ_ONLY,
         };
@@ -143,11 +143,11 @@ impl<'a> SimulatedRootfs<'a> {
     pub fn mount(
         &mut self,
         target: &Path,
-        contents: MountContents,
+        contents: SimulatedMountContents,
         flags: MountFlags,
     ) -> Result<(), ContainerSetupProblem> {
         let resolved = self.resolve_as_root(target)?;
-        let is_directory = !matches!(contents, MountContents::File(_));
+        let is_directory = !matches!(contents, SimulatedMountContents::File(_));
         if resolved.stat.is_some() && resolved.is_directory() != is_directory {
             let (source_kind, target_kind) = match is_directory {
                 true => ("a directory", "a file"),
@@ -216,7 +216,7 @@ impl<'a> SimulatedRootfs<'a> {
                     )));
                 }
                 let link_target = match &resolved.mounted.contents {
-                    MountContents::Directory(root) => root
+                    SimulatedMountContents::Directory(root) => root
                         .read_link(resolved.path_in_mount())
                         .map_err(|e| lookup_problem(&resolved.path, resolved.mount_name(), &e)),
                     _ => Ok(PathBuf::new()),
@@ -253,12 +253,12 @@ impl<'a> SimulatedRootfs<'a> {
         let below = path.strip_prefix(&mounted.point).unwrap_or(&path);
         let is_top = below.as_os_str().is_empty();
         let stat = match &mounted.contents {
-            MountContents::Directory(root) if is_top => at::fstat(root.as_fd()).map(Some),
-            MountContents::Directory(root) => root.lstat(below).map(Some),
-            MountContents::File(stat) if is_top => Ok(Some(*stat)),
-            MountContents::EmptyDirectory if !is_top => Err(io::ErrorKind::NotFound.into()),
-            MountContents::File(_) => Err(io::ErrorKind::NotADirectory.into()),
-            MountContents::EmptyDirectory | MountContents::Unknown => Ok(None),
+            SimulatedMountContents::Directory(root) if is_top => at::fstat(root.as_fd()).map(Some),
+            SimulatedMountContents::Directory(root) => root.lstat(below).map(Some),
+            SimulatedMountContents::File(stat) if is_top => Ok(Some(*stat)),
+            SimulatedMountContents::EmptyDirectory if !is_top => Err(io::ErrorKind::NotFound.into()),
+            SimulatedMountContents::File(_) => Err(io::ErrorKind::NotADirectory.into()),
+            SimulatedMountContents::EmptyDirectory | SimulatedMountContents::Unknown => Ok(None),
         };
         match stat {
             Ok(stat) => Ok(ResolvedContainerPath { path, stat, mounted }),
@@ -312,7 +312,7 @@ impl<'a> SimulatedRootfs<'a> {
 
     /// Returns the error message for a directory or file that the container's user may not enter or execute.
     pub fn permission_denied_message(&self, resolved: &ResolvedContainerPath<'_>) -> String {
-        let mode = resolved.stat.as_ref().map_or(0, FileStatus::permissions);
+        let mode = resolved.stat.as_ref().map_or(0, FileStatMetadata::permissions);
         let (path, uid) = (resolved.path.display(), self.ids.uid);
         match resolved.is_directory() {
             true => format!(
@@ -385,7 +385,7 @@ mod tests {
             uid_map: Default::default(),
             gid_map: Default::default(),
         };
-        let root = |name: &str| ConfinedRoot::open(t.0.join(name)).unwrap();
+        let root = |name: &str| ConfinedRootDir::open(t.0.join(name)).unwrap();
         let mut view = SimulatedRootfs::new(root("image"), "i", &ids);
         let error_message =
             |resolved: Result<ResolvedContainerPath<'_>, ContainerSetupProblem>| match resolved {
@@ -398,7 +398,7 @@ mod tests {
         );
         view.mount(
             "/usr".as_ref(),
-            MountContents::Directory(root("host")),
+            SimulatedMountContents::Directory(root("host")),
             MountFlags::NOEXEC,
         )
         .unwrap();
@@ -417,7 +417,7 @@ mod tests {
             .contains("too many levels of symbolic links"));
         view.mount(
             "/data".as_ref(),
-            MountContents::EmptyDirectory,
+            SimulatedMountContents::EmptyDirectory,
             MountFlags::empty(),
         )
         .unwrap();
@@ -425,7 +425,7 @@ mod tests {
             error_message(view.resolve_as_root("/data/x".as_ref())),
             "/data/x is missing in the volume /data"
         );
-        let file = MountContents::File(
+        let file = SimulatedMountContents::File(
             view.resolve_as_root("/usr/bin/sh".as_ref())
                 .unwrap()
                 .stat

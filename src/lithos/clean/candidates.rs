@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 use crate::lithos::config::sandboxes::is_hidden_or_backup;
 use crate::lithos::image::disk;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, file
 /// system images at that depth are included too.
@@ -21,7 +21,7 @@ use crate::sys::path::ConfinedRoot;
 ///
 /// Fails if a directory cannot be read. Subdirectories that disappear during the scan are ignored.
 pub fn list(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     levels: usize,
     files: bool,
     since: Option<SystemTime>,
@@ -41,7 +41,7 @@ pub fn list(
     Ok(found)
 }
 
-fn list_children(root: &ConfinedRoot, dir: &Path, files: bool) -> io::Result<Vec<PathBuf>> {
+fn list_children(root: &ConfinedRootDir, dir: &Path, files: bool) -> io::Result<Vec<PathBuf>> {
     let path = if dir.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -68,7 +68,7 @@ fn is_candidate_name(name: &OsStr) -> bool {
 
 /// Returns `true` if `image` was created or modified after `since`. An image with unreadable metadata counts
 /// as recent, so that it is kept.
-fn is_recent(root: &ConfinedRoot, image: &Path, since: SystemTime) -> bool {
+fn is_recent(root: &ConfinedRootDir, image: &Path, since: SystemTime) -> bool {
     let opened = root.open_with(image, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0);
     let meta = opened.and_then(|fd| File::from(fd).metadata());
     meta.map_or(true, |meta| {
@@ -91,7 +91,7 @@ mod tests {
         std::fs::write(top.join("file"), "").unwrap();
         std::fs::write(top.join("disk"), "hsqs").unwrap();
         std::os::unix::fs::symlink("a", top.join("link")).unwrap();
-        let root = ConfinedRoot::open(&top).unwrap();
+        let root = ConfinedRootDir::open(&top).unwrap();
         let names = |levels, since| -> Vec<String> {
             let found = list(&root, levels, false, since).unwrap();
             found.into_iter().map(|p| p.display().to_string()).collect()

@@ -1,6 +1,6 @@
 //! Command-line options of `lithos_clean`.
 
-use crate::cli::{CliDefinition, CliOption, ManPageContent};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::lithos::options;
 
 /// A command-line option of `lithos_clean`.
@@ -76,7 +76,7 @@ const FLAGS: &[CliOption<LithosCleanFlag>] = &[
 ];
 
 /// Command-line definition and manual page of `lithos_clean`.
-pub const TOOL: CliDefinition<LithosCleanFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosCleanFlag> = CliProgramSpec {
     flags: FLAGS,
     value_completions: options::VALUE_COMPLETIONS,
     manual: ManPageContent {
@@ -105,5 +105,5 @@ pub const TOOL: CliDefinition<LithosCleanFlag> = CliDefinition {
         )],
         see_also: &["lithos_tree(8)", "lithos_switch(8)"],
     },
-    ..CliDefinition::new("lithos_clean", "lists and deletes images that are no longer used")
+    ..CliProgramSpec::new("lithos_clean", "lists and deletes images that are no longer used")
 };

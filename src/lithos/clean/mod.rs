@@ -23,7 +23,7 @@ use crate::cli::ParsedArgs;
 use crate::config::duration;
 use crate::lithos::config::master;
 use crate::sys::calendar::UtcDateTime;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Temporary name of an image while it is being deleted.
 const PENDING_DELETE_NAME: &str = ".deleting";
@@ -154,7 +154,7 @@ fn list_or_delete_unused(
     image_dir: &ImageDirUsage,
     protected: &CleanupProtectedPaths,
 ) -> Result<(), String> {
-    let root = ConfinedRoot::open(&image_dir.dir)
+    let root = ConfinedRootDir::open(&image_dir.dir)
         .map_err(|e| format!("cannot open the directory: {e}; check image-dir in the sandbox file"))?;
     let since = options
         .keep_recent
@@ -196,7 +196,7 @@ fn is_still_unused(
 
 /// Deletes an image and its signature file. The signature is deleted first. If the image were deleted first
 /// and the process were then interrupted, no later run would find the leftover signature.
-fn delete(root: &ConfinedRoot, image_dir: &ImageDirUsage, image: &Path) -> io::Result<()> {
+fn delete(root: &ConfinedRootDir, image_dir: &ImageDirUsage, image: &Path) -> io::Result<()> {
     let mut signature = image.as_os_str().to_os_string();
     signature.push(".sig");
     if !image_dir.uses(Path::new(&signature)) {

@@ -22,7 +22,7 @@ pub struct ImageRetentionPolicy {
 
 /// The result of applying a retention policy to a deployment history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RetainedVersions {
+pub struct RetainedImageVersions {
     /// Names of the images that the retained versions use.
     pub images: BTreeSet<String>,
     /// Rotation number of the oldest history file that contains a retained version.
@@ -37,8 +37,8 @@ pub fn select(
     history: &DeploymentHistory,
     rules: &ImageRetentionPolicy,
     now: i64,
-) -> Result<RetainedVersions, (u32, usize)> {
-    let mut retained = RetainedVersions::default();
+) -> Result<RetainedImageVersions, (u32, usize)> {
+    let mut retained = RetainedImageVersions::default();
     // `end` is the time at which a version was replaced, which is the start time of the next version. Corrupt
     // records have no start time, so the next valid record is used.
     let mut end = None;

@@ -10,28 +10,28 @@ use super::image_dir::{normalize_name, ImageDirUsage};
 use super::protected::CleanupProtectedPaths;
 use super::retention::{self, ImageRetentionPolicy};
 use crate::cli::output::print_stderr;
-use crate::lithos::config::sandboxes::{self, SandboxFile};
-use crate::lithos::config::{self, MasterConfig, ProcessesConfig, SandboxConfig};
+use crate::lithos::config::sandboxes::{self, SandboxConfigFileRef};
+use crate::lithos::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::lithos::tree::configuration::last_good;
 use crate::lithos::{history, running};
 use crate::sys::calendar;
 
 /// The `image` field of an instance's JSON configuration.
 #[derive(Deserialize)]
-struct InstanceImageField {
+struct InstanceJsonImageField {
     image: String,
 }
 
 /// The `instance` field of a container record written by `lithos_tree`. It holds the instance configuration
 /// as a JSON string.
 #[derive(Deserialize)]
-struct RecordInstanceField {
+struct ContainerRecordInstanceField {
     instance: String,
 }
 
 /// Host-wide inputs for determining which images are in use.
 struct ImageUsageScanner<'a> {
-    master: MasterConfig,
+    master: LithosMasterConfig,
     path: &'a Path,
     rules: Option<&'a ImageRetentionPolicy>,
     containers: Vec<ContainerImageRef>,
@@ -56,7 +56,7 @@ pub fn scan_image_dirs(
     rules: Option<&ImageRetentionPolicy>,
 ) -> Result<(Vec<ImageDirUsage>, CleanupProtectedPaths), String> {
     let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
-    let master: MasterConfig = config::read(&path).map_err(|e| e.to_string())?;
+    let master: LithosMasterConfig = config::read(&path).map_err(|e| e.to_string())?;
     let dir = master.sandboxes_dir(&path);
     let files = sandboxes::list(&dir).map_err(|e| format!("cannot list {dir:?}: {e}"))?;
     let mut protected = CleanupProtectedPaths::default();
@@ -150,8 +150,9 @@ fn read_records(dir: &Path) -> Result<Vec<ContainerImageRef>, String> {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
                 text => text.map_err(|e| e.to_string()),
             };
-            let record =
-                text.and_then(|t| serde_json::from_str::<RecordInstanceField>(&t).map_err(|e| e.to_string()));
+            let record = text.and_then(|t| {
+                serde_json::from_str::<ContainerRecordInstanceField>(&t).map_err(|e| e.to_string())
+            });
             found.push(ContainerImageRef {
                 sandbox: sandbox
                     .file_name()
@@ -168,7 +169,7 @@ fn read_records(dir: &Path) -> Result<Vec<ContainerImageRef>, String> {
 }
 
 fn parse_image_name(json: &str) -> Result<String, String> {
-    let instance: InstanceImageField =
+    let instance: InstanceJsonImageField =
         serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))?;
     Ok(instance.image)
 }
@@ -210,7 +211,7 @@ impl ImageUsageScanner<'_> {
     fn add_sandbox(
         &self,
         image_dir: &mut ImageDirUsage,
-        file: &SandboxFile,
+        file: &SandboxConfigFileRef,
         sandbox: &SandboxConfig,
     ) -> Result<(), String> {
         image_dir.auto_clean.insert(sandbox.auto_clean);
@@ -220,7 +221,7 @@ impl ImageUsageScanner<'_> {
         match processes.try_exists() {
             Ok(false) => image_dir.missing.push(format!("{processes:?} does not exist")),
             _ => {
-                let processes: ProcessesConfig = config::read(&processes).map_err(|e| e.to_string())?;
+                let processes: ProcessesFileConfig = config::read(&processes).map_err(|e| e.to_string())?;
                 processes
                     .values()
                     .for_each(|entry| image_dir.mark_used(&entry.image));

@@ -2,7 +2,7 @@
 //! options go to the command.
 
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 use crate::lithos::options;
 
@@ -20,7 +20,7 @@ pub enum LithosCmdFlag {
 }
 
 /// Command-line definition and manual page of `lithos_cmd`.
-pub const TOOL: CliDefinition<LithosCmdFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
     flags: &[
         options::master(LithosCmdFlag::Master),
         CliOption::new(
@@ -37,15 +37,15 @@ pub const TOOL: CliDefinition<LithosCmdFlag> = CliDefinition {
         options::sandbox("Name of the sandbox"),
         PositionalArg {
             name: "name",
-            arity: PositionalArity::Required,
+            arity: PositionalArgArity::Required,
             help: "Name of an entry with kind: Command in the processes file",
-            completion: CompletionSource::Nothing,
+            completion: ShellCompletionSource::Nothing,
         },
         PositionalArg {
             name: "args",
-            arity: PositionalArity::Rest,
+            arity: PositionalArgArity::Rest,
             help: "Additional arguments for the program",
-            completion: CompletionSource::Nothing,
+            completion: ShellCompletionSource::Nothing,
         },
     ],
     stop_at_first_positional: true,
@@ -71,5 +71,5 @@ pub const TOOL: CliDefinition<LithosCmdFlag> = CliDefinition {
         )],
         see_also: &["lithos_tree(8)", "lithos_check(8)", "lithos_knot(8)"],
     },
-    ..CliDefinition::new("lithos_cmd", "runs a one-off command in a sandbox")
+    ..CliProgramSpec::new("lithos_cmd", "runs a one-off command in a sandbox")
 };

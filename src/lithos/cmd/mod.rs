@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use self::flags::{LithosCmdFlag, TOOL};
-use super::config::{self, MasterConfig, ProcessKind, ProcessesConfig, SandboxConfig};
-use super::instance::{InstanceConfig, InstanceName};
+use super::config::{self, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig, SandboxConfig};
+use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::message::{
-    self, ContainerExitStatus, StartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
+    self, ContainerExitStatus, KnotStartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
 };
 use super::knot::setup::{cgroup, inherited, state};
 use super::log::umask;
@@ -26,7 +26,7 @@ use crate::cli::ParsedArgs;
 use crate::daemon::executable;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 
 /// Exit code when the command could not be run or has no usable exit status.
 const EXIT_FAILURE: i32 = 1;
@@ -61,11 +61,13 @@ pub fn main() -> i32 {
 }
 
 /// Looks up the command `name` in the processes file `file`.
-fn listed_command(file: &Path, name: &str) -> Result<InstanceConfig, String> {
-    let processes: ProcessesConfig = config::read(file).map_err(|e| e.to_string())?;
+fn listed_command(file: &Path, name: &str) -> Result<ContainerInstanceConfig, String> {
+    let processes: ProcessesFileConfig = config::read(file).map_err(|e| e.to_string())?;
     let file = file.display();
     match processes.get(name) {
-        Some(entry) if entry.kind == ProcessKind::Command => Ok(InstanceConfig::from_entry(entry, 0)),
+        Some(entry) if entry.kind == ProcessEntryKind::Command => {
+            Ok(ContainerInstanceConfig::from_entry(entry, 0))
+        }
         Some(_) => Err(format!(
             "{file}: {name} is a daemon: only a process with `kind: Command` can be run"
         )),
@@ -79,7 +81,7 @@ fn listed_command(file: &Path, name: &str) -> Result<InstanceConfig, String> {
 /// Returns the one image that all entries of the processes file use. Fails if the file has no entries or if
 /// its entries use different images.
 fn current_image(file: &Path) -> Result<String, String> {
-    let processes: ProcessesConfig = config::read(file).map_err(|e| e.to_string())?;
+    let processes: ProcessesFileConfig = config::read(file).map_err(|e| e.to_string())?;
     let images: BTreeSet<&str> = processes.values().map(|entry| entry.image.as_str()).collect();
     let file = file.display();
     match Vec::from_iter(images).as_slice() {
@@ -97,8 +99,8 @@ fn current_image(file: &Path) -> Result<String, String> {
 
 /// A one-off sandbox command, with everything needed to start `lithos_knot` for it.
 struct OneOffCommand {
-    master: MasterConfig,
-    name: InstanceName,
+    master: LithosMasterConfig,
+    name: ContainerInstanceName,
     argv: Vec<OsString>,
     /// The instance configuration as JSON.
     instance_json: String,
@@ -123,16 +125,16 @@ impl OneOffCommand {
                 .last(LithosCmdFlag::Master)
                 .unwrap_or(config::master::DEFAULT_PATH),
         );
-        let master: MasterConfig = config::read(path).map_err(|e| e.to_string())?;
+        let master: LithosMasterConfig = config::read(path).map_err(|e| e.to_string())?;
         let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
         let file = settings.processes_file(sandbox, &master, path);
         let instance = match parsed.last(LithosCmdFlag::Image) {
-            Some(CURRENT_IMAGE) => InstanceConfig::command(&current_image(&file)?, entry),
-            Some(image) => InstanceConfig::command(image, entry),
+            Some(CURRENT_IMAGE) => ContainerInstanceConfig::command(&current_image(&file)?, entry),
+            Some(image) => ContainerInstanceConfig::command(image, entry),
             None => listed_command(&file, entry)?,
         };
-        let name = InstanceName::command(sandbox, entry, std::process::id());
+        let name = ContainerInstanceName::command(sandbox, entry, std::process::id());
         let json = instance.to_json();
         let argv = knot_arguments(parsed, path, &name, &json, words.as_slice());
         Ok(OneOffCommand {
@@ -280,9 +282,13 @@ fn wait_for_exit(channel: &FdPassingSocket, signals: &SignalReceiver) -> io::Res
             match channel.receive()? {
                 None => is_channel_open = false,
                 Some((packet, _)) => match message::parse(&packet) {
-                    Some(StartChannelMessage::Started(pid)) => init = Some(pid),
-                    Some(StartChannelMessage::Exit(outcome)) => result = OneOffCommandResult::Exited(outcome),
-                    Some(StartChannelMessage::Failed(reason)) => result = OneOffCommandResult::Failed(reason),
+                    Some(KnotStartChannelMessage::Started(pid)) => init = Some(pid),
+                    Some(KnotStartChannelMessage::Exit(outcome)) => {
+                        result = OneOffCommandResult::Exited(outcome)
+                    }
+                    Some(KnotStartChannelMessage::Failed(reason)) => {
+                        result = OneOffCommandResult::Failed(reason)
+                    }
                     _ => {}
                 },
             }
@@ -312,9 +318,9 @@ fn is_stop_signal(signal: i32) -> bool {
 }
 
 fn all_children_exited() -> io::Result<bool> {
-    let nonblocking = WaitOptions {
+    let nonblocking = ChildWaitOptions {
         nohang: true,
-        ..WaitOptions::default()
+        ..ChildWaitOptions::default()
     };
     loop {
         match process::wait(None, nonblocking) {
@@ -329,7 +335,7 @@ fn all_children_exited() -> io::Result<bool> {
 fn knot_arguments(
     parsed: &ParsedArgs<LithosCmdFlag>,
     master: &Path,
-    name: &InstanceName,
+    name: &ContainerInstanceName,
     json: &str,
     rest: &[String],
 ) -> Vec<OsString> {
@@ -340,7 +346,7 @@ fn knot_arguments(
         "--master".into(),
         master.into(),
         "--config".into(),
-        InstanceConfig::redact_variables(json)
+        ContainerInstanceConfig::redact_variables(json)
             .unwrap_or_else(|| json.into())
             .into(),
     ];

@@ -8,28 +8,30 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
 use serde_derive::Deserialize;
 
 use super::ids::ID;
-use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFile, POSITIVE_LIMIT, SIZE};
+use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
 use crate::config::keys::{defaults, keys, HasConfigSchema};
-use crate::config::schema::{MapKeyConstraint, ABSOLUTE, MODE, RELATIVE};
-use crate::config::{KeyDefault, KeySchema, StructSchema, ValueSchema};
+use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE, MODE, RELATIVE};
+use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 
-const TEXT: ValueSchema = ValueSchema::Text;
-const ANYTHING: ValueSchema = ValueSchema::Anything;
+const TEXT: ConfigValueSchema = ConfigValueSchema::Text;
+const ANYTHING: ConfigValueSchema = ConfigValueSchema::Anything;
 /// Schema for a map from a name to an encrypted secret, or to a list of alternatives. From a list, the first
 /// secret that can be decrypted is used.
-const SECRETS: ValueSchema = ValueSchema::Map(MapKeyConstraint::Any, &ValueSchema::ShellOrCommand);
+const SECRETS: ConfigValueSchema =
+    ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ConfigValueSchema::ShellOrCommand);
 /// Schema for whole seconds, from one second to one day.
-const WHOLE_SECONDS: ValueSchema = ValueSchema::Integer { min: 1, max: 86_400 };
+const WHOLE_SECONDS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 86_400 };
 /// Schema for fractional seconds, up to one day. The parsed value is in milliseconds.
-const FRACTIONAL_SECONDS: ValueSchema = ValueSchema::Seconds { max: 86_400 };
-const CPU_SHARES: ValueSchema = ValueSchema::Integer { min: 2, max: 262_144 };
-const IO_WEIGHT: ValueSchema = ValueSchema::Integer { min: 1, max: 10_000 };
-const EXIT_CODES: ValueSchema = ValueSchema::List(&ValueSchema::Integer { min: 0, max: 255 });
-const DESCRIPTOR: ValueSchema = ValueSchema::Integer { min: 0, max: 65_535 };
-const DIGITS: ValueSchema = ValueSchema::Digits;
-const PERCENT: ValueSchema = ValueSchema::Integer { min: 0, max: 100 };
-const FAILURES: ValueSchema = ValueSchema::Integer { min: 1, max: 1000 };
-const ACTIVATION: ValueSchema = ValueSchema::Choice(&["systemd"]);
+const FRACTIONAL_SECONDS: ConfigValueSchema = ConfigValueSchema::Seconds { max: 86_400 };
+const CPU_SHARES: ConfigValueSchema = ConfigValueSchema::Integer { min: 2, max: 262_144 };
+const IO_WEIGHT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 10_000 };
+const EXIT_CODES: ConfigValueSchema =
+    ConfigValueSchema::List(&ConfigValueSchema::Integer { min: 0, max: 255 });
+const DESCRIPTOR: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 65_535 };
+const DIGITS: ConfigValueSchema = ConfigValueSchema::Digits;
+const PERCENT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100 };
+const FAILURES: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };
+const ACTIVATION: ConfigValueSchema = ConfigValueSchema::Choice(&["systemd"]);
 
 keys! {
     /// A container file, which is stored in the image and describes how to run one program.
@@ -54,7 +56,7 @@ keys! {
         stdout_stderr_file: Option<PathBuf> as ABSOLUTE,
         /// Arbitrary data for other tools. lithos ignores it.
         #[serde(default)]
-        metadata: () as ANYTHING = KeyDefault::Null,
+        metadata: () as ANYTHING = ConfigKeyDefault::Null,
         /// Template variables that can be used as `@{name}`, and their types.
         variables: BTreeMap<String, TemplateVariableType>,
         /// Listening sockets that lithos opens and passes to the process, by port.
@@ -63,10 +65,10 @@ keys! {
         volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
         /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
-        resolv_conf: ResolvConfOptions = KeyDefault::Map,
+        resolv_conf: ResolvConfOptions = ConfigKeyDefault::Map,
         /// How `/etc/hosts` is generated.
         #[serde(deserialize_with = "or_defaults")]
-        hosts_file: HostsFileOptions = KeyDefault::Map,
+        hosts_file: HostsFileOptions = ConfigKeyDefault::Map,
         /// Hard memory limit, in bytes.
         memory_limit: u64 as SIZE = i64::MAX,
         /// Memory usage above which the container is throttled, in bytes.
@@ -96,11 +98,11 @@ keys! {
         restart_timeout: u64 as FRACTIONAL_SECONDS = 1000,
         /// Exponential backoff between restarts after failures.
         #[serde(deserialize_with = "or_defaults")]
-        restart_backoff: RestartBackoffConfig = KeyDefault::Map,
+        restart_backoff: RestartBackoffConfig = ConfigKeyDefault::Map,
         /// Restarts only the process and reuses its container.
         restart_process_only: bool,
         /// Exit codes that do not count as failures.
-        normal_exit_codes: Vec<u8> as EXIT_CODES = KeyDefault::List,
+        normal_exit_codes: Vec<u8> as EXIT_CODES = ConfigKeyDefault::List,
         /// Signal that stops the process: a name, with or without `SIG`, or a number.
         stop_signal: String = "TERM",
         /// Grace period between the stop signal and SIGKILL, in seconds.
@@ -322,11 +324,11 @@ keys! {
     }
 }
 
-const KEYS: [KeySchema; LithosContainerConfig::KEYS.len()] =
+const KEYS: [ConfigKeySchema; LithosContainerConfig::KEYS.len()] =
     with_alias(LithosContainerConfig::KEYS, "workdir", "work_dir");
 
-impl LithosConfigFile for LithosContainerConfig {
-    const KIND: ValueSchema = ValueSchema::Structure(&StructSchema {
+impl LithosConfigFileKind for LithosContainerConfig {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&KEYS],
         scalar: None,
     });
@@ -351,11 +353,11 @@ pub struct SecretEnvironFile(
     #[serde(deserialize_with = "deserialize_secret_lists")] pub BTreeMap<String, Vec<String>>,
 );
 
-impl LithosConfigFile for SecretEnvironFile {
-    const KIND: ValueSchema = SECRETS;
+impl LithosConfigFileKind for SecretEnvironFile {
+    const KIND: ConfigValueSchema = SECRETS;
 }
 
-/// One encrypted secret or a list of them. The variant names come from `ValueSchema::ShellOrCommand`, which the
+/// One encrypted secret or a list of them. The variant names come from `ConfigValueSchema::ShellOrCommand`, which the
 /// loader uses to distinguish a string from a list.
 #[derive(Deserialize)]
 enum SecretStringOrList {

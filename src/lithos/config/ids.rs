@@ -3,10 +3,10 @@
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::ValueSchema;
+use crate::config::ConfigValueSchema;
 
 /// Schema for an unsigned 32-bit ID.
-pub const ID: ValueSchema = ValueSchema::Integer {
+pub const ID: ConfigValueSchema = ConfigValueSchema::Integer {
     min: 0,
     max: u32::MAX as i64,
 };
@@ -22,7 +22,7 @@ pub struct AllowedIdRange {
 
 /// In YAML, a range is written as `N` or `N-M`, with `M` inclusive.
 impl HasConfigSchema for AllowedIdRange {
-    const KIND: ValueSchema = ValueSchema::IdRange;
+    const KIND: ConfigValueSchema = ConfigValueSchema::IdRange;
 }
 
 impl AllowedIdRange {

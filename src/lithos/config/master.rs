@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{with_alias, LithosConfigFile};
+use super::{with_alias, LithosConfigFileKind};
 use crate::config::keys::keys;
 use crate::config::schema::ABSOLUTE;
-use crate::config::{KeyDefault, KeySchema, StructSchema, ValueSchema};
+use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 
 /// Default path of the master file.
 pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
 
 /// Schema for a number of containers.
-const COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 100_000 };
+const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
 
 keys! {
     /// The master file, which holds the host-wide settings of lithos.
-    pub struct MasterConfig {
+    pub struct LithosMasterConfig {
         /// Directory that contains the sandbox files.
         sandboxes_dir: PathBuf = "./sandboxes",
         /// Directory that contains the processes files.
@@ -29,7 +29,7 @@ keys! {
         /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.
         devfs_dir: PathBuf = "/var/lib/lithos/dev",
         /// Parent cgroup of all containers. `null` disables cgroups and the resource limits that need them.
-        cgroup_name: Option<String> = KeyDefault::TextOrNull("lithos.slice"),
+        cgroup_name: Option<String> = ConfigKeyDefault::TextOrNull("lithos.slice"),
         /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
         cgroup_controllers: Vec<String>,
         /// Has no effect.
@@ -37,7 +37,7 @@ keys! {
         /// Directory for the logs of `lithos_tree` and `lithos_knot`.
         default_log_dir: PathBuf = "/var/log/lithos",
         /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
-        config_log_dir: Option<PathBuf> = KeyDefault::TextOrNull("/var/log/lithos/config"),
+        config_log_dir: Option<PathBuf> = ConfigKeyDefault::TextOrNull("/var/log/lithos/config"),
         /// Directory for the stdout and stderr logs of containers.
         stdio_log_dir: PathBuf = "/var/log/lithos/stderr",
         /// Log file of the supervisor, `lithos_tree`.
@@ -51,11 +51,11 @@ keys! {
     }
 }
 
-const KEYS: [KeySchema; MasterConfig::KEYS.len()] =
-    with_alias(MasterConfig::KEYS, "syslog_app_name", "syslog_name");
+const KEYS: [ConfigKeySchema; LithosMasterConfig::KEYS.len()] =
+    with_alias(LithosMasterConfig::KEYS, "syslog_app_name", "syslog_name");
 
-impl LithosConfigFile for MasterConfig {
-    const KIND: ValueSchema = ValueSchema::Structure(&StructSchema {
+impl LithosConfigFileKind for LithosMasterConfig {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&KEYS],
         scalar: None,
     });
@@ -70,7 +70,7 @@ impl LithosConfigFile for MasterConfig {
     const MISSING_FILE_HINT: &'static str = "; create an empty file to use the defaults";
 }
 
-impl MasterConfig {
+impl LithosMasterConfig {
     /// Returns the parent of the per-container state directories, which are named `SANDBOX/PROCESS.NUMBER`.
     pub fn state_dir(&self) -> PathBuf {
         self.runtime_dir.join(&self.state_dir)

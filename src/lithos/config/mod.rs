@@ -1,7 +1,7 @@
 //! Schemas and parsers for the four kinds of lithos configuration file.
 //!
-//! Operators write the master file (`MasterConfig`) and the sandbox files (`SandboxConfig`) on the host. An
-//! orchestrator writes the processes files (`ProcessesConfig`). Developers put container files
+//! Operators write the master file (`LithosMasterConfig`) and the sandbox files (`SandboxConfig`) on the host. An
+//! orchestrator writes the processes files (`ProcessesFileConfig`). Developers put container files
 //! (`LithosContainerConfig`) into the image.
 //!
 //! This module validates one file at a time. Rules that span several files are in `policy`.
@@ -24,29 +24,29 @@ use serde::de::DeserializeOwned;
 
 use crate::config::document::read_limited;
 use crate::config::keys::split;
-use crate::config::{ConfigDiagnosticList, KeySchema, ValueSchema, YamlDocument};
+use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
 
 pub use container::{
     ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };
 pub use ids::{is_within, AllowedIdRange, IdMappingConfig};
 pub use io::{IoLimitsByPath, IoRateLimits};
-pub use master::MasterConfig;
+pub use master::LithosMasterConfig;
 pub use network::BridgedNetworkConfig;
-pub use processes::{ProcessEntry, ProcessKind, ProcessesConfig};
+pub use processes::{ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry};
 pub use sandbox::SandboxConfig;
 
 /// Reads and validates a configuration file on the host. An empty file is an empty mapping.
 ///
 /// The file must be a regular file, so that reading cannot block on a FIFO or device. The error lists every
 /// problem in the file with its location.
-pub fn read<T: LithosConfigFile>(path: &Path) -> Result<T, ConfigDiagnosticList> {
+pub fn read<T: LithosConfigFileKind>(path: &Path) -> Result<T, ConfigDiagnosticList> {
     read_with_fingerprint(path).map(|(file, _)| file)
 }
 
 /// Reads and validates a configuration file on the host, like [`read`]. Also returns a fingerprint of the
 /// settings that affect a container, for change detection.
-pub fn read_with_fingerprint<T: LithosConfigFile>(path: &Path) -> Result<(T, u64), ConfigDiagnosticList> {
+pub fn read_with_fingerprint<T: LithosConfigFileKind>(path: &Path) -> Result<(T, u64), ConfigDiagnosticList> {
     match read_limited(path) {
         Ok(bytes) => parse_with_fingerprint(&path.display().to_string(), &bytes),
         // Let the document loader report the failure, so that the message matches those for other files.
@@ -66,13 +66,13 @@ pub fn read_with_fingerprint<T: LithosConfigFile>(path: &Path) -> Result<(T, u64
 
 /// Parses a configuration file from `bytes`, such as a container file read from an image. `name` identifies
 /// the file in error messages. Includes of other files are not supported.
-pub fn parse<T: LithosConfigFile>(name: &str, bytes: &[u8]) -> Result<T, ConfigDiagnosticList> {
+pub fn parse<T: LithosConfigFileKind>(name: &str, bytes: &[u8]) -> Result<T, ConfigDiagnosticList> {
     parse_with_fingerprint(name, bytes).map(|(file, _)| file)
 }
 
 /// Parses a configuration file from `bytes`, like [`parse`]. Also returns a fingerprint of the settings that
 /// affect a container, for change detection.
-pub fn parse_with_fingerprint<T: LithosConfigFile>(
+pub fn parse_with_fingerprint<T: LithosConfigFileKind>(
     name: &str,
     bytes: &[u8],
 ) -> Result<(T, u64), ConfigDiagnosticList> {
@@ -82,22 +82,22 @@ pub fn parse_with_fingerprint<T: LithosConfigFile>(
 }
 
 /// Schema for a non-negative size in bytes or a count.
-const SIZE: ValueSchema = ValueSchema::Integer {
+const SIZE: ConfigValueSchema = ConfigValueSchema::Integer {
     min: 0,
     max: i64::MAX,
 };
 /// Schema for a resource limit, which must be at least 1.
-const POSITIVE_LIMIT: ValueSchema = ValueSchema::Integer {
+const POSITIVE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer {
     min: 1,
     max: i64::MAX,
 };
 
 /// Returns a copy of `keys` in which the key `name` also accepts `alias`, a spelling from older manuals.
 const fn with_alias<const N: usize>(
-    keys: &'static [KeySchema],
+    keys: &'static [ConfigKeySchema],
     name: &str,
     alias: &'static str,
-) -> [KeySchema; N] {
+) -> [ConfigKeySchema; N] {
     let mut all = [keys[0]; N];
     let mut i = 0;
     while i < N {
@@ -110,9 +110,9 @@ const fn with_alias<const N: usize>(
 }
 
 /// A kind of lithos configuration file.
-pub trait LithosConfigFile: DeserializeOwned {
+pub trait LithosConfigFileKind: DeserializeOwned {
     /// The schema of the file.
-    const KIND: ValueSchema;
+    const KIND: ConfigValueSchema;
     /// Hint appended to the error message if the file does not exist.
     const MISSING_FILE_HINT: &'static str = "";
     /// Top-level keys that are excluded from the file's fingerprint, because they do not affect how a

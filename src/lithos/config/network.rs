@@ -7,7 +7,7 @@ use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::ValueSchema;
+use crate::config::ConfigValueSchema;
 
 keys! {
     /// Gives every container in the sandbox its own network namespace, attached to a bridge.
@@ -33,11 +33,11 @@ pub struct IpNetwork {
 }
 
 impl HasConfigSchema for IpAddr {
-    const KIND: ValueSchema = ValueSchema::IpAddress;
+    const KIND: ConfigValueSchema = ConfigValueSchema::IpAddress;
 }
 
 impl HasConfigSchema for IpNetwork {
-    const KIND: ValueSchema = ValueSchema::IpNetwork;
+    const KIND: ConfigValueSchema = ConfigValueSchema::IpNetwork;
 }
 
 impl IpNetwork {

@@ -4,27 +4,27 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::LithosConfigFile;
+use super::LithosConfigFileKind;
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::ValueSchema;
+use crate::config::ConfigValueSchema;
 
 /// Schema for a number of instances.
-const COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 100_000 };
+const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
 
 keys! {
     /// Whether an entry is a supervised daemon or a one-off command for `lithos cmd`.
-    pub enum ProcessKind = Daemon | Command;
+    pub enum ProcessEntryKind = Daemon | Command;
 }
 
 keys! {
     /// An entry in the processes file, which selects a container to run.
-    pub struct ProcessEntry {
+    pub struct ProcessesFileEntry {
         /// Image name, relative to `image-dir`. An image is a directory or, with `image-files`, a file.
         image: String,
         /// Absolute path of the container file inside the image.
         config: String,
         /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`.
-        kind: ProcessKind,
+        kind: ProcessEntryKind,
         /// Number of instances (replicas) to run.
         instances: u32 as COUNT = 1,
         /// Values for the template variables of the container file.
@@ -44,8 +44,8 @@ keys! {
 }
 
 /// A parsed processes file: process entries by name.
-pub type ProcessesConfig = BTreeMap<String, ProcessEntry>;
+pub type ProcessesFileConfig = BTreeMap<String, ProcessesFileEntry>;
 
-impl LithosConfigFile for ProcessesConfig {
-    const KIND: ValueSchema = <ProcessesConfig as HasConfigSchema>::KIND;
+impl LithosConfigFileKind for ProcessesFileConfig {
+    const KIND: ConfigValueSchema = <ProcessesFileConfig as HasConfigSchema>::KIND;
 }

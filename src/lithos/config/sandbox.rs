@@ -9,24 +9,26 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::ids::ID;
 use super::{
-    AllowedIdRange, BridgedNetworkConfig, IdMappingConfig, IoLimitsByPath, LithosConfigFile, MasterConfig,
-    POSITIVE_LIMIT, SIZE,
+    AllowedIdRange, BridgedNetworkConfig, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind,
+    LithosMasterConfig, POSITIVE_LIMIT, SIZE,
 };
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{MapKeyConstraint, ABSOLUTE};
-use crate::config::{KeyDefault, PathConstraint, ValueSchema};
+use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE};
+use crate::config::{ConfigKeyDefault, ConfigPathConstraint, ConfigValueSchema};
 
-const LEVELS: ValueSchema = ValueSchema::Integer { min: 1, max: 16 };
+const LEVELS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 16 };
 /// Schema for a map from volume paths, as named in container files, to host paths.
-const VOLUME_PATH_MAP: ValueSchema =
-    ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute), &ABSOLUTE);
-const ABSOLUTE_PATHS: ValueSchema = ValueSchema::List(&ABSOLUTE);
+const VOLUME_PATH_MAP: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
+    &ABSOLUTE,
+);
+const ABSOLUTE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
 /// Schema for the age at which a log is rotated. The minimum is one second.
-const ROTATE_AGE: ValueSchema = ValueSchema::Duration {
+const ROTATE_AGE: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1000,
     max: i64::MAX,
 };
-const ROTATE_KEEP_COUNT: ValueSchema = ValueSchema::Integer { min: 0, max: 1000 };
+const ROTATE_KEEP_COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 1000 };
 
 keys! {
     /// A sandbox file, which sets the permissions and limits for a set of containers.
@@ -123,8 +125,8 @@ pub enum SeccompMode {
 }
 
 impl HasConfigSchema for SeccompMode {
-    const KIND: ValueSchema = ValueSchema::Choice(&["default", "off"]);
-    const MISSING: KeyDefault = KeyDefault::Tag("default");
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["default", "off"]);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("default");
 }
 
 /// The set of processes that share one output log file.
@@ -138,8 +140,8 @@ pub enum OutputLogScope {
 }
 
 impl HasConfigSchema for OutputLogScope {
-    const KIND: ValueSchema = ValueSchema::Choice(&["sandbox", "process"]);
-    const MISSING: KeyDefault = KeyDefault::Tag("sandbox");
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["sandbox", "process"]);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("sandbox");
 }
 
 /// The line format of a container's output log.
@@ -155,8 +157,8 @@ pub enum OutputLogFormat {
 }
 
 impl HasConfigSchema for OutputLogFormat {
-    const KIND: ValueSchema = ValueSchema::Choice(&["plain", "prefix", "json"]);
-    const MISSING: KeyDefault = KeyDefault::Tag("plain");
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["plain", "prefix", "json"]);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("plain");
 }
 
 /// Returns the file name of a process entry's output log within `stdio-log-dir`.
@@ -167,8 +169,8 @@ pub fn output_log_name(scope: OutputLogScope, sandbox: &str, process: &str) -> S
     }
 }
 
-impl LithosConfigFile for SandboxConfig {
-    const KIND: ValueSchema = <SandboxConfig as HasConfigSchema>::KIND;
+impl LithosConfigFileKind for SandboxConfig {
+    const KIND: ConfigValueSchema = <SandboxConfig as HasConfigSchema>::KIND;
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[
         "config-file",
         "image-dir-levels",
@@ -187,7 +189,7 @@ impl LithosConfigFile for SandboxConfig {
 
 impl SandboxConfig {
     /// Returns the path of the processes file for the sandbox `name`.
-    pub fn processes_file(&self, name: &str, master: &MasterConfig, master_path: &Path) -> PathBuf {
+    pub fn processes_file(&self, name: &str, master: &LithosMasterConfig, master_path: &Path) -> PathBuf {
         let dir = master.processes_dir(master_path);
         match &self.config_file {
             Some(file) => dir.join(file),
@@ -196,7 +198,7 @@ impl SandboxConfig {
     }
 
     /// Returns the path of the `lithos_knot` log file for the sandbox `name`.
-    pub fn log_file(&self, name: &str, master: &MasterConfig) -> PathBuf {
+    pub fn log_file(&self, name: &str, master: &LithosMasterConfig) -> PathBuf {
         match &self.log_file {
             Some(file) => master.default_log_dir.join(file),
             None => master.default_log_dir.join(format!("{name}.log")),

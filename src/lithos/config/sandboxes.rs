@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// The name and path of a sandbox configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SandboxFile {
+pub struct SandboxConfigFileRef {
     /// The sandbox name, which is the file name without `.yaml`.
     pub name: String,
     pub path: PathBuf,
@@ -15,13 +15,13 @@ pub struct SandboxFile {
 /// cannot be sandbox names.
 ///
 /// Fails if the directory cannot be read.
-pub fn list(dir: &Path) -> io::Result<Vec<SandboxFile>> {
+pub fn list(dir: &Path) -> io::Result<Vec<SandboxConfigFileRef>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let file = entry?.file_name();
         let name = file.to_str().filter(|n| !is_hidden_or_backup(n));
         if let Some(name) = name.and_then(|n| n.strip_suffix(".yaml")) {
-            found.push(SandboxFile {
+            found.push(SandboxConfigFileRef {
                 name: name.to_string(),
                 path: dir.join(&file),
             });

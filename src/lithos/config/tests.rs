@@ -28,7 +28,7 @@ fn only_executable_is_required() {
 
 #[test]
 fn empty_files_use_defaults() {
-    let master: MasterConfig = parse("m", b"").unwrap();
+    let master: LithosMasterConfig = parse("m", b"").unwrap();
     assert_eq!(master.state_dir(), Path::new("/run/lithos/state"));
     assert_eq!(
         master.sandboxes_dir(Path::new("/etc/l/master.yaml")),
@@ -44,7 +44,7 @@ fn empty_files_use_defaults() {
         ),
         (None, 0, 1)
     );
-    assert!(parse::<ProcessesConfig>("p", b"").unwrap().is_empty());
+    assert!(parse::<ProcessesFileConfig>("p", b"").unwrap().is_empty());
 }
 
 #[test]
@@ -179,11 +179,11 @@ fn parses_sandbox_file() {
 #[test]
 fn parses_processes_file() {
     let text = b"web: {image: img.v1, config: /config/web.yaml, instances: 3, variables: {port: 80}, ip-addresses: [10.0.0.1]}";
-    let processes: ProcessesConfig = parse("p", text).unwrap();
+    let processes: ProcessesFileConfig = parse("p", text).unwrap();
     let web = &processes["web"];
     assert_eq!(
         (web.instances, web.kind, web.variables["port"].as_str()),
-        (3, ProcessKind::Daemon, "80")
+        (3, ProcessEntryKind::Daemon, "80")
     );
     for bad in [
         "w: {image: a, config: /c, kind: CommandOrDaemon}",
@@ -192,7 +192,10 @@ fn parses_processes_file() {
         "w: {image: a, config: /c, instances: -1}",
         "w: {image: a, config: /c, ip-addresses: [x]}",
     ] {
-        assert!(parse::<ProcessesConfig>("p", bad.as_bytes()).is_err(), "{bad}");
+        assert!(
+            parse::<ProcessesFileConfig>("p", bad.as_bytes()).is_err(),
+            "{bad}"
+        );
     }
 }
 
@@ -216,7 +219,7 @@ fn parses_networks_with_any_prefix_length() {
 /// Checks that every example in the reference manual parses, and that every key appears in an example.
 mod manual {
     use super::*;
-    use crate::config::schema::StructSchema;
+    use crate::config::schema::ConfigStructSchema;
     use crate::lithos::policy::check_declarations;
     use std::collections::BTreeSet;
 
@@ -230,16 +233,16 @@ mod manual {
     }
 
     /// Collects the keys and tags of the schema `kind`, spelled as in the examples.
-    fn collect_keys_and_tags(kind: &ValueSchema, found: &mut BTreeSet<String>) {
+    fn collect_keys_and_tags(kind: &ConfigValueSchema, found: &mut BTreeSet<String>) {
         match kind {
-            ValueSchema::Map(_, inner)
-            | ValueSchema::List(inner)
-            | ValueSchema::NonEmptyList(inner)
-            | ValueSchema::Nullable(inner) => {
+            ConfigValueSchema::Map(_, inner)
+            | ConfigValueSchema::List(inner)
+            | ConfigValueSchema::NonEmptyList(inner)
+            | ConfigValueSchema::Nullable(inner) => {
                 collect_keys_and_tags(inner, found);
             }
-            ValueSchema::Structure(structure) => collect_structure_keys(structure, found),
-            ValueSchema::Tagged { variants, .. } => {
+            ConfigValueSchema::Structure(structure) => collect_structure_keys(structure, found),
+            ConfigValueSchema::Tagged { variants, .. } => {
                 for variant in *variants {
                     found.insert(format!("!{}", variant.tag));
                     collect_keys_and_tags(&variant.kind, found);
@@ -249,7 +252,7 @@ mod manual {
         }
     }
 
-    fn collect_structure_keys(structure: &StructSchema, found: &mut BTreeSet<String>) {
+    fn collect_structure_keys(structure: &ConfigStructSchema, found: &mut BTreeSet<String>) {
         for key in structure.iter() {
             found.insert(format!("{}:", key.name.replace('_', "-")));
             collect_keys_and_tags(&key.kind, found);
@@ -257,7 +260,7 @@ mod manual {
     }
 
     #[track_caller]
-    fn assert_fully_documented<T: LithosConfigFile>(level: &str, check: impl Fn(&T)) {
+    fn assert_fully_documented<T: LithosConfigFileKind>(level: &str, check: impl Fn(&T)) {
         let examples = examples(level);
         for example in &examples {
             check(&parse::<T>(level, example.as_bytes()).unwrap_or_else(|e| panic!("{example}{e}")));
@@ -280,11 +283,11 @@ mod manual {
 
     #[test]
     fn every_key_has_example_and_table_row() {
-        assert_fully_documented::<MasterConfig>("master", |master| {
+        assert_fully_documented::<LithosMasterConfig>("master", |master| {
             assert_eq!(*master, parse("m", b"").unwrap())
         });
         assert_fully_documented::<SandboxConfig>("sandbox", |_| {});
-        assert_fully_documented::<ProcessesConfig>("processes", |all| assert_eq!(all.len(), 2));
+        assert_fully_documented::<ProcessesFileConfig>("processes", |all| assert_eq!(all.len(), 2));
         assert_fully_documented::<LithosContainerConfig>("container", |c| {
             assert_eq!(check_declarations(c), [])
         });
@@ -301,7 +304,7 @@ mod manual {
 fn accepts_spellings_from_older_manuals() {
     let same = with_program("work-dir: /srv\nresolv-conf: {mount: nil}").unwrap();
     assert_eq!(same, with_program("workdir: /srv").unwrap());
-    let master: MasterConfig = parse("m", b"syslog-name: x").unwrap();
+    let master: LithosMasterConfig = parse("m", b"syslog-name: x").unwrap();
     assert_eq!(master.syslog_app_name, "x");
     assert!(with_program("work-dir: /a\nworkdir: /b").is_err());
     assert!(with_program("interactive: nil").is_err());
@@ -317,9 +320,9 @@ mod damaged {
     const VALID_FILE: &str = "executable: /bin/x\nuser-id: 1\nvolumes: {/a: !Tmpfs {size: 1Mi}, /b: !Persistent /db}\ntcp-ports: {80: {fd: 3}}\nvariables: {p: !Choice [a, b]}\nenviron: &e {A: 'b'}\nmetadata: *e\n";
 
     fn parse_as_every_kind(bytes: &[u8]) {
-        let _ = parse::<MasterConfig>("m", bytes).map_err(|e| e.to_string());
+        let _ = parse::<LithosMasterConfig>("m", bytes).map_err(|e| e.to_string());
         let _ = parse::<SandboxConfig>("s", bytes).map_err(|e| e.to_string());
-        let _ = parse::<ProcessesConfig>("p", bytes).map_err(|e| e.to_string());
+        let _ = parse::<ProcessesFileConfig>("p", bytes).map_err(|e| e.to_string());
         let _ = parse::<LithosContainerConfig>("c", bytes).map_err(|e| e.to_string());
         let _ = parse::<container::SecretEnvironFile>("x", bytes).map_err(|e| e.to_string());
     }

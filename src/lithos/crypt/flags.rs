@@ -1,7 +1,8 @@
 //! Command-line options of `lithos_crypt`.
 
 use crate::cli::{
-    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
+    ShellCompletionSource,
 };
 
 /// A command-line option of `lithos_crypt`.
@@ -48,39 +49,39 @@ const NAMESPACE: CliOption<LithosCryptFlag> = CliOption::new(
 
 const IMAGE: PositionalArg = PositionalArg {
     name: "IMAGE",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Image directory, or a squashfs or erofs image file",
-    completion: CompletionSource::Files,
+    completion: ShellCompletionSource::Files,
 };
 
 /// Command-line definition and manual page of `lithos_crypt`.
-pub const TOOL: CliDefinition<LithosCryptFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
     commands: &[
-        CliCommand {
+        CliSubcommandSpec {
             name: "encrypt",
             about: "Encrypt a secret with a public key and print the result",
             flags: &[PUBLIC, TEXT, NAMESPACE],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "decrypt",
             about: "Decrypt a secret for debugging; print it on standard output and its namespace on standard error",
             flags: &[PRIVATE, SECRET],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "check-key",
             about: "Check that a secret was encrypted for this key, without decrypting it",
             flags: &[PUBLIC, SECRET],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "sign",
             about: "Sign an image for sandboxes that set image-keys; writes IMAGE.sig next to the image",
             flags: &[PRIVATE],
             positionals: &[IMAGE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "verify",
             about: "Verify the signature of an image against its entire contents",
             flags: &[PUBLIC],
@@ -89,7 +90,7 @@ pub const TOOL: CliDefinition<LithosCryptFlag> = CliDefinition {
     ],
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[("PUB", CompletionSource::Files), ("PRIV", CompletionSource::Files)],
+    value_completions: &[("PUB", ShellCompletionSource::Files), ("PRIV", ShellCompletionSource::Files)],
     usage_exit: 1,
     manual: ManPageContent {
         section: 1,
@@ -109,7 +110,7 @@ pub const TOOL: CliDefinition<LithosCryptFlag> = CliDefinition {
         )],
         see_also: &["ssh-keygen(1)", "lithos_check(8)"],
     },
-    ..CliDefinition::new(
+    ..CliProgramSpec::new(
         "lithos_crypt",
         "encrypts, decrypts and checks container secrets, and signs images",
     )

@@ -18,7 +18,7 @@ use crate::secrets::{
     self, openssh, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError,
 };
 use crate::sys::fs::{open_parent, replace};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Runs `lithos_crypt` and returns its exit code.
 pub fn main() -> i32 {
@@ -95,7 +95,7 @@ fn verify(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
 /// Opens the image named on the command line. Returns the image, its parent directory and its file name.
 fn open_image(
     parsed: &ParsedArgs<LithosCryptFlag>,
-) -> Result<(ImageDirOrFile, ConfinedRoot, String), String> {
+) -> Result<(ImageDirOrFile, ConfinedRootDir, String), String> {
     let path = parsed.positionals.get(1).map(String::as_str).unwrap_or_default();
     let fail = |e: io::Error| format!("cannot open image {path:?}: {e}");
     let (dir, name) = open_parent(Path::new(path)).map_err(fail)?;

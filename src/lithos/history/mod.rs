@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::config::{ProcessEntry, ProcessKind, ProcessesConfig};
+use super::config::{ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry};
 use crate::sys::calendar::UtcDateTime;
 
 #[cfg(test)]
@@ -46,11 +46,11 @@ pub struct HistoryProcessEntry {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ip_addresses: Vec<String>,
     /// Whether the entry is a daemon or a one-off command.
-    pub kind: ProcessKind,
+    pub kind: ProcessEntryKind,
 }
 
 impl HistoryProcessEntry {
-    fn new(entry: &ProcessEntry) -> HistoryProcessEntry {
+    fn new(entry: &ProcessesFileEntry) -> HistoryProcessEntry {
         HistoryProcessEntry {
             instances: entry.instances,
             image: entry.image.clone(),
@@ -64,11 +64,11 @@ impl HistoryProcessEntry {
 }
 
 /// The process entries of one history line, by name.
-pub type ProcessesSnapshot = BTreeMap<String, HistoryProcessEntry>;
+pub type ProcessEntriesSnapshot = BTreeMap<String, HistoryProcessEntry>;
 
 /// Formats `processes` as a history line, including the trailing newline.
-pub fn format_line(now: UtcDateTime, processes: &ProcessesConfig) -> String {
-    let entries: ProcessesSnapshot = processes
+pub fn format_line(now: UtcDateTime, processes: &ProcessesFileConfig) -> String {
+    let entries: ProcessEntriesSnapshot = processes
         .iter()
         .map(|(n, e)| (n.clone(), HistoryProcessEntry::new(e)))
         .collect();
@@ -79,7 +79,7 @@ pub fn format_line(now: UtcDateTime, processes: &ProcessesConfig) -> String {
 
 /// Parses a history line, without its newline, into a timestamp and process entries. Returns `None` if the
 /// line is corrupt.
-pub fn parse(line: &str) -> Option<(UtcDateTime, ProcessesSnapshot)> {
+pub fn parse(line: &str) -> Option<(UtcDateTime, ProcessEntriesSnapshot)> {
     let (date, json) = line.split_once(' ')?;
     Some((UtcDateTime::parse(date)?, serde_json::from_str(json).ok()?))
 }
@@ -95,7 +95,7 @@ mod tests {
         let text = "web: {image: i.1, config: /c.yaml, instances: 2, variables: {b: x, a: y}, \
                     ip-addresses: [10.0.0.1], extra-secrets-namespaces: [n]}\n\
                     cmd: {image: i.1, config: /d.yaml, kind: Command}\n";
-        let processes: ProcessesConfig = config::parse("x", text.as_bytes()).unwrap();
+        let processes: ProcessesFileConfig = config::parse("x", text.as_bytes()).unwrap();
         let line = format_line(UtcDateTime::from_seconds(0), &processes);
         assert_eq!(
             line,

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use super::{parse, ProcessesSnapshot, MAX_ROTATED_FILES};
+use super::{parse, ProcessEntriesSnapshot, MAX_ROTATED_FILES};
 
 /// Lines are truncated at this length and then count as corrupt. No processes file is this large.
 const MAX_LINE_BYTES: usize = 16 << 20;
@@ -65,7 +65,7 @@ pub fn read(dir: &Path, sandbox: &str) -> io::Result<DeploymentHistory> {
 fn read_file(
     number: u32,
     file: File,
-    last: &mut Option<ProcessesSnapshot>,
+    last: &mut Option<ProcessEntriesSnapshot>,
     records: &mut Vec<DeploymentHistoryRecord>,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(file);
@@ -110,7 +110,7 @@ fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> 
 fn parse_if_changed(
     line: &[u8],
     number: usize,
-    last: &mut Option<ProcessesSnapshot>,
+    last: &mut Option<ProcessEntriesSnapshot>,
 ) -> Option<HistoryLineContent> {
     let parsed = std::str::from_utf8(line).ok().and_then(parse);
     let Some((date, entries)) = parsed else {

@@ -10,7 +10,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use super::{MAX_FILE_BYTES, MAX_ROTATED_FILES};
-use crate::sys::{at, path::ConfinedRoot};
+use crate::sys::{at, path::ConfinedRootDir};
 
 /// Permission bits for other users. History files must not have them, because a template variable may be a
 /// password.
@@ -23,7 +23,7 @@ const OTHER_USERS_MODE_BITS: u32 = 0o007;
 ///
 /// A full disk may leave a partial line. The next call terminates that line with a newline.
 pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
-    let dir = ConfinedRoot::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
+    let dir = ConfinedRootDir::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
     let name = file_name(sandbox, 0);
     let mut file = open(&dir, &name)?;
     if file.metadata()?.mode() & OTHER_USERS_MODE_BITS != 0 {

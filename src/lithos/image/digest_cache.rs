@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::ImageDirOrFile;
-use crate::sys::fs::{lock_waiting, FileLock, FileStatus, FileTimestamp};
+use crate::sys::fs::{lock_waiting, FileLock, FileStatMetadata, FileTimestamp};
 
 /// Upper bound on the granularity of file timestamps. Two changes within this interval can have the same
 /// ctime.
@@ -23,7 +23,7 @@ fn cache_dir(runtime: &Path) -> PathBuf {
     runtime.join("images")
 }
 
-fn entry_name(stat: &FileStatus) -> String {
+fn entry_name(stat: &FileStatMetadata) -> String {
     format!("{}-{}", stat.dev, stat.ino)
 }
 
@@ -32,7 +32,7 @@ fn format_time(format_time: FileTimestamp) -> String {
 }
 
 /// Returns the digest from the cache entry `text` if its ctime matches `stat`.
-fn parse_entry(text: &str, stat: &FileStatus) -> Option<String> {
+fn parse_entry(text: &str, stat: &FileStatMetadata) -> Option<String> {
     let mut words = text.strip_suffix('\n')?.splitn(3, ' ');
     let is_same = words.next()? == format_time(stat.ctime);
     let digest = words.next()?.to_string();
@@ -78,7 +78,7 @@ pub fn digest(runtime: &Path, image: &ImageDirOrFile) -> io::Result<String> {
     Ok(digest)
 }
 
-fn lock_entry(dir: &Path, stat: &FileStatus) -> io::Result<FileLock> {
+fn lock_entry(dir: &Path, stat: &FileStatMetadata) -> io::Result<FileLock> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         _ => {}
@@ -117,7 +117,7 @@ fn remove_stale_entries(dir: &Path) {
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::path::ConfinedRoot;
+    use crate::sys::path::ConfinedRootDir;
 
     #[test]
     fn caches_digest_until_image_changes() {
@@ -126,7 +126,7 @@ mod tests {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
         fs::write(t.0.join("a/f"), "1").unwrap();
-        let (run, dir) = (t.0.join("run"), ConfinedRoot::open(&t.0).unwrap());
+        let (run, dir) = (t.0.join("run"), ConfinedRootDir::open(&t.0).unwrap());
         let image = |name: &str| ImageDirOrFile::open(&dir, name).unwrap();
         assert_eq!(cached_digest(&run, &image("a")), None);
         let first = digest(&run, &image("a")).unwrap();
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn ignores_corrupt_cache_entries() {
         let t = TestTempDir::new();
-        let stat = ConfinedRoot::open(&t.0).unwrap().stat("/").unwrap();
+        let stat = ConfinedRootDir::open(&t.0).unwrap().stat("/").unwrap();
         let now = format_time(stat.ctime);
         assert_eq!(
             parse_entry(&format!("{now} abc /x y\n"), &stat),

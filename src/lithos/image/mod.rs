@@ -13,12 +13,12 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use self::trust::ImageVerificationMode;
-use super::config::{self, LithosConfigFile, LithosContainerConfig, MasterConfig, SandboxConfig};
+use super::config::{self, LithosConfigFileKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::image::content_digest;
 use crate::sys::at;
-use crate::sys::fs::{identity, FileIdentity, FileStatus};
+use crate::sys::fs::{identity, FileIdentity, FileStatMetadata};
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum size of a file that is read from an image.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -27,14 +27,14 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub enum ImageDirOrFile {
     /// An image stored as a directory tree.
-    Directory(ConfinedRoot),
+    Directory(ConfinedRootDir),
     /// An image stored as a regular file, open for reading, and its path.
     File(File, PathBuf),
 }
 
 impl ImageDirOrFile {
     /// Opens the image `name` in `dir`. Symlinks cannot escape `dir`.
-    pub fn open(dir: &ConfinedRoot, name: &str) -> io::Result<ImageDirOrFile> {
+    pub fn open(dir: &ConfinedRootDir, name: &str) -> io::Result<ImageDirOrFile> {
         match dir.subroot(name) {
             Err(e) if e.kind() == io::ErrorKind::NotADirectory => {
                 Ok(ImageDirOrFile::File(dir.open_read(name)?, dir.path().join(name)))
@@ -59,7 +59,7 @@ impl ImageDirOrFile {
         }
     }
 
-    fn stat(&self) -> io::Result<FileStatus> {
+    fn stat(&self) -> io::Result<FileStatMetadata> {
         at::fstat(self.as_fd())
     }
 }
@@ -80,7 +80,7 @@ pub struct OpenedImage {
     /// provide it.
     pub identity: Option<FileIdentity>,
     /// The image's root directory. The file system in an image file stays mounted while this is open.
-    pub root: ConfinedRoot,
+    pub root: ConfinedRootDir,
     is_file: bool,
 }
 
@@ -99,14 +99,14 @@ impl OpenedImage {
 ///
 /// An error is a single line that names the image.
 pub fn open(
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     sandbox: &SandboxConfig,
     image: &str,
     verification: ImageVerificationMode,
 ) -> Result<OpenedImage, String> {
     let path = sandbox.image_dir.join(image);
     let fail = |e: &dyn std::fmt::Display| format!("image {}: {e}", path.display());
-    let dir = ConfinedRoot::open(&sandbox.image_dir).map_err(|e| fail(&e))?;
+    let dir = ConfinedRootDir::open(&sandbox.image_dir).map_err(|e| fail(&e))?;
     let content = ImageDirOrFile::open(&dir, image).map_err(|e| fail(&e))?;
     if matches!(content, ImageDirOrFile::File(..)) && !sandbox.image_files {
         return Err(fail(
@@ -127,7 +127,7 @@ pub fn open(
         }),
         ImageDirOrFile::File(file, path) => disk::mount(&file).map_err(|e| fail(&e)).map(|top| OpenedImage {
             identity,
-            root: ConfinedRoot::from_fd(top, path),
+            root: ConfinedRootDir::from_fd(top, path),
             is_file: true,
         }),
     }
@@ -136,14 +136,14 @@ pub fn open(
 /// Reads and validates the container file at `path` in `image`.
 ///
 /// The error is either a read failure or a list of all problems with their locations.
-pub fn read_container(image: &ConfinedRoot, path: &str) -> Result<LithosContainerConfig, String> {
+pub fn read_container(image: &ConfinedRootDir, path: &str) -> Result<LithosContainerConfig, String> {
     read_container_with_fingerprint(image, path).map(|(container, _)| container)
 }
 
 /// Reads and validates the container file at `path` in `image`. Also returns the file's fingerprint for
 /// change detection.
 pub fn read_container_with_fingerprint(
-    image: &ConfinedRoot,
+    image: &ConfinedRootDir,
     path: &str,
 ) -> Result<(LithosContainerConfig, u64), String> {
     let (display_path, bytes) = read(image, Path::new(path))?;
@@ -151,13 +151,13 @@ pub fn read_container_with_fingerprint(
 }
 
 /// Reads and validates a configuration file of type `T` from `image`.
-pub fn read_config<T: LithosConfigFile>(image: &ConfinedRoot, path: &Path) -> Result<T, String> {
+pub fn read_config<T: LithosConfigFileKind>(image: &ConfinedRootDir, path: &Path) -> Result<T, String> {
     let (display_path, bytes) = read(image, path)?;
     config::parse(&display_path, &bytes).map_err(|problems| problems.to_string())
 }
 
 /// Reads a regular file from `image`. Returns its host path, for error messages, and its contents.
-pub fn read(image: &ConfinedRoot, path: &Path) -> Result<(String, Vec<u8>), String> {
+pub fn read(image: &ConfinedRootDir, path: &Path) -> Result<(String, Vec<u8>), String> {
     let relative = path.strip_prefix("/").unwrap_or(path);
     let display_path = image.path().join(relative).display().to_string();
     // Most container files fit into this buffer, so a single read is enough.

@@ -8,7 +8,7 @@ use super::{digest_cache, ImageDirOrFile};
 use crate::config::document::read_limited;
 use crate::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
 use crate::secrets::{openssh, Ed25519PublicKey};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Selects how thoroughly a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum ImageVerificationMode {
 }
 
 /// Reads the signature of the image `name` in `dir`. An error is a single line that names the signature file.
-pub fn read_signature(dir: &ConfinedRoot, name: &str) -> Result<ImageSignature, String> {
+pub fn read_signature(dir: &ConfinedRootDir, name: &str) -> Result<ImageSignature, String> {
     let file = format!("{name}.sig");
     let mut bytes = Vec::new();
     // Truncating the read is safe, because a file that exceeds the limit is not a valid signature in any
@@ -50,7 +50,7 @@ pub fn read_public_key(path: &Path) -> Result<Ed25519PublicKey, String> {
 pub fn verify(
     runtime: &Path,
     keys: &[PathBuf],
-    dir: &ConfinedRoot,
+    dir: &ConfinedRootDir,
     name: &str,
     image: &ImageDirOrFile,
     verification: ImageVerificationMode,

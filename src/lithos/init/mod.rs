@@ -19,7 +19,7 @@ const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// The environment in which `lithos_tree` runs as PID 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InitEnvironment {
+pub enum Pid1RuntimeEnvironment {
     /// PID 1 of the host, started by the kernel.
     Host,
     /// PID 1 of a container.
@@ -33,7 +33,7 @@ pub fn is_pid1() -> bool {
 
 /// Returns `true` if `signal` requests a shutdown of `lithos_tree` rather than a reload.
 pub fn is_shutdown_signal(signal: i32) -> bool {
-    match is_pid1() && detect_environment() == InitEnvironment::Host {
+    match is_pid1() && detect_environment() == Pid1RuntimeEnvironment::Host {
         true => HostShutdownAction::from_signal(signal).is_some(),
         false => matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGPWR),
     }
@@ -45,7 +45,7 @@ pub fn is_shutdown_signal(signal: i32) -> bool {
 pub fn set_up() -> Vec<String> {
     let mut log_lines = Vec::new();
     mounts::mount_missing(&mounts::ESSENTIAL_MOUNTS, &mut log_lines);
-    if detect_environment() == InitEnvironment::Host {
+    if detect_environment() == Pid1RuntimeEnvironment::Host {
         mounts::mount_missing(&mounts::HOST_MOUNTS, &mut log_lines);
         if let Err(e) = power::send_sigint_on_ctrl_alt_del() {
             log_lines.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
@@ -61,10 +61,10 @@ pub fn set_up() -> Vec<String> {
 
 /// Detects whether this process runs on a host or in a container. Assumes a container if `/proc` is not
 /// mounted.
-pub fn detect_environment() -> InitEnvironment {
+pub fn detect_environment() -> Pid1RuntimeEnvironment {
     match std::fs::read_link("/proc/self/ns/pid") {
-        Ok(link) if link == Path::new(INITIAL_PID_NAMESPACE) => InitEnvironment::Host,
-        _ => InitEnvironment::Container,
+        Ok(link) if link == Path::new(INITIAL_PID_NAMESPACE) => Pid1RuntimeEnvironment::Host,
+        _ => Pid1RuntimeEnvironment::Container,
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
         );
         println!(
             "{} 2 - it is a machine",
-            tap_status(detect_environment() == InitEnvironment::Host)
+            tap_status(detect_environment() == Pid1RuntimeEnvironment::Host)
         );
         println!(
             "{} 3 - a reload has nothing to do",

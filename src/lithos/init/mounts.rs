@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::sys::mount::{filesystem, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// A kernel file system that PID 1 mounts if it is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ fn is_mounted(root: &Path, spec: &KernelMountSpec) -> io::Result<bool> {
 }
 
 fn mount(spec: &KernelMountSpec) -> io::Result<()> {
-    let root = ConfinedRoot::open("/")?;
+    let root = ConfinedRootDir::open("/")?;
     match root.mkdir(spec.path, 0o755) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         _ => {}

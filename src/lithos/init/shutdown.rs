@@ -5,13 +5,13 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::{detect_environment, InitEnvironment};
+use super::{detect_environment, Pid1RuntimeEnvironment};
 use crate::cli::output::print_stderr;
 use crate::sys::mount;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::power::{self, PowerAction};
-use crate::sys::process::{close_from, exit_now, kill_namespace, wait, WaitOptions};
+use crate::sys::power::{self, HostPowerAction};
+use crate::sys::process::{close_from, exit_now, kill_namespace, wait, ChildWaitOptions};
 
 /// Grace period between SIGTERM and SIGKILL for the processes that remain after all containers have exited.
 const SIGTERM_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -45,13 +45,13 @@ impl HostShutdownAction {
 /// PID 1 calls this after its containers have exited.
 pub fn shut_down(action: HostShutdownAction) -> ! {
     terminate_all_processes();
-    if detect_environment() == InitEnvironment::Host {
+    if detect_environment() == Pid1RuntimeEnvironment::Host {
         // Close our log files. A file that is open for writing prevents a read-only remount.
         let _ = close_from(3);
         sync_and_remount_read_only();
         let power = match action {
-            HostShutdownAction::PowerOff => PowerAction::Off,
-            HostShutdownAction::Reboot => PowerAction::Restart,
+            HostShutdownAction::PowerOff => HostPowerAction::Off,
+            HostShutdownAction::Reboot => HostPowerAction::Restart,
         };
         let error = power::set_power(power);
         print_stderr(&format!(
@@ -80,9 +80,9 @@ fn terminate_all_processes() {
 /// Reaps all processes, including orphans that are reparented to PID 1. Returns `false` if any remain at
 /// `deadline`.
 fn reap_all(children: Option<&SignalReceiver>, deadline: Instant) -> bool {
-    let options = WaitOptions {
+    let options = ChildWaitOptions {
         nohang: true,
-        ..WaitOptions::default()
+        ..ChildWaitOptions::default()
     };
     loop {
         match wait(None, options) {
@@ -110,7 +110,7 @@ fn sync_and_remount_read_only() {
         Vec::new()
     });
     let points = disk_mount_points(&mounts);
-    if let Ok(root) = ConfinedRoot::open("/") {
+    if let Ok(root) = ConfinedRootDir::open("/") {
         let failed: Vec<(&PathBuf, io::Error)> = points
             .iter()
             .rev()
@@ -178,12 +178,14 @@ mod tests {
                 }
             }
             match detect_environment() {
-                InitEnvironment::Container => shut_down(HostShutdownAction::PowerOff),
-                InitEnvironment::Host => exit_now(9),
+                Pid1RuntimeEnvironment::Container => shut_down(HostShutdownAction::PowerOff),
+                Pid1RuntimeEnvironment::Host => exit_now(9),
             }
         };
         let started = Instant::now();
-        let (_, status) = wait(Some(first.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(first.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
         assert!(
             started.elapsed() < SIGTERM_GRACE_PERIOD,

@@ -165,7 +165,7 @@ impl TemplateSubstituter<'_> {
 mod tests {
     use super::*;
     use crate::lithos::config::parse;
-    use crate::lithos::instance::InstanceName;
+    use crate::lithos::instance::ContainerInstanceName;
 
     fn effective(file: &str, values: &[(&str, &str)]) -> Result<SubstitutedContainerConfig, Vec<String>> {
         let text = format!("executable: /bin/x\n{file}");
@@ -174,7 +174,7 @@ mod tests {
             .iter()
             .map(|(k, v)| (k.to_string(), v.to_string()))
             .collect();
-        let name = InstanceName::daemon("app", "web", 0);
+        let name = ContainerInstanceName::daemon("app", "web", 0);
         SubstitutedContainerConfig::resolve(
             &container,
             &InstanceTemplateVariables {

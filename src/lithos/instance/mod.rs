@@ -11,10 +11,10 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::config::{ProcessEntry, ProcessKind};
+use crate::lithos::config::{ProcessEntryKind, ProcessesFileEntry};
 
 pub use effective::{socket_activation_fds, SubstitutedContainerConfig, TcpListenerSpec};
-pub use name::{is_component, InstanceName, InstanceNameSuffix};
+pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
 pub use substitute::InstanceTemplateVariables;
 
 /// The configuration of one instance of a process entry.
@@ -24,7 +24,7 @@ pub use substitute::InstanceTemplateVariables;
 /// `redact_variables`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct InstanceConfig {
+pub struct ContainerInstanceConfig {
     instances: u32,
     /// Image name, relative to `image-dir`.
     pub image: String,
@@ -40,17 +40,17 @@ pub struct InstanceConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_address: Option<IpAddr>,
     /// Whether the instance is a daemon or a one-off command.
-    pub kind: ProcessKind,
+    pub kind: ProcessEntryKind,
 }
 
-impl InstanceConfig {
+impl ContainerInstanceConfig {
     /// Returns the configuration of instance `index` of `entry`. A command always uses index 0.
-    pub fn from_entry(entry: &ProcessEntry, index: u32) -> InstanceConfig {
+    pub fn from_entry(entry: &ProcessesFileEntry, index: u32) -> ContainerInstanceConfig {
         let index = match entry.kind {
-            ProcessKind::Daemon => index as usize,
-            ProcessKind::Command => 0,
+            ProcessEntryKind::Daemon => index as usize,
+            ProcessEntryKind::Command => 0,
         };
-        InstanceConfig {
+        ContainerInstanceConfig {
             instances: 1,
             image: entry.image.clone(),
             config: entry.config.clone(),
@@ -63,15 +63,15 @@ impl InstanceConfig {
 
     /// Returns the configuration for running the command that vagga exported into `image` as `name`. Such a
     /// command needs no entry in the processes file.
-    pub fn command(image: &str, name: &str) -> InstanceConfig {
-        InstanceConfig {
+    pub fn command(image: &str, name: &str) -> ContainerInstanceConfig {
+        ContainerInstanceConfig {
             instances: 1,
             image: image.to_string(),
             config: format!("/config/{name}.yaml"),
             variables: BTreeMap::new(),
             extra_secrets_namespaces: Vec::new(),
             ip_address: None,
-            kind: ProcessKind::Command,
+            kind: ProcessEntryKind::Command,
         }
     }
 
@@ -84,7 +84,7 @@ impl InstanceConfig {
     /// Returns `json` without the template variables, which may contain passwords, so that any user may see
     /// it. Returns `None` if there is nothing to redact.
     pub fn redact_variables(json: &str) -> Option<String> {
-        let mut instance = InstanceConfig::parse(json).ok()?;
+        let mut instance = ContainerInstanceConfig::parse(json).ok()?;
         let hidden = std::mem::take(&mut instance.variables);
         (!hidden.is_empty()).then(|| instance.to_json())
     }
@@ -92,7 +92,7 @@ impl InstanceConfig {
     /// Parses JSON that `to_json` wrote in this or an older release.
     ///
     /// The error describes the problem and its position in the text.
-    pub fn parse(json: &str) -> Result<InstanceConfig, String> {
+    pub fn parse(json: &str) -> Result<ContainerInstanceConfig, String> {
         serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))
     }
 }
@@ -100,40 +100,43 @@ impl InstanceConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::{parse, ProcessesConfig};
+    use crate::lithos::config::{parse, ProcessesFileConfig};
     use proptest::prelude::*;
 
-    fn entry(text: &str) -> ProcessEntry {
+    fn entry(text: &str) -> ProcessesFileEntry {
         let text = format!("web: {{image: img.v1, config: /config/web.yaml, {text}}}");
-        parse::<ProcessesConfig>("p", text.as_bytes()).unwrap()["web"].clone()
+        parse::<ProcessesFileConfig>("p", text.as_bytes()).unwrap()["web"].clone()
     }
 
     #[test]
     fn json_identity_is_stable() {
         assert_eq!(
-            InstanceConfig::from_entry(&entry("instances: 2"), 1).to_json(),
+            ContainerInstanceConfig::from_entry(&entry("instances: 2"), 1).to_json(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","kind":"Daemon"}"#
         );
         let full = entry(
             "variables: {b: 2, a: é}, extra-secrets-namespaces: [x], ip-addresses: [10.0.0.1, 10.0.0.2]",
         );
         assert_eq!(
-            InstanceConfig::from_entry(&full, 1).to_json(),
+            ContainerInstanceConfig::from_entry(&full, 1).to_json(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","variables":{"a":"é","b":"2"},"extra_secrets_namespaces":["x"],"ip_address":"10.0.0.2","kind":"Daemon"}"#
         );
         assert_eq!(
-            InstanceConfig::redact_variables(&InstanceConfig::from_entry(&full, 1).to_json()).unwrap(),
+            ContainerInstanceConfig::redact_variables(
+                &ContainerInstanceConfig::from_entry(&full, 1).to_json()
+            )
+            .unwrap(),
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","extra_secrets_namespaces":["x"],"ip_address":"10.0.0.2","kind":"Daemon"}"#
         );
         assert_eq!(
-            InstanceConfig::redact_variables(
-                &InstanceConfig::from_entry(&entry("instances: 2"), 1).to_json()
+            ContainerInstanceConfig::redact_variables(
+                &ContainerInstanceConfig::from_entry(&entry("instances: 2"), 1).to_json()
             ),
             None
         );
         let command = entry("kind: Command, ip-addresses: [10.0.0.1]");
         assert_eq!(
-            InstanceConfig::from_entry(&command, 7).ip_address,
+            ContainerInstanceConfig::from_entry(&command, 7).ip_address,
             Some("10.0.0.1".parse().unwrap())
         );
     }
@@ -148,16 +151,16 @@ mod tests {
             r#"{"instances":1,"image":"a","config":"/c","kind":"CommandOrDaemon"}"#,
             r#"{"instances":1,"image":"a","config":"/c","kind":"Daemon","x":1}"#,
         ] {
-            assert!(InstanceConfig::parse(text).is_err(), "{text}");
+            assert!(ContainerInstanceConfig::parse(text).is_err(), "{text}");
         }
     }
 
     proptest! {
         #[test]
         fn json_round_trips(image in "\\PC*", variables in proptest::collection::btree_map("\\PC*", "\\PC*", 0..4)) {
-            let instance = InstanceConfig { image, variables, ..InstanceConfig::from_entry(&entry("instances: 1"), 0) };
+            let instance = ContainerInstanceConfig { image, variables, ..ContainerInstanceConfig::from_entry(&entry("instances: 1"), 0) };
             let json = instance.to_json();
-            let read = InstanceConfig::parse(&json).unwrap();
+            let read = ContainerInstanceConfig::parse(&json).unwrap();
             prop_assert_eq!(read.to_json(), json);
             prop_assert_eq!(read, instance);
         }

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The parsed name of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct InstanceName {
+pub struct ContainerInstanceName {
     /// The sandbox name.
     pub sandbox: String,
     /// The name of the entry in the processes file.
@@ -22,10 +22,10 @@ pub enum InstanceNameSuffix {
     Command(u32),
 }
 
-impl InstanceName {
+impl ContainerInstanceName {
     /// Returns the name of instance `index` of a daemon.
-    pub fn daemon(sandbox: &str, process: &str, index: u32) -> InstanceName {
-        InstanceName {
+    pub fn daemon(sandbox: &str, process: &str, index: u32) -> ContainerInstanceName {
+        ContainerInstanceName {
             sandbox: sandbox.into(),
             process: process.into(),
             id: InstanceNameSuffix::Index(index),
@@ -33,8 +33,8 @@ impl InstanceName {
     }
 
     /// Returns the name of a command that is run by the `lithos_cmd` process `pid`.
-    pub fn command(sandbox: &str, command: &str, pid: u32) -> InstanceName {
-        InstanceName {
+    pub fn command(sandbox: &str, command: &str, pid: u32) -> ContainerInstanceName {
+        ContainerInstanceName {
             sandbox: sandbox.into(),
             process: command.into(),
             id: InstanceNameSuffix::Command(pid),
@@ -43,7 +43,7 @@ impl InstanceName {
 
     /// Parses a container name. Returns `None` if it is malformed or unsafe to use as a path, for example
     /// because of extra slashes or a `..` component.
-    pub fn parse(text: &str) -> Option<InstanceName> {
+    pub fn parse(text: &str) -> Option<ContainerInstanceName> {
         let (sandbox, rest) = text.split_once('/')?;
         let (process, number) = rest.rsplit_once('.')?;
         let digits = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
@@ -52,15 +52,15 @@ impl InstanceName {
         }
         let number = number.parse().ok()?;
         let name = match process.strip_prefix("cmd.") {
-            Some(command) => InstanceName::command(sandbox, command, number),
-            None => InstanceName::daemon(sandbox, process, number),
+            Some(command) => ContainerInstanceName::command(sandbox, command, number),
+            None => ContainerInstanceName::daemon(sandbox, process, number),
         };
         (is_component(sandbox) && is_component(&name.process)).then_some(name)
     }
 
     /// Returns the name without the sandbox: `PROCESS.NUMBER` or `cmd.COMMAND.PID`.
     pub fn directory(&self) -> String {
-        let InstanceName { process, id, .. } = self;
+        let ContainerInstanceName { process, id, .. } = self;
         match id {
             InstanceNameSuffix::Index(index) => format!("{process}.{index}"),
             InstanceNameSuffix::Command(pid) => format!("cmd.{process}.{pid}"),
@@ -73,7 +73,7 @@ impl InstanceName {
     }
 }
 
-impl fmt::Display for InstanceName {
+impl fmt::Display for ContainerInstanceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.sandbox, self.directory())
     }
@@ -95,10 +95,10 @@ mod tests {
             ("shop/a.b.12", "shop:a.b.12.scope"),
             ("shop/cmd.migrate.77", "shop:cmd.migrate.77.scope"),
         ] {
-            let name = InstanceName::parse(text).unwrap();
+            let name = ContainerInstanceName::parse(text).unwrap();
             assert_eq!((name.to_string().as_str(), name.scope().as_str()), (text, scope));
         }
-        let command = InstanceName::parse("shop/cmd.migrate.77").unwrap();
+        let command = ContainerInstanceName::parse("shop/cmd.migrate.77").unwrap();
         assert_eq!(
             (command.process.as_str(), command.id),
             ("migrate", InstanceNameSuffix::Command(77))
@@ -120,7 +120,7 @@ mod tests {
             "/x.0",
             "a/cmd...1",
         ] {
-            assert_eq!(InstanceName::parse(text), None, "{text:?}");
+            assert_eq!(ContainerInstanceName::parse(text), None, "{text:?}");
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::InstanceName;
+use super::ContainerInstanceName;
 use crate::lithos::config::TemplateVariableType;
 
 /// The template variables available to one container instance.
@@ -15,7 +15,7 @@ pub struct InstanceTemplateVariables<'a> {
     /// The values from the processes file.
     pub values: &'a BTreeMap<String, String>,
     /// The container name, which is the value of `lithos:name`.
-    pub name: &'a InstanceName,
+    pub name: &'a ContainerInstanceName,
     /// The path of the container file, which is the value of `lithos:config_filename`.
     pub config: &'a str,
 }
@@ -81,7 +81,7 @@ mod tests {
         ]);
         let pair = |k: &str, v: &str| (k.to_string(), v.to_string());
         let values = BTreeMap::from([pair("a", "1@{a}"), pair("c", "2"), pair("lithos:name", "evil")]);
-        let name = InstanceName::daemon("s", "p", 3);
+        let name = ContainerInstanceName::daemon("s", "p", 3);
         let variables = InstanceTemplateVariables {
             declared: &declared,
             values: &values,

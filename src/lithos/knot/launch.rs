@@ -14,12 +14,12 @@ use log::Level;
 
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
-use crate::container::{MountOp, MountOpSource, MountPlan, PreparedMountPlan};
+use crate::container::{MountOpSource, MountOperation, MountPlan, PreparedMountPlan};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::syslog::SyslogClient;
 use crate::lithos;
-use crate::lithos::config::ProcessKind;
-use crate::lithos::knot::message::{self, exit, StartChannelMessage, START_FD};
+use crate::lithos::config::ProcessEntryKind;
+use crate::lithos::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
 use crate::lithos::knot::planning::load::{load, LoadedContainerConfig};
 use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
@@ -47,8 +47,8 @@ use crate::sys::descriptors::{close_all_but, take_inherited};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::listen;
 use crate::sys::mount::MountFlags;
-use crate::sys::namespace::{write_maps, IdMapMethod};
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::namespace::{write_maps, IdMapWriteMethod};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
@@ -102,7 +102,7 @@ fn start_channel() -> Option<FdPassingSocket> {
 /// working channel.
 fn report_failure(channel: Option<&FdPassingSocket>, reason: String) {
     let was_sent = channel.is_some_and(|channel| {
-        message::send(channel, &StartChannelMessage::Failed(reason.clone()), None).is_ok()
+        message::send(channel, &KnotStartChannelMessage::Failed(reason.clone()), None).is_ok()
     });
     if !was_sent {
         print_stderr(&format!("Fatal error: {reason}\n"));
@@ -374,7 +374,7 @@ impl ContainerLauncher {
         for file in &self.spec.files {
             let fd = state::write_file(&state, file).map_err(|e| format!("{file}: {e}"))?;
             if let Some(target) = &file.target {
-                self.spec.root.ops.push(MountOp::Volume {
+                self.spec.root.ops.push(MountOperation::Volume {
                     source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
                     target: target.clone(),
                     flags: MountFlags::READ_ONLY
@@ -474,7 +474,7 @@ impl ContainerLauncher {
                 ids,
                 process,
                 supervision,
-                daemon: self.loaded.instance.kind == ProcessKind::Daemon,
+                daemon: self.loaded.instance.kind == ProcessEntryKind::Daemon,
                 report: self.report,
                 relay: None,
                 inherits_output: self.inherits_output,
@@ -494,10 +494,10 @@ impl ContainerLauncher {
         // when it receives `Started`, and that record includes the fingerprints.
         let _ = message::send(
             channel,
-            &StartChannelMessage::Origin(self.loaded.fingerprints),
+            &KnotStartChannelMessage::Origin(self.loaded.fingerprints),
             None,
         );
-        let _ = message::send(channel, &StartChannelMessage::Started(pid), None);
+        let _ = message::send(channel, &KnotStartChannelMessage::Started(pid), None);
     }
 
     /// Completes the container's setup from the host process, and then writes to `release_pipe` so that the
@@ -534,7 +534,7 @@ impl ContainerLauncher {
                 // process exits, which closes the pipe on which init is waiting and makes init exit too.
                 if is_standalone {
                     let _ = child.signal(libc::SIGKILL);
-                    let _ = process::wait(Some(child.pid), WaitOptions::default());
+                    let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
                 }
                 return code;
             }
@@ -559,7 +559,7 @@ impl ContainerLauncher {
     ) -> Result<Option<PendingIpAnnouncement>, String> {
         let ids = &self.spec.ids;
         if ids.is_mapped() {
-            write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapMethod::Direct)
+            write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapWriteMethod::Direct)
                 .map_err(|e| format!("cannot set up the user namespace: {e}; check uid-map and gid-map"))?;
         }
         if let Some(cgroup) = cgroup {

@@ -47,7 +47,7 @@ pub mod exit {
 /// A message that `lithos_knot` sends on the start channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StartChannelMessage {
+pub enum KnotStartChannelMessage {
     /// Fingerprints of the container's configuration and image. Sent before `Started`.
     Origin(ContainerConfigFingerprints),
     /// The container's init process was created. Holds its PID in the namespace of `lithos_tree`, which is
@@ -201,12 +201,12 @@ pub fn signal_name(number: i32) -> &'static str {
 /// `EAGAIN` if the channel is full.
 pub fn send(
     channel: &FdPassingSocket,
-    message: &StartChannelMessage,
+    message: &KnotStartChannelMessage,
     fd: Option<BorrowedFd<'_>>,
 ) -> io::Result<()> {
     let text = match message {
-        StartChannelMessage::Failed(reason) => {
-            serde_json::to_string(&StartChannelMessage::Failed(truncate_message(reason).into()))
+        KnotStartChannelMessage::Failed(reason) => {
+            serde_json::to_string(&KnotStartChannelMessage::Failed(truncate_message(reason).into()))
         }
         other => serde_json::to_string(other),
     };
@@ -215,7 +215,7 @@ pub fn send(
 }
 
 /// Parses a packet from the start channel. Returns `None` if it is not a valid message.
-pub fn parse(packet: &[u8]) -> Option<StartChannelMessage> {
+pub fn parse(packet: &[u8]) -> Option<KnotStartChannelMessage> {
     serde_json::from_slice(packet).ok()
 }
 
@@ -249,14 +249,17 @@ mod tests {
     #[test]
     fn messages_are_json_objects_with_one_key() {
         for (message, text) in [
-            (StartChannelMessage::Started(7), r#"{"started":7}"#),
-            (StartChannelMessage::Ready(true), r#"{"ready":true}"#),
-            (StartChannelMessage::Failed("why".into()), r#"{"failed":"why"}"#),
+            (KnotStartChannelMessage::Started(7), r#"{"started":7}"#),
+            (KnotStartChannelMessage::Ready(true), r#"{"ready":true}"#),
+            (
+                KnotStartChannelMessage::Failed("why".into()),
+                r#"{"failed":"why"}"#,
+            ),
         ] {
             assert_eq!(serde_json::to_string(&message).unwrap(), text);
             assert_eq!(parse(text.as_bytes()), Some(message));
         }
-        let end = StartChannelMessage::Exit(outcome());
+        let end = KnotStartChannelMessage::Exit(outcome());
         let text = serde_json::to_string(&end).unwrap();
         assert!(text.starts_with(r#"{"exit":{"code":5,"oom":false,"normal":false,"uptime":1.5,"stop":false"#));
         assert_eq!(parse(text.as_bytes()), Some(end));
@@ -324,12 +327,12 @@ mod tests {
         let null = std::fs::File::open("/dev/null").unwrap();
         send(
             &knot,
-            &StartChannelMessage::Failed("é".repeat(4000)),
+            &KnotStartChannelMessage::Failed("é".repeat(4000)),
             Some(null.as_fd()),
         )
         .unwrap();
         let (text, fds) = tree.receive().unwrap().unwrap();
-        let Some(StartChannelMessage::Failed(reason)) = parse(&text) else {
+        let Some(KnotStartChannelMessage::Failed(reason)) = parse(&text) else {
             panic!("{text:?}")
         };
         assert!(reason.len() <= MAX_FAILURE_MESSAGE_BYTES && reason.starts_with('é') && fds.len() == 1);

@@ -2,7 +2,7 @@
 //! `lithos_tree`.
 
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 use crate::lithos::options;
 
@@ -22,7 +22,7 @@ pub enum LithosKnotFlag {
 }
 
 /// Command-line definition and manual page of `lithos_knot`.
-pub const TOOL: CliDefinition<LithosKnotFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(LithosKnotFlag::Name, &["--name"], "Name of the container, SANDBOX/PROCESS.N").takes("CONTAINER"),
         options::master(LithosKnotFlag::Master),
@@ -37,9 +37,9 @@ pub const TOOL: CliDefinition<LithosKnotFlag> = CliDefinition {
     ],
     positionals: &[PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Additional arguments for the program",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     }],
     value_completions: options::VALUE_COMPLETIONS,
     manual: ManPageContent {
@@ -71,5 +71,5 @@ pub const TOOL: CliDefinition<LithosKnotFlag> = CliDefinition {
         ],
         see_also: &["lithos_tree(8)", "lithos_cmd(8)", "lithos_check(8)"],
     },
-    ..CliDefinition::new("lithos_knot", "runs one container")
+    ..CliProgramSpec::new("lithos_knot", "runs one container")
 };

@@ -31,7 +31,7 @@ struct JsonOutputLine<'a> {
 }
 
 #[derive(Serialize)]
-struct JsonLifecycleEvent<'a> {
+struct JsonProcessEventLine<'a> {
     time: &'a str,
     name: &'a str,
     event: &'a str,
@@ -72,7 +72,7 @@ impl OutputLineFormatter {
             OutputLogFormat::Plain | OutputLogFormat::Prefix => {
                 format!("{time}: ----- {text} -----\n").into_bytes()
             }
-            OutputLogFormat::Json => to_json_line(&JsonLifecycleEvent {
+            OutputLogFormat::Json => to_json_line(&JsonProcessEventLine {
                 time,
                 name: &self.name,
                 event: text,

@@ -7,14 +7,14 @@ pub mod rotation;
 pub mod umask;
 pub mod write_watcher;
 
-use super::config::MasterConfig;
+use super::config::LithosMasterConfig;
 use crate::daemon::syslog::SyslogClient;
 
 /// Returns a syslog writer if the master file sets `syslog-facility`. `tag` is appended to the application
 /// name.
 ///
 /// The error message names the invalid configuration key.
-pub fn syslog(master: &MasterConfig, tag: &str) -> Result<Option<SyslogClient>, String> {
+pub fn syslog(master: &LithosMasterConfig, tag: &str) -> Result<Option<SyslogClient>, String> {
     let facility = master.syslog_facility.as_ref();
     let tag = format!("{}{tag}", master.syslog_app_name);
     facility

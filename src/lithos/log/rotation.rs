@@ -205,7 +205,7 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
     let collapsible_bytes = size.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
     let mut rotated = match keep {
         0 => None,
-        _ => Some(PartialRotatedFile::new(path)?),
+        _ => Some(PartialRotatedLogFile::new(path)?),
     };
     if let Some(rotated) = &mut rotated {
         rotated.copy_range(file, dropped, collapsible_bytes)?;
@@ -231,14 +231,14 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
 }
 
 /// A rotated log file that is being written. It has a temporary name until it is complete.
-struct PartialRotatedFile {
+struct PartialRotatedLogFile {
     path: PathBuf,
     file: File,
     done: bool,
 }
 
-impl PartialRotatedFile {
-    fn new(log: &Path) -> io::Result<PartialRotatedFile> {
+impl PartialRotatedLogFile {
+    fn new(log: &Path) -> io::Result<PartialRotatedLogFile> {
         let mut name = log.as_os_str().to_os_string();
         name.push(".new");
         let path = PathBuf::from(name);
@@ -252,7 +252,7 @@ impl PartialRotatedFile {
             .create_new(true)
             .mode(mode)
             .open(&path)?;
-        Ok(PartialRotatedFile {
+        Ok(PartialRotatedLogFile {
             path,
             file,
             done: false,
@@ -285,7 +285,7 @@ impl PartialRotatedFile {
     }
 }
 
-impl Drop for PartialRotatedFile {
+impl Drop for PartialRotatedLogFile {
     fn drop(&mut self) {
         if !self.done {
             let _ = fs::remove_file(&self.path);

@@ -1,18 +1,18 @@
 //! Command-line definition of `lithos_mkdev`.
 
-use crate::cli::{CliDefinition, CompletionSource, ManPageContent, PositionalArg, PositionalArity};
+use crate::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource};
 
 /// The command-line options of `lithos_mkdev`, of which there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosMkdevFlag {}
 
 /// Command-line definition and manual page of `lithos_mkdev`.
-pub const TOOL: CliDefinition<LithosMkdevFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosMkdevFlag> = CliProgramSpec {
     positionals: &[PositionalArg {
         name: "dir",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)",
-        completion: CompletionSource::Directories,
+        completion: ShellCompletionSource::Directories,
     }],
     usage_exit: 1,
     manual: ManPageContent {
@@ -33,7 +33,7 @@ pub const TOOL: CliDefinition<LithosMkdevFlag> = CliDefinition {
         )],
         see_also: &["lithos_tree(8)", "mknod(1)"],
     },
-    ..CliDefinition::new(
+    ..CliProgramSpec::new(
         "lithos_mkdev",
         "creates the device nodes that containers see in /dev",
     )

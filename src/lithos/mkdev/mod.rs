@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use self::flags::TOOL;
 use crate::cli::output::print;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Runs `lithos_mkdev` and returns its exit code.
 pub fn main() -> i32 {
@@ -59,7 +59,7 @@ fn create_missing_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// Creates all entries in `dir`, relative to its directory descriptor.
 fn create_entries(dir: &Path) -> Result<Vec<String>, String> {
-    let root = ConfinedRoot::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
+    let root = ConfinedRootDir::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
     if let Some(name) = nodes::DEV_ENTRIES
         .iter()
         .map(|n| n.name)
@@ -93,7 +93,7 @@ fn hint(error: &io::Error) -> &'static str {
 }
 
 impl nodes::DevDirEntry {
-    fn create(&self, root: &ConfinedRoot) -> io::Result<()> {
+    fn create(&self, root: &ConfinedRootDir) -> io::Result<()> {
         let created = match self.kind {
             nodes::DevEntryKind::Device(major, minor) => {
                 root.mknod(self.name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))
@@ -110,7 +110,7 @@ impl nodes::DevDirEntry {
         })
     }
 
-    fn remove(&self, root: &ConfinedRoot) {
+    fn remove(&self, root: &ConfinedRootDir) {
         // Ignore cleanup errors, so that the original error is reported.
         let _ = match root.lstat(self.name).map(|s| s.kind()) {
             Ok(FileKind::Dir) => root.rmdir(self.name),

@@ -17,7 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use super::frames::{address_probe, announcement, ether_type, parse_probe_reply, MacAddress};
-use super::BridgeAttachment;
+use super::BridgeAttachmentSettings;
 use crate::sys::netlink::NetlinkSocket;
 use crate::sys::packet::RawPacketSocket;
 use crate::sys::poll;
@@ -30,7 +30,7 @@ const FRAME_PREFIX_BYTES: usize = 128;
 /// The pending announcement of a newly connected container's IP address.
 #[derive(Debug)]
 pub struct PendingIpAnnouncement {
-    pub(super) attachment: BridgeAttachment,
+    pub(super) attachment: BridgeAttachmentSettings,
     pub(super) host: NetlinkSocket,
     pub(super) container: NetlinkSocket,
     /// A packet socket in the container's network namespace.

@@ -1,4 +1,4 @@
-//! Creates and configures the veth pair of a `BridgeAttachment`. The calling process must be in the host's
+//! Creates and configures the veth pair of a `BridgeAttachmentSettings`. The calling process must be in the host's
 //! network namespace and have `CAP_NET_ADMIN` in both namespaces.
 
 use std::fs::File;
@@ -6,9 +6,9 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use super::frames::MacAddress;
-use super::{BridgeAttachment, PendingIpAnnouncement};
+use super::{BridgeAttachmentSettings, PendingIpAnnouncement};
 use crate::sys::namespace::setns;
-use crate::sys::netlink::{LinkKind, NetlinkSocket, NetworkRoute};
+use crate::sys::netlink::{NetlinkSocket, NetworkDeviceKind, NetworkRoute};
 use crate::sys::packet::RawPacketSocket;
 use crate::sys::process::NamespaceFlags;
 
@@ -21,7 +21,7 @@ const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
 /// then lose their gateway until they resolve its address again.
 const HOST_END_MAC: MacAddress = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
 
-impl BridgeAttachment {
+impl BridgeAttachmentSettings {
     /// Attaches the network namespace `netns` to the bridge with a veth pair. An existing host interface with
     /// the same name is deleted first. Returns the IP address announcement, which the caller sends once the
     /// container resumes.
@@ -37,7 +37,7 @@ impl BridgeAttachment {
         delete_link_if_exists(&mut host, &host_end)?;
         let (mut container, packet_socket) =
             with_netns(netns, || Ok((NetlinkSocket::route()?, RawPacketSocket::open())))?;
-        let veth = LinkKind::Veth {
+        let veth = NetworkDeviceKind::Veth {
             peer: &host_end,
             netns: Some(original_netns.as_fd()),
         };
@@ -89,7 +89,7 @@ mod tests {
     use crate::lithos::network::frames;
     use crate::sys::namespace::unshare;
     use crate::sys::netlink::CidrAddress;
-    use crate::sys::process::{exit_now, fork, wait, ChildWaitStatus, ForkOutcome, WaitOptions};
+    use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
@@ -100,7 +100,7 @@ mod tests {
     fn with_simulated_host(test: impl FnOnce(&mut NetlinkSocket) -> io::Result<()>) {
         let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
             let result = NetlinkSocket::route().and_then(|mut host| {
-                host.add_link("br0", LinkKind::Bridge)?;
+                host.add_link("br0", NetworkDeviceKind::Bridge)?;
                 host.add_address("br0", address(ROUTER, 24))?;
                 host.set_up("br0", true)?;
                 test(&mut host)
@@ -110,7 +110,9 @@ mod tests {
             }
             exit_now(if result.is_ok() { 0 } else { 1 });
         };
-        let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap();
         assert_eq!(status, ChildWaitStatus::Exited(0));
     }
 
@@ -121,8 +123,8 @@ mod tests {
         }
     }
 
-    fn attachment(bridge: &str) -> BridgeAttachment {
-        BridgeAttachment {
+    fn attachment(bridge: &str) -> BridgeAttachmentSettings {
+        BridgeAttachmentSettings {
             bridge: bridge.into(),
             address: address("10.88.0.10", 24),
             gateway: Some(ROUTER.parse().unwrap()),
@@ -213,7 +215,7 @@ mod tests {
             )?;
             let bridge = |host: &mut NetlinkSocket| host.link("br0").map(|link| link.address);
             for ip in ["10.88.0.10", "fd00:88::10"] {
-                let bridge_attachment = BridgeAttachment {
+                let bridge_attachment = BridgeAttachmentSettings {
                     address: address(ip, 24),
                     gateway: None,
                     ..attachment("br0")
@@ -234,7 +236,7 @@ mod tests {
                 let twin = new_netns()?;
                 let mut inside = with_netns(twin.as_fd(), NetlinkSocket::route)?;
                 let netns = Some(twin.as_fd());
-                host.add_link("twin", LinkKind::Veth { peer: "eth0", netns })?;
+                host.add_link("twin", NetworkDeviceKind::Veth { peer: "eth0", netns })?;
                 host.set_hardware_address("twin", &HOST_END_MAC)?;
                 host.set_master("twin", Some("br0"))?;
                 host.set_up("twin", true)?;
@@ -276,7 +278,7 @@ mod tests {
         with_simulated_host(|host| {
             host.add_address("br0", address("fd00:88::1", 64))?;
             let netns = new_netns()?;
-            let bridge_attachment = BridgeAttachment {
+            let bridge_attachment = BridgeAttachmentSettings {
                 address: address("fd00:88::10", 64),
                 gateway: Some("fd00:88::1".parse().unwrap()),
                 ..attachment("br0")

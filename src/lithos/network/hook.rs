@@ -8,7 +8,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use super::connect::with_netns;
-use crate::sys::process::{ignored_signals, spawn, wait, ChildWaitStatus, SpawnOptions, WaitOptions};
+use crate::sys::process::{
+    ignored_signals, spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions,
+};
 
 /// The only template variable that the hook's arguments can use.
 const CONTAINER_IP_VARIABLE: &str = "container_ip";
@@ -65,7 +67,7 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
         .iter()
         .filter_map(|name| std::env::var_os(name).map(|value| (name.into(), value)))
         .collect();
-    let start = SpawnOptions {
+    let start = ProcessSpawnOptions {
         program: Path::new(program),
         argv: &argv,
         env: &env,
@@ -73,7 +75,7 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
         signals_to_reset: ignored_signals(),
     };
     let child = with_netns(netns, || spawn(&start)).map_err(with_context)?;
-    match wait(Some(child.pid), WaitOptions::default()).map_err(with_context)? {
+    match wait(Some(child.pid), ChildWaitOptions::default()).map_err(with_context)? {
         Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
         Some((_, ChildWaitStatus::Exited(code))) => {
             Err(with_context(io::Error::other(format!("exited with code {code}"))))

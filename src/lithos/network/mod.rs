@@ -1,7 +1,7 @@
 //! Bridged networking for containers: a veth(4) pair connects a host bridge to an interface with one address
 //! in the container.
 //!
-//! `BridgeAttachment` describes the connection, and its `connect` method sets it up over netlink, without
+//! `BridgeAttachmentSettings` describes the connection, and its `connect` method sets it up over netlink, without
 //! external programs. The operator manages the bridge. This module does not create bridges, NAT rules or
 //! packet filters.
 
@@ -22,7 +22,7 @@ pub use hook::{expand_arguments, run as run_hook};
 
 /// The settings that attach one container to a host bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BridgeAttachment {
+pub struct BridgeAttachmentSettings {
     /// Name of an existing bridge on the host.
     pub bridge: String,
     /// The container's IP address and prefix length.
@@ -31,7 +31,7 @@ pub struct BridgeAttachment {
     pub gateway: Option<IpAddr>,
 }
 
-impl BridgeAttachment {
+impl BridgeAttachmentSettings {
     /// Returns the name of the host end of the veth pair. The name depends only on the bridge and IP address,
     /// so an interface left by a crash can be found.
     pub fn host_interface(&self) -> String {
@@ -71,7 +71,7 @@ impl BridgeAttachment {
     }
 }
 
-impl fmt::Display for BridgeAttachment {
+impl fmt::Display for BridgeAttachmentSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -91,8 +91,8 @@ impl fmt::Display for BridgeAttachment {
 mod tests {
     use super::*;
 
-    fn attachment(bridge: &str, ip: &str) -> BridgeAttachment {
-        BridgeAttachment {
+    fn attachment(bridge: &str, ip: &str) -> BridgeAttachmentSettings {
+        BridgeAttachmentSettings {
             bridge: bridge.into(),
             address: CidrAddress {
                 ip: ip.parse().unwrap(),

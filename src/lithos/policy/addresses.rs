@@ -6,9 +6,9 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::PolicyViolation;
-use crate::lithos::config::{ProcessKind, SandboxConfig};
-use crate::lithos::instance::InstanceConfig;
+use super::SandboxPolicyViolation;
+use crate::lithos::config::{ProcessEntryKind, SandboxConfig};
+use crate::lithos::instance::ContainerInstanceConfig;
 
 /// An IP address on a specific network bridge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,7 +21,10 @@ pub struct BridgeAddress {
 impl BridgeAddress {
     /// Returns the address of `instance`, or `None` if it has no IP address or its sandbox has no bridged
     /// network.
-    pub fn for_instance(sandbox: &SandboxConfig, instance: &InstanceConfig) -> Option<BridgeAddress> {
+    pub fn for_instance(
+        sandbox: &SandboxConfig,
+        instance: &ContainerInstanceConfig,
+    ) -> Option<BridgeAddress> {
         Some(BridgeAddress {
             bridge: sandbox.bridged_network.as_ref()?.bridge.clone(),
             ip: instance.ip_address?,
@@ -31,7 +34,7 @@ impl BridgeAddress {
 
 /// A map from each bridge address to the name and kind of the instance that uses it.
 #[derive(Debug, Default)]
-pub struct BridgeAddressRegistry(BTreeMap<BridgeAddress, (String, ProcessKind)>);
+pub struct BridgeAddressRegistry(BTreeMap<BridgeAddress, (String, ProcessEntryKind)>);
 
 impl BridgeAddressRegistry {
     /// Reserves each requested address for the named instance. Either all addresses are reserved or none.
@@ -40,9 +43,9 @@ impl BridgeAddressRegistry {
     /// address that belongs to another instance.
     pub fn reserve<'a>(
         &mut self,
-        kind: ProcessKind,
+        kind: ProcessEntryKind,
         requested: impl Iterator<Item = (&'a BridgeAddress, &'a str)>,
-    ) -> Result<(), PolicyViolation> {
+    ) -> Result<(), SandboxPolicyViolation> {
         let mut reserved = Vec::new();
         for (address, name) in requested {
             match self.0.entry(address.clone()) {
@@ -51,14 +54,15 @@ impl BridgeAddressRegistry {
                     reserved.push(address);
                 }
                 Entry::Occupied(existing) if existing.get().0 == name => {}
-                Entry::Occupied(existing) if kind == ProcessKind::Command && existing.get().1 == kind => {}
+                Entry::Occupied(existing)
+                    if kind == ProcessEntryKind::Command && existing.get().1 == kind => {}
                 Entry::Occupied(existing) => {
                     let (BridgeAddress { bridge, ip }, (other, _)) = (address, existing.get());
                     let text = format!("{ip} is assigned to both {name} and {other} on bridge {bridge}; give each instance its own address");
                     reserved
                         .into_iter()
                         .for_each(|address| drop(self.0.remove(address)));
-                    return Err(PolicyViolation::new("ip-addresses", text));
+                    return Err(SandboxPolicyViolation::new("ip-addresses", text));
                 }
             }
         }
@@ -80,7 +84,7 @@ mod tests {
         let mut registry = BridgeAddressRegistry::default();
         let mut reserve =
             |kind, requested: &[(&BridgeAddress, &str)]| registry.reserve(kind, requested.iter().copied());
-        let daemon = ProcessKind::Daemon;
+        let daemon = ProcessEntryKind::Daemon;
         reserve(daemon, &[(&one, "app/web.0"), (&elsewhere, "app/web.1")]).unwrap();
         reserve(daemon, &[(&one, "app/web.0")]).unwrap();
         let error = reserve(daemon, &[(&two, "b/job.0"), (&one, "b/job.1")]).unwrap_err();
@@ -89,7 +93,7 @@ mod tests {
             "ip-addresses: 10.0.0.1 is assigned to both b/job.1 and app/web.0 on bridge br0; \
              give each instance its own address"
         );
-        let command = ProcessKind::Command;
+        let command = ProcessEntryKind::Command;
         reserve(command, &[(&two, "b/sh.0")]).expect("it was not taken by halves");
         reserve(command, &[(&two, "b/report.0")]).unwrap();
         reserve(command, &[(&one, "b/report.0")]).unwrap_err();

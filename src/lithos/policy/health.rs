@@ -3,25 +3,25 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{effective_ids, state_dir_permissions, PolicyViolation};
+use super::{effective_ids, state_dir_permissions, SandboxPolicyViolation};
 use crate::lithos::config::{
-    ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, ProcessEntry, SandboxConfig,
+    ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig,
 };
 use crate::lithos::instance::SubstitutedContainerConfig;
 
 /// Validates the `health` section of a container file, independently of the sandbox.
-pub(super) fn check(container: &LithosContainerConfig) -> Option<PolicyViolation> {
+pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let health = container.health.as_ref()?;
     let kinds =
         usize::from(health.tcp.is_some()) + usize::from(health.file.is_some()) + usize::from(health.watchdog);
     if kinds != 1 {
-        return Some(PolicyViolation::new(
+        return Some(SandboxPolicyViolation::new(
             "health",
             "needs exactly one of tcp, file and watchdog",
         ));
     }
     if container.kind == ContainerRunMode::Command {
-        return Some(PolicyViolation::new(
+        return Some(SandboxPolicyViolation::new(
             "health",
             "applies only to daemons, because a command is never restarted; remove it",
         ));
@@ -31,7 +31,7 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<PolicyViolation
         return None;
     }
     let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
-    Some(PolicyViolation::new("health.file", text))
+    Some(SandboxPolicyViolation::new("health.file", text))
 }
 
 /// Returns whether `file` is in a `!Statedir` or `!Tmpfs` volume.
@@ -62,7 +62,7 @@ fn containing_volume<'a>(
 pub fn check_world_writable_health_file(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-) -> Option<PolicyViolation> {
+) -> Option<SandboxPolicyViolation> {
     let process = effective_ids(sandbox, container)?;
     let ready = container.ready.as_ref().and_then(|ready| ready.file.as_ref());
     let health = container.health.as_ref().and_then(|health| health.file.as_ref());
@@ -78,7 +78,7 @@ pub fn check_world_writable_health_file(
                 point.display()
             )
         };
-        (mode & 0o002 != 0).then(|| PolicyViolation::new(key, text()))
+        (mode & 0o002 != 0).then(|| SandboxPolicyViolation::new(key, text()))
     })
 }
 
@@ -95,9 +95,9 @@ pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -
 /// and a program can share its port with `SO_REUSEPORT` (see socket(7)).
 pub fn readiness_warning(
     sandbox: &SandboxConfig,
-    entry: &ProcessEntry,
+    entry: &ProcessesFileEntry,
     effective: &SubstitutedContainerConfig,
-) -> Option<PolicyViolation> {
+) -> Option<SandboxPolicyViolation> {
     let port = effective.ready_port?;
     if is_lithos_owned_port(effective, port) {
         return Some(lithos_owned_port_violation("ready.tcp", &port.to_string()));
@@ -110,18 +110,20 @@ pub fn readiness_warning(
              (`tcp-ports`), or use max-unavailable"
         )
     };
-    surges.then(|| PolicyViolation::new("max-surge", text()))
+    surges.then(|| SandboxPolicyViolation::new("max-surge", text()))
 }
 
 /// Returns a warning if the container file uses a port from `tcp-ports` for its readiness check. Template
 /// variables are not substituted.
-pub fn declared_readiness_warning(container: &LithosContainerConfig) -> Option<PolicyViolation> {
+pub fn declared_readiness_warning(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     check_declared_port(container, "ready.tcp", container.ready.as_ref()?.tcp.as_deref()?)
 }
 
 /// Rejects a container file that uses a port from `tcp-ports` for its liveness check. Template variables are
 /// not substituted.
-pub(super) fn check_declared_liveness_port(container: &LithosContainerConfig) -> Option<PolicyViolation> {
+pub(super) fn check_declared_liveness_port(
+    container: &LithosContainerConfig,
+) -> Option<SandboxPolicyViolation> {
     check_declared_port(
         container,
         "health.tcp",
@@ -129,13 +131,17 @@ pub(super) fn check_declared_liveness_port(container: &LithosContainerConfig) ->
     )
 }
 
-fn check_declared_port(container: &LithosContainerConfig, key: &str, port: &str) -> Option<PolicyViolation> {
+fn check_declared_port(
+    container: &LithosContainerConfig,
+    key: &str,
+    port: &str,
+) -> Option<SandboxPolicyViolation> {
     let is_declared = container.tcp_ports.contains_key(port);
     is_declared.then(|| lithos_owned_port_violation(key, port))
 }
 
 /// Builds the violation for a TCP health check on a port that lithos itself listens on.
-fn lithos_owned_port_violation(key: &str, port: &str) -> PolicyViolation {
+fn lithos_owned_port_violation(key: &str, port: &str) -> SandboxPolicyViolation {
     let (alternative, consequence) = match key.starts_with("ready") {
         true => ("notify", ", which is the same as having no readiness check"),
         false => ("watchdog", ""),
@@ -144,12 +150,12 @@ fn lithos_owned_port_violation(key: &str, port: &str) -> PolicyViolation {
         "lithos itself listens on port {port}, so this check passes even if the program is broken{consequence}; use \
          `file` or `{alternative}` instead"
     );
-    PolicyViolation::new(key, text)
+    SandboxPolicyViolation::new(key, text)
 }
 
 /// Rejects a liveness check on a port from `tcp-ports`. lithos keeps that port open even if the process is
 /// not running, so a successful connection proves nothing.
-pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<PolicyViolation> {
+pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<SandboxPolicyViolation> {
     let port = effective
         .health_port
         .filter(|port| is_lithos_owned_port(effective, *port))?;
@@ -161,13 +167,13 @@ pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<Polic
 /// The check could reach the wrong instance, so one unhealthy instance could get the others killed.
 pub(super) fn check_shared_port(
     sandbox: &SandboxConfig,
-    entry: &ProcessEntry,
+    entry: &ProcessesFileEntry,
     container: &LithosContainerConfig,
-) -> Option<PolicyViolation> {
+) -> Option<SandboxPolicyViolation> {
     container.health.as_ref()?.tcp.as_ref()?;
     (entry.instances > 1 && sandbox.bridged_network.is_none()).then(|| {
         let text = "several instances share this port on the host network, so the check may reach the wrong one; use \
          `file` or `watchdog` instead";
-        PolicyViolation::new("health.tcp", text)
+        SandboxPolicyViolation::new("health.tcp", text)
     })
 }

@@ -1,6 +1,6 @@
 //! Rules for user IDs, group IDs and user namespace ID maps.
 
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::{
     is_within, AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig,
 };
@@ -8,7 +8,7 @@ use crate::sys::namespace;
 
 /// The user and group ID of a process or file owner, as seen inside the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UserGroupIds {
+pub struct ContainerUidAndGid {
     /// The user ID inside the container.
     pub uid: u32,
     /// The group ID inside the container.
@@ -29,8 +29,11 @@ pub fn id_maps<'a>(
 
 /// Returns the user and group of the process, from the container file or else the sandbox defaults. Returns
 /// `None` if neither sets a user.
-pub fn effective_ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Option<UserGroupIds> {
-    Some(UserGroupIds {
+pub fn effective_ids(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Option<ContainerUidAndGid> {
+    Some(ContainerUidAndGid {
         uid: container.user_id.or(sandbox.default_user)?,
         gid: container.group_id.unwrap_or(sandbox.default_group),
     })
@@ -46,26 +49,29 @@ pub fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
 }
 
 /// Checks the container's user ID, group ID and ID maps against the sandbox.
-pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     let in_sandbox = !sandbox.uid_map.is_empty() || !sandbox.gid_map.is_empty();
     let in_container = !container.uid_map.is_empty() || !container.gid_map.is_empty();
     if in_sandbox && in_container {
         let text =
             "are set in both the sandbox file and the container file; remove them from one of the files";
-        violations.push(PolicyViolation::new("uid-map, gid-map", text));
+        violations.push(SandboxPolicyViolation::new("uid-map, gid-map", text));
     }
     let (uids, gids) = id_maps(sandbox, container);
     if uids.is_empty() != gids.is_empty() {
         let text = "a user namespace needs both; set both or neither";
-        violations.push(PolicyViolation::new("uid-map, gid-map", text));
+        violations.push(SandboxPolicyViolation::new("uid-map, gid-map", text));
     }
     for (key, map) in [("uid-map", uids), ("gid-map", gids)] {
         violations.extend(check_map(key, map));
     }
     let Some(ids) = effective_ids(sandbox, container) else {
         let text = "is not set; set it in the container file, or set `default-user` in the sandbox";
-        violations.push(PolicyViolation::new("user-id", text));
+        violations.push(SandboxPolicyViolation::new("user-id", text));
         return violations;
     };
     let id_checks = [
@@ -102,25 +108,25 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
              `allow-root: true` in the sandbox",
             ids.uid
         );
-        violations.push(PolicyViolation::new("user-id", text));
+        violations.push(SandboxPolicyViolation::new("user-id", text));
     }
     violations
 }
 
 /// Converts a configured ID map to the type used for setting up a user namespace.
-pub fn to_kernel_id_map(map: &[IdMappingConfig]) -> namespace::IdMap {
-    let line = |m: &IdMappingConfig| namespace::IdMapping {
+pub fn to_kernel_id_map(map: &[IdMappingConfig]) -> namespace::UserNamespaceIdMap {
+    let line = |m: &IdMappingConfig| namespace::UidGidMapRange {
         inside: m.inside,
         outside: m.outside,
         count: m.count,
     };
-    namespace::IdMap(map.iter().map(line).collect())
+    namespace::UserNamespaceIdMap(map.iter().map(line).collect())
 }
 
-fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<PolicyViolation> {
+fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<SandboxPolicyViolation> {
     if !to_kernel_id_map(map).fits_kernel_limits() {
         let text = "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text";
-        return Some(PolicyViolation::new(key, text));
+        return Some(SandboxPolicyViolation::new(key, text));
     }
     let has_invalid_range = map
         .iter()
@@ -133,7 +139,7 @@ fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<PolicyViolation> {
     if !has_invalid_range && !overlap {
         return None;
     }
-    Some(PolicyViolation::new(
+    Some(SandboxPolicyViolation::new(
         key,
         "contains a range that is empty, overlaps another, or is too large",
     ))
@@ -155,16 +161,16 @@ fn check_id(
     map: &[IdMappingConfig],
     is_container_map: bool,
     allowed: &[AllowedIdRange],
-) -> Vec<PolicyViolation> {
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     if to_host_id(map, id).is_none() {
-        violations.push(PolicyViolation::new(
+        violations.push(SandboxPolicyViolation::new(
             key,
             format!("{id} is not mapped in the user namespace; add it to uid-map or gid-map"),
         ));
     }
     if !is_container_map && !is_within(allowed, id) {
-        violations.push(PolicyViolation::new(
+        violations.push(SandboxPolicyViolation::new(
             key,
             format!("{id} is not in `{rule}` of the sandbox"),
         ));
@@ -176,7 +182,7 @@ fn check_id(
                 "the range that starts at host ID {} is not within `{rule}` of the sandbox",
                 m.outside
             );
-            PolicyViolation::new(key, text)
+            SandboxPolicyViolation::new(key, text)
         }));
     }
     violations

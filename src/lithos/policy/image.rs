@@ -2,13 +2,16 @@
 
 use std::path::{Component, Path};
 
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::SandboxConfig;
-use crate::lithos::instance::InstanceConfig;
+use crate::lithos::instance::ContainerInstanceConfig;
 
 /// Checks that the image is exactly `image-dir-levels` levels below `image-dir` and that the container file
 /// path stays inside the image.
-pub fn check_image(sandbox: &SandboxConfig, instance: &InstanceConfig) -> Vec<PolicyViolation> {
+pub fn check_image(
+    sandbox: &SandboxConfig,
+    instance: &ContainerInstanceConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     let image = Path::new(&instance.image);
     let plain = image.components().all(|c| matches!(c, Component::Normal(_)));
@@ -20,7 +23,7 @@ pub fn check_image(sandbox: &SandboxConfig, instance: &InstanceConfig) -> Vec<Po
             instance.image,
             sandbox.image_dir.display()
         );
-        violations.push(PolicyViolation::new("image", text));
+        violations.push(SandboxPolicyViolation::new("image", text));
     }
     let config = Path::new(&instance.config);
     if !config.is_absolute() || config.components().any(|c| c == Component::ParentDir) {
@@ -28,7 +31,7 @@ pub fn check_image(sandbox: &SandboxConfig, instance: &InstanceConfig) -> Vec<Po
             "{:?} must be an absolute path in the image, without `..`",
             instance.config
         );
-        violations.push(PolicyViolation::new("config", text));
+        violations.push(SandboxPolicyViolation::new("config", text));
     }
     violations
 }

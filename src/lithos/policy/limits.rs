@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
 /// The default of `memory-limit`, which means unlimited.
@@ -60,7 +60,10 @@ pub fn effective_limits(
 }
 
 /// Reports every limit that exceeds the sandbox maximum, so that no limit is lowered silently.
-pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Vec<SandboxPolicyViolation> {
     let memory = (container.memory_limit < NO_MEMORY_LIMIT).then_some(container.memory_limit);
     // Always accept a `fileno-limit` of 1024, because earlier releases could not distinguish that value from
     // the default.
@@ -83,13 +86,13 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
     let exceeded = limits.into_iter().filter_map(|(key, requested, rule, max)| {
         let (requested, max) = (requested?, max?);
         (requested > max).then(|| {
-            PolicyViolation::new(
+            SandboxPolicyViolation::new(
                 key,
                 format!("{requested} exceeds `{rule}` of the sandbox ({max})"),
             )
         })
     });
-    let mut violations: Vec<PolicyViolation> = exceeded.collect();
+    let mut violations: Vec<SandboxPolicyViolation> = exceeded.collect();
     violations.extend(
         container
             .io_limit
@@ -101,14 +104,14 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
 
 /// Checks that an `io-limit` key is `/` or the mount point of a disk-backed volume. A container file cannot
 /// refer to host paths.
-fn check_io(container: &LithosContainerConfig, point: &Path) -> Option<PolicyViolation> {
+fn check_io(container: &LithosContainerConfig, point: &Path) -> Option<SandboxPolicyViolation> {
     let problem = match container.volumes.get(point) {
         _ if point == Path::new("/") => return None,
         Some(LithosVolumeConfig::Tmpfs(_)) => "is a !Tmpfs volume; I/O limits apply only to disks",
         Some(_) => return None,
         None => "is neither / nor the mount point of a volume",
     };
-    Some(PolicyViolation::new(
+    Some(SandboxPolicyViolation::new(
         "io-limit",
         format!("{} {problem}", point.display()),
     ))

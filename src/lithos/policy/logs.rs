@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::lithos::config::sandbox::{output_log_name, OutputLogScope};
-use crate::lithos::config::{ProcessesConfig, SandboxConfig};
+use crate::lithos::config::{ProcessesFileConfig, SandboxConfig};
 
 /// A map from each output log file name to the sandbox that writes to it.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl OutputLogOwners {
         &mut self,
         name: &str,
         sandbox: &SandboxConfig,
-        processes: &ProcessesConfig,
+        processes: &ProcessesFileConfig,
     ) -> Vec<String> {
         let mut warnings = Vec::new();
         for process in processes.keys() {

@@ -19,16 +19,16 @@ mod volumes;
 
 use std::fmt;
 
-use crate::lithos::config::{LithosContainerConfig, ProcessEntry, SandboxConfig};
+use crate::lithos::config::{LithosContainerConfig, ProcessesFileEntry, SandboxConfig};
 use crate::lithos::instance::{
-    InstanceConfig, InstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
+    ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
 };
 
 pub use addresses::{BridgeAddress, BridgeAddressRegistry};
 pub use health::{
     check_world_writable_health_file, declared_readiness_warning, is_lithos_owned_port, readiness_warning,
 };
-pub use ids::{effective_ids, id_maps, to_host_id, to_kernel_id_map, UserGroupIds};
+pub use ids::{effective_ids, id_maps, to_host_id, to_kernel_id_map, ContainerUidAndGid};
 pub use image::check_image;
 pub use limits::{effective_limits, DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT};
 pub use logs::OutputLogOwners;
@@ -39,23 +39,23 @@ pub use volumes::{host_path, state_dir_permissions};
 
 /// A violation of a sandbox or container configuration rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PolicyViolation {
+pub struct SandboxPolicyViolation {
     /// The configuration key or other item that violates the rule.
     pub subject: String,
     /// A description of the problem and how to fix it.
     pub message: String,
 }
 
-impl PolicyViolation {
-    pub fn new(subject: impl Into<String>, message: impl Into<String>) -> PolicyViolation {
-        PolicyViolation {
+impl SandboxPolicyViolation {
+    pub fn new(subject: impl Into<String>, message: impl Into<String>) -> SandboxPolicyViolation {
+        SandboxPolicyViolation {
             subject: subject.into(),
             message: message.into(),
         }
     }
 }
 
-impl fmt::Display for PolicyViolation {
+impl fmt::Display for SandboxPolicyViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.subject, self.message)
     }
@@ -68,9 +68,9 @@ impl fmt::Display for PolicyViolation {
 pub fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    instance: &InstanceConfig,
-    name: &InstanceName,
-) -> Result<SubstitutedContainerConfig, Vec<PolicyViolation>> {
+    instance: &ContainerInstanceConfig,
+    name: &ContainerInstanceName,
+) -> Result<SubstitutedContainerConfig, Vec<SandboxPolicyViolation>> {
     let mut violations = image::check_image(sandbox, instance);
     violations.extend(process::check_name(name));
     violations.extend(ids::check(sandbox, container));
@@ -108,30 +108,30 @@ pub fn check(
 pub const MAX_INSTANCES: u32 = 10_000;
 
 /// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many.
-pub fn check_instance_count(entry: &ProcessEntry) -> Option<PolicyViolation> {
+pub fn check_instance_count(entry: &ProcessesFileEntry) -> Option<SandboxPolicyViolation> {
     let text = || format!("{} exceeds the maximum of {MAX_INSTANCES}", entry.instances);
-    (entry.instances > MAX_INSTANCES).then(|| PolicyViolation::new("instances", text()))
+    (entry.instances > MAX_INSTANCES).then(|| SandboxPolicyViolation::new("instances", text()))
 }
 
 /// Checks the rules that concern all instances of `entry` together, such as a shared health check port.
 pub fn check_entry(
     sandbox: &SandboxConfig,
-    entry: &ProcessEntry,
+    entry: &ProcessesFileEntry,
     container: &LithosContainerConfig,
-) -> Vec<PolicyViolation> {
+) -> Vec<SandboxPolicyViolation> {
     health::check_shared_port(sandbox, entry, container)
         .into_iter()
         .collect()
 }
 
 /// Formats `violations` as one line, separated by semicolons.
-pub fn join_violations(violations: &[PolicyViolation]) -> String {
+pub fn join_violations(violations: &[SandboxPolicyViolation]) -> String {
     let texts: Vec<String> = violations.iter().map(ToString::to_string).collect();
     texts.join("; ")
 }
 
 /// Fails with a one-line message if there are any `violations`.
-pub fn ensure_no_violations(violations: Vec<PolicyViolation>) -> Result<(), String> {
+pub fn ensure_no_violations(violations: Vec<SandboxPolicyViolation>) -> Result<(), String> {
     match violations.is_empty() {
         true => Ok(()),
         false => Err(join_violations(&violations)),
@@ -139,10 +139,10 @@ pub fn ensure_no_violations(violations: Vec<PolicyViolation>) -> Result<(), Stri
 }
 
 /// Parses a message of the form `KEY: TEXT` into a violation.
-fn parse_violation(text: String) -> PolicyViolation {
+fn parse_violation(text: String) -> SandboxPolicyViolation {
     match text.split_once(": ") {
-        Some((object, rest)) => PolicyViolation::new(object, rest),
-        None => PolicyViolation::new("variables", text),
+        Some((object, rest)) => SandboxPolicyViolation::new(object, rest),
+        None => SandboxPolicyViolation::new("variables", text),
     }
 }
 

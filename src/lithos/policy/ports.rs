@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{PolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
-use crate::lithos::config::{is_within, LithosContainerConfig, ProcessKind, SandboxConfig};
-use crate::lithos::instance::{InstanceConfig, InstanceName, SubstitutedContainerConfig, TcpListenerSpec};
+use super::{SandboxPolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
+use crate::lithos::config::{is_within, LithosContainerConfig, ProcessEntryKind, SandboxConfig};
+use crate::lithos::instance::{
+    ContainerInstanceConfig, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec,
+};
 
 /// Checks that each listening socket has a usable, unique file descriptor and that the sandbox allows each
 /// host port.
@@ -12,13 +14,13 @@ pub(super) fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
     effective: &SubstitutedContainerConfig,
-) -> Vec<PolicyViolation> {
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     let mut used_fds = BTreeSet::new();
     for TcpListenerSpec { port, socket } in &effective.listeners {
         let object = format!("tcp-ports.{port}");
         match socket.fd {
-            1 | 2 => violations.push(PolicyViolation::new(
+            1 | 2 => violations.push(SandboxPolicyViolation::new(
                 &object,
                 format!(
                     "file descriptor {} is reserved for stdout or stderr; use 0, or 3 and above",
@@ -26,13 +28,13 @@ pub(super) fn check(
                 ),
             )),
             fd if u64::from(fd) >= container.fileno_limit.unwrap_or(DEFAULT_SOFT_FILENO_LIMIT) => {
-                violations.push(PolicyViolation::new(
+                violations.push(SandboxPolicyViolation::new(
                     &object,
                     format!("file descriptor {fd} must be less than fileno-limit"),
                 ));
             }
             fd if !used_fds.insert(fd) => {
-                violations.push(PolicyViolation::new(
+                violations.push(SandboxPolicyViolation::new(
                     &object,
                     format!("file descriptor {fd} is used twice"),
                 ));
@@ -42,7 +44,7 @@ pub(super) fn check(
         let on_host = sandbox.bridged_network.is_none() || socket.external;
         if on_host && !is_within(&sandbox.allow_tcp_ports, u32::from(*port)) {
             let text = format!("port {port} is not in `allow-tcp-ports` of the sandbox");
-            violations.push(PolicyViolation::new(object, text));
+            violations.push(SandboxPolicyViolation::new(object, text));
         }
     }
     violations
@@ -52,14 +54,14 @@ pub(super) fn check(
 /// daemons are required to have an address.
 pub(super) fn check_address(
     sandbox: &SandboxConfig,
-    instance: &InstanceConfig,
-    name: &InstanceName,
-) -> Vec<PolicyViolation> {
+    instance: &ContainerInstanceConfig,
+    name: &ContainerInstanceName,
+) -> Vec<SandboxPolicyViolation> {
     let Some(bridged) = &sandbox.bridged_network else {
         return Vec::new();
     };
     let text = match instance.ip_address {
-        None if instance.kind == ProcessKind::Daemon => {
+        None if instance.kind == ProcessEntryKind::Daemon => {
             format!("no address for {name}; list one address per instance in the processes file")
         }
         Some(ip) if !bridged.network.contains(ip) => {
@@ -76,5 +78,5 @@ pub(super) fn check_address(
         }
         _ => return Vec::new(),
     };
-    vec![PolicyViolation::new("ip-addresses", text)]
+    vec![SandboxPolicyViolation::new("ip-addresses", text)]
 }

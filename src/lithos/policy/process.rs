@@ -1,25 +1,28 @@
 //! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
-use super::PolicyViolation;
-use crate::lithos::config::{ContainerRunMode, LithosContainerConfig, ProcessKind};
-use crate::lithos::instance::{InstanceConfig, InstanceName};
+use super::SandboxPolicyViolation;
+use crate::lithos::config::{ContainerRunMode, LithosContainerConfig, ProcessEntryKind};
+use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::sys::process::signal_by_name;
 
 /// The maximum length of a process name. It becomes part of file names, together with the sandbox name, the
 /// instance number and an extension.
 const MAX_PROCESS_NAME_BYTES: usize = 100;
 
-pub(super) fn check(container: &LithosContainerConfig, instance: &InstanceConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(
+    container: &LithosContainerConfig,
+    instance: &ContainerInstanceConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
-    let mut add = |object: &str, text: String| violations.push(PolicyViolation::new(object, text));
+    let mut add = |object: &str, text: String| violations.push(SandboxPolicyViolation::new(object, text));
     match (container.kind, instance.kind) {
-        (ContainerRunMode::Daemon, ProcessKind::Command) => {
+        (ContainerRunMode::Daemon, ProcessEntryKind::Command) => {
             add(
                 "kind",
                 "the container file has `kind: Daemon`, but the processes file has `kind: Command`".into(),
             );
         }
-        (ContainerRunMode::Command, ProcessKind::Daemon) => {
+        (ContainerRunMode::Command, ProcessEntryKind::Daemon) => {
             add(
                 "kind",
                 "the container file has `kind: Command`, but the processes file has `kind: Daemon`".into(),
@@ -57,7 +60,7 @@ pub(super) fn check(container: &LithosContainerConfig, instance: &InstanceConfig
 
 /// Checks that `name` consists of valid hostname labels (RFC 1123, section 2.1) and fits the kernel's length
 /// limit (`__NEW_UTS_LEN`).
-pub(super) fn check_host_name(name: &str) -> Option<PolicyViolation> {
+pub(super) fn check_host_name(name: &str) -> Option<SandboxPolicyViolation> {
     let is_label_char = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -67,29 +70,29 @@ pub(super) fn check_host_name(name: &str) -> Option<PolicyViolation> {
     };
     let text = "must be a valid hostname: dot-separated labels of letters, digits and dashes, at most 64 bytes in total";
     (name.len() > 64 || !name.split('.').all(is_label))
-        .then(|| PolicyViolation::new("host-name", format!("{name:?} {text}")))
+        .then(|| SandboxPolicyViolation::new("host-name", format!("{name:?} {text}")))
 }
 
 /// Checks that the process name can be used in file, directory and cgroup names, and that the instance name
 /// can be parsed back from a command line.
-pub(super) fn check_name(name: &InstanceName) -> Option<PolicyViolation> {
+pub(super) fn check_name(name: &ContainerInstanceName) -> Option<SandboxPolicyViolation> {
     let process = &name.process;
-    let round_trips = InstanceName::parse(&name.to_string()).as_ref() == Some(name);
+    let round_trips = ContainerInstanceName::parse(&name.to_string()).as_ref() == Some(name);
     let fits = process.len() <= MAX_PROCESS_NAME_BYTES && !process.contains(char::is_control);
     (!round_trips || !fits).then(|| {
         let text = format!(
             "{process:?} is invalid: use at most {MAX_PROCESS_NAME_BYTES} bytes, no `/` or control characters, and do \
              not start with `cmd.`"
         );
-        PolicyViolation::new("process name", text)
+        SandboxPolicyViolation::new("process name", text)
     })
 }
 
-fn check_ready(container: &LithosContainerConfig) -> Option<PolicyViolation> {
+fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let ready = container.ready.as_ref()?;
     let kinds =
         usize::from(ready.tcp.is_some()) + usize::from(ready.file.is_some()) + usize::from(ready.notify);
-    (kinds != 1).then(|| PolicyViolation::new("ready", "needs exactly one of tcp, file and notify"))
+    (kinds != 1).then(|| SandboxPolicyViolation::new("ready", "needs exactly one of tcp, file and notify"))
 }
 
 /// The environment variables that socket activation sets. A container file that uses socket activation must
@@ -98,7 +101,7 @@ const SOCKET_ACTIVATION_ENV_VARS: [&str; 3] = ["LISTEN_FDS", "LISTEN_FDNAMES", "
 
 /// Checks that socket activation does not conflict with manually configured environment variables or file
 /// descriptors.
-pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
     let activated = crate::lithos::instance::socket_activation_fds(&container.variables);
     if activated.is_empty() {
         return Vec::new();
@@ -107,7 +110,7 @@ pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<PolicyV
         container.environ.contains_key(**name) || container.secret_environ.contains_key(**name)
     };
     let names = SOCKET_ACTIVATION_ENV_VARS.iter().filter(is_set).map(|name| {
-        PolicyViolation::new(
+        SandboxPolicyViolation::new(
             format!("environ.{name}"),
             "is set by socket activation; remove it from environ",
         )
@@ -116,7 +119,7 @@ pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<PolicyV
         let (name, fd) = activated.iter().find(|(_, fd)| *fd == socket.fd)?;
         let text =
             format!("file descriptor {fd} is already used for socket activation by the variable {name}");
-        Some(PolicyViolation::new(format!("tcp-ports.{port}"), text))
+        Some(SandboxPolicyViolation::new(format!("tcp-ports.{port}"), text))
     });
     names.chain(ports).collect()
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
 
 /// The directory inside a container where secret files are mounted.
@@ -12,13 +12,16 @@ pub const SECRETS_DIR: &str = "/run/secrets";
 /// The maximum file name length on common file systems.
 const MAX_FILE_NAME_BYTES: usize = 255;
 
-pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     let in_file = container.secret_environ_file.is_some();
     let encrypted = !container.secret_environ.is_empty();
     if encrypted && in_file {
         let text = "and secret-environ-file cannot be used together";
-        violations.push(PolicyViolation::new("secret-environ", text));
+        violations.push(SandboxPolicyViolation::new("secret-environ", text));
     }
     let secret_settings = [
         ("secret-environ", encrypted || in_file),
@@ -27,8 +30,9 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
     if sandbox.secrets_private_key.is_none() {
         let secret_settings = secret_settings.iter().filter(|(_, is_used)| *is_used);
         violations.extend(
-            secret_settings
-                .map(|(key, _)| PolicyViolation::new(*key, "needs `secrets-private-key` in the sandbox")),
+            secret_settings.map(|(key, _)| {
+                SandboxPolicyViolation::new(*key, "needs `secrets-private-key` in the sandbox")
+            }),
         );
     }
     violations.extend(container.secret_files.keys().filter_map(|name| check_name(name)));
@@ -36,21 +40,21 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
     violations
 }
 
-fn check_name(name: &str) -> Option<PolicyViolation> {
+fn check_name(name: &str) -> Option<SandboxPolicyViolation> {
     let fits = !matches!(name, "" | "." | "..")
         && name.len() <= MAX_FILE_NAME_BYTES
         && !name.contains(|c: char| c == '/' || c.is_control());
     let text = format!(
         "is not a valid file name: use at most {MAX_FILE_NAME_BYTES} bytes, and no `/` or control characters"
     );
-    (!fits).then(|| PolicyViolation::new(format!("secret-files.{}", name.escape_debug()), text))
+    (!fits).then(|| SandboxPolicyViolation::new(format!("secret-files.{}", name.escape_debug()), text))
 }
 
 /// Rejects volumes that overlap `SECRETS_DIR`.
 ///
 /// A volume on a parent directory of `SECRETS_DIR` would hide the directory in the image on which the secrets
 /// are mounted. A volume below `SECRETS_DIR` would have no directory to be mounted on.
-fn check_volume_conflicts(container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+fn check_volume_conflicts(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
     if container.secret_files.is_empty() {
         return Vec::new();
     }
@@ -61,7 +65,7 @@ fn check_volume_conflicts(container: &LithosContainerConfig) -> Vec<PolicyViolat
         .map(|target| {
             let text =
                 format!("conflicts with `secret-files`, which are mounted in {SECRETS_DIR}; choose another mount point");
-            PolicyViolation::new(format!("volumes.{}", target.display()), text)
+            SandboxPolicyViolation::new(format!("volumes.{}", target.display()), text)
         })
         .collect()
 }

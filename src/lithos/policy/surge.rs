@@ -1,12 +1,15 @@
 //! Warns when `max-surge` could corrupt data in a persistent volume.
 
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessEntry};
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry};
 
 /// Returns a warning if a rolling update would run two containers on the persistent volume of a
 /// single-instance service.
 ///
 /// Services with several instances get no warning, because they always have several writers.
-pub fn concurrent_writer_warning(entry: &ProcessEntry, container: &LithosContainerConfig) -> Option<String> {
+pub fn concurrent_writer_warning(
+    entry: &ProcessesFileEntry,
+    container: &LithosContainerConfig,
+) -> Option<String> {
     let volumes = container.volumes.values();
     let mut paths = volumes.filter_map(|volume| match volume {
         LithosVolumeConfig::Persistent(volume) => Some(&volume.path),
@@ -25,7 +28,7 @@ pub fn concurrent_writer_warning(entry: &ProcessEntry, container: &LithosContain
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::{parse, ProcessesConfig};
+    use crate::lithos::config::{parse, ProcessesFileConfig};
 
     #[test]
     fn warns_only_when_surge_adds_a_second_writer() {
@@ -36,7 +39,7 @@ mod tests {
             ("max-surge: 1, instances: 2", "!Persistent /srv/db", false),
         ] {
             let text = format!("db: {{image: i, config: /c, {entry}}}");
-            let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
+            let processes: ProcessesFileConfig = parse("p", text.as_bytes()).unwrap();
             let text = format!("executable: /bin/x\nvolumes: {{/data: {volume}}}");
             let container: LithosContainerConfig = parse("c", text.as_bytes()).unwrap();
             let warning = concurrent_writer_warning(&processes["db"], &container);

@@ -1,17 +1,17 @@
 //! Rules for `sysctls`. A sandbox may set only kernel parameters that are namespaced per container.
 
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::SandboxConfig;
 
 /// The prefixes of the sysctls that belong to the IPC namespace. See ipc_namespaces(7).
 const IPC_SYSCTL_PREFIXES: [&str; 4] = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
 
-pub(super) fn check(sandbox: &SandboxConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(sandbox: &SandboxConfig) -> Vec<SandboxPolicyViolation> {
     let names = sandbox.sysctls.keys();
     let invalid =
         names.filter_map(|name| Some((name, rejection_reason(name, sandbox.bridged_network.is_some())?)));
     invalid
-        .map(|(name, reason)| PolicyViolation::new(format!("sysctls.{}", name.escape_debug()), reason))
+        .map(|(name, reason)| SandboxPolicyViolation::new(format!("sysctls.{}", name.escape_debug()), reason))
         .collect()
 }
 

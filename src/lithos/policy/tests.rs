@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::lithos::config::{parse, LithosVolumeConfig, ProcessesConfig};
+use crate::lithos::config::{parse, LithosVolumeConfig, ProcessesFileConfig};
 
 const BASE_SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
 
@@ -29,9 +29,9 @@ fn check_in_sandbox(
         true => format!("w: {{config: /c.yaml, {entry}}}"),
         false => format!("w: {{image: img.v1, config: /c.yaml, {entry}}}"),
     };
-    let processes: ProcessesConfig = parse("p", entry.as_bytes()).unwrap();
-    let instance = InstanceConfig::from_entry(&processes["w"], 0);
-    let name = InstanceName::daemon("app", "w", 0);
+    let processes: ProcessesFileConfig = parse("p", entry.as_bytes()).unwrap();
+    let instance = ContainerInstanceConfig::from_entry(&processes["w"], 0);
+    let name = ContainerInstanceName::daemon("app", "w", 0);
     check(sandbox, &container, &instance, &name).map_err(|v| v.iter().map(|v| v.subject.clone()).collect())
 }
 
@@ -159,7 +159,8 @@ fn validates_user_and_group_ids() {
 
 #[test]
 fn validates_process_names() {
-    let is_invalid = |name: &str| super::process::check_name(&InstanceName::daemon("app", name, 0)).is_some();
+    let is_invalid =
+        |name: &str| super::process::check_name(&ContainerInstanceName::daemon("app", name, 0)).is_some();
     for name in ["a/b", "..", "", "cmd.x", "a\nb", &"x".repeat(101)] {
         assert!(is_invalid(name), "{name:?}");
     }
@@ -311,7 +312,7 @@ fn validates_liveness_checks() {
     );
     let entry = |text: &str| {
         let text = format!("w: {{image: img.v1, config: /c.yaml, {text}}}");
-        parse::<ProcessesConfig>("p", text.as_bytes()).unwrap()["w"].clone()
+        parse::<ProcessesFileConfig>("p", text.as_bytes()).unwrap()["w"].clone()
     };
     let container: LithosContainerConfig = parse("c", b"executable: /x\nhealth: {tcp: 80}").unwrap();
     let host: SandboxConfig = parse("s", b"").unwrap();

@@ -1,9 +1,9 @@
 //! Rules for the declarations and values of template variables.
 
 use super::process::{check_activation, check_host_name};
-use super::PolicyViolation;
+use super::SandboxPolicyViolation;
 use crate::lithos::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
-use crate::lithos::instance::{InstanceConfig, InstanceName, InstanceTemplateVariables};
+use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables};
 
 /// The maximum size of an instance's JSON description.
 ///
@@ -15,8 +15,8 @@ const MAX_INSTANCE_JSON_BYTES: usize = 128 * 1024 - 64;
 pub(super) fn check_values(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    instance: &InstanceConfig,
-) -> Vec<PolicyViolation> {
+    instance: &ContainerInstanceConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = check_activation(container);
     let size = instance.to_json().len();
     if size > MAX_INSTANCE_JSON_BYTES {
@@ -24,16 +24,20 @@ pub(super) fn check_values(
             "total {size} bytes, but the kernel can pass at most {MAX_INSTANCE_JSON_BYTES} to a program; move large values \
              into files in the image or a volume"
         );
-        violations.push(PolicyViolation::new("variables", text));
+        violations.push(SandboxPolicyViolation::new("variables", text));
     }
     for (name, kind) in &container.variables {
         let object = format!("variables.{name}");
         match instance.variables.get(name) {
-            None => violations.push(PolicyViolation::new(object, "has no value in the processes file")),
+            None => violations.push(SandboxPolicyViolation::new(
+                object,
+                "has no value in the processes file",
+            )),
             Some(value) => {
                 let error = value_error(sandbox, kind, value);
-                violations
-                    .extend(error.map(|reason| PolicyViolation::new(object, format!("{value:?} {reason}"))));
+                violations.extend(
+                    error.map(|reason| SandboxPolicyViolation::new(object, format!("{value:?} {reason}"))),
+                );
             }
         }
     }
@@ -42,7 +46,7 @@ pub(super) fn check_values(
 
 /// Validates a container file without a sandbox or variable values. Detects problems such as socket
 /// activation conflicts and undeclared variables.
-pub fn check_declarations(container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
     let mut violations = check_activation(container);
     violations.extend(super::health::check(container));
     let values = container
@@ -50,7 +54,7 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<PolicyViolat
         .keys()
         .map(|k| (k.clone(), String::new()))
         .collect();
-    let name = InstanceName::daemon("SANDBOX", "PROCESS", 0);
+    let name = ContainerInstanceName::daemon("SANDBOX", "PROCESS", 0);
     let variables = InstanceTemplateVariables {
         declared: &container.variables,
         values: &values,
@@ -62,7 +66,7 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<PolicyViolat
         violations.extend(
             errors
                 .into_iter()
-                .map(|reason| PolicyViolation::new(key.clone(), reason)),
+                .map(|reason| SandboxPolicyViolation::new(key.clone(), reason)),
         );
     };
     for argument in &container.arguments {

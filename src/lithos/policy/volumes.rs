@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use super::{effective_ids, id_maps, to_host_id, PolicyViolation, UserGroupIds};
+use super::{effective_ids, id_maps, to_host_id, ContainerUidAndGid, SandboxPolicyViolation};
 use crate::lithos::config::container::StateDirVolumeConfig;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
@@ -47,7 +47,10 @@ pub fn host_path(
 }
 
 /// Checks the mount point and owner of each volume, and that the sandbox maps the volume's source path.
-pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Vec<PolicyViolation> {
+pub(super) fn check(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
     for (target, volume) in &container.volumes {
         let (readonly, writable) = (&sandbox.readonly_paths, &sandbox.writable_paths);
@@ -60,20 +63,21 @@ pub(super) fn check(sandbox: &SandboxConfig, container: &LithosContainerConfig) 
         };
         let object = format!("volumes.{}", target.display());
         if has_parent_dir_component(target) {
-            violations.push(PolicyViolation::new(
+            violations.push(SandboxPolicyViolation::new(
                 &object,
                 "a mount point must not contain `..`",
             ));
         } else if is_reserved(target) {
-            violations.push(PolicyViolation::new(
+            violations.push(SandboxPolicyViolation::new(
                 &object,
                 "this mount point is reserved for the kernel file systems that lithos mounts; choose another one",
             ));
         }
         violations.extend(
-            check_owner(sandbox, container, volume).map(|reason| PolicyViolation::new(&object, reason)),
+            check_owner(sandbox, container, volume)
+                .map(|reason| SandboxPolicyViolation::new(&object, reason)),
         );
-        violations.extend(path_error.map(|reason| PolicyViolation::new(&object, reason)));
+        violations.extend(path_error.map(|reason| SandboxPolicyViolation::new(&object, reason)));
     }
     violations
 }
@@ -92,7 +96,7 @@ fn is_reserved(target: &Path) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateDirPermissions {
     /// The directory's owner, as seen inside the container.
-    pub owner: UserGroupIds,
+    pub owner: ContainerUidAndGid,
     /// The permission bits.
     pub mode: u32,
     /// The host UIDs that get write access in addition to the owner. `mode` applies to all other users.
@@ -115,9 +119,9 @@ pub fn state_dir_permissions(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
     volume: &StateDirVolumeConfig,
-    process: UserGroupIds,
+    process: ContainerUidAndGid,
 ) -> StateDirPermissions {
-    let owner = UserGroupIds {
+    let owner = ContainerUidAndGid {
         uid: volume.user.unwrap_or(process.uid),
         gid: volume.group.unwrap_or(process.gid),
     };

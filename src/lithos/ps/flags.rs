@@ -1,10 +1,10 @@
 //! Command-line options and manual page of `lithos_ps`.
 
-use crate::cli::{CliDefinition, CliOption, ManPageContent};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 
 /// A command-line option of `lithos_ps`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PsOption {
+pub enum LithosPsFlag {
     /// `--json`
     Json,
     /// `--monitor`
@@ -16,12 +16,12 @@ pub enum PsOption {
 }
 
 /// The command-line definition and manual page of `lithos_ps`.
-pub const TOOL: CliDefinition<PsOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosPsFlag> = CliProgramSpec {
     flags: &[
-        CliOption::new(PsOption::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),
-        CliOption::new(PsOption::Monitor, &["--monitor"], "Show a table of all instances, refreshed every second until interrupted"),
-        CliOption::new(PsOption::Color, &["--force-color"], "Use colour even if the output is not a terminal"),
-        CliOption::new(PsOption::NoColor, &["--no-color"], "Disable colour, like the NO_COLOR environment variable"),
+        CliOption::new(LithosPsFlag::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),
+        CliOption::new(LithosPsFlag::Monitor, &["--monitor"], "Show a table of all instances, refreshed every second until interrupted"),
+        CliOption::new(LithosPsFlag::Color, &["--force-color"], "Use colour even if the output is not a terminal"),
+        CliOption::new(LithosPsFlag::NoColor, &["--no-color"], "Disable colour, like the NO_COLOR environment variable"),
     ],
     manual: ManPageContent {
         section: 8,
@@ -48,5 +48,5 @@ pub const TOOL: CliDefinition<PsOption> = CliDefinition {
         )],
         see_also: &["lithos_tree(8)", "ps(1)"],
     },
-    ..CliDefinition::new("lithos_ps", "lists the running containers")
+    ..CliProgramSpec::new("lithos_ps", "lists the running containers")
 };

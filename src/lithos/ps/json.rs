@@ -8,7 +8,7 @@ use serde_derive::Serialize;
 use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
-use super::status::{ConfigDrift, SupervisorStatus};
+use super::status::{ContainerConfigDrift, LithosSupervisorStatus};
 
 #[derive(Serialize)]
 struct PsJsonOutput {
@@ -66,8 +66,8 @@ struct ProcessUsageJson {
 }
 
 /// Renders the JSON output. `boot_time` is the host's boot time as a Unix timestamp in seconds.
-pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], boot_time: u64) -> String {
-    let tree = |(tree, status): &(&RunningSupervisor, &SupervisorStatus)| SupervisorJson {
+pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], boot_time: u64) -> String {
+    let tree = |(tree, status): &(&RunningSupervisor, &LithosSupervisorStatus)| SupervisorJson {
         pid: tree.pid,
         config: tree.master.clone(),
         children: tree
@@ -88,7 +88,7 @@ pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], boot_time: u64)
     serde_json::to_string(&document).unwrap_or_default()
 }
 
-fn container_json(knot: &RunningContainer, status: &SupervisorStatus, boot_time: u64) -> ContainerJson {
+fn container_json(knot: &RunningContainer, status: &LithosSupervisorStatus, boot_time: u64) -> ContainerJson {
     ContainerJson {
         name: knot.full_name(),
         pid: knot.pid,
@@ -100,10 +100,10 @@ fn container_json(knot: &RunningContainer, status: &SupervisorStatus, boot_time:
             .collect(),
         restarts: status.restarts(knot),
         drift: status.drift(knot).map(|drift| match drift {
-            ConfigDrift::None => "none",
-            ConfigDrift::Outdated => "outdated",
-            ConfigDrift::NotConfigured => "unwanted",
-            ConfigDrift::Edited => "edited",
+            ContainerConfigDrift::None => "none",
+            ContainerConfigDrift::Outdated => "outdated",
+            ContainerConfigDrift::NotConfigured => "unwanted",
+            ContainerConfigDrift::Edited => "edited",
         }),
         edited: status.edited_files(knot).map(<[_]>::to_vec),
     }
@@ -134,7 +134,7 @@ mod tests {
     fn json_keys_appear_in_the_expected_order() {
         assert_eq!(render(&[], 0), "{\"trees\":[]}");
         let trees = group_by_supervisor(&samples::snapshot());
-        let unknown = SupervisorStatus::default();
+        let unknown = LithosSupervisorStatus::default();
         let text = render(&[(&trees[0], &unknown)], 1_000_000);
         assert!(
             text.starts_with("{\"trees\":[{\"pid\":10,\"config\":\"/m\",\"children\":["),
@@ -151,7 +151,7 @@ mod tests {
         );
         // In each container's JSON object, `restarts` and `drift` come after the keys that are read from
         // `/proc`.
-        let sample = SupervisorStatus::sample();
+        let sample = LithosSupervisorStatus::sample();
         let text = render(&[(&trees[0], &sample)], 0);
         let php = "\"drift\":\"edited\",\"edited\":[\"container file\",\"sandbox file\"]}";
         assert!(text.contains(php), "{text}");

@@ -11,7 +11,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use self::flags::{PsOption, TOOL};
+use self::flags::{LithosPsFlag, TOOL};
 use super::running::{self, ProcessTableSnapshot};
 use crate::cli::output::print_colored;
 use crate::cli::ParsedArgs;
@@ -22,16 +22,16 @@ pub fn main() -> i32 {
     TOOL.run(run)
 }
 
-fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
+fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
     for (a, b, message) in [
         (
-            PsOption::Json,
-            PsOption::Monitor,
+            LithosPsFlag::Json,
+            LithosPsFlag::Monitor,
             "--json and --monitor cannot be used together",
         ),
         (
-            PsOption::Color,
-            PsOption::NoColor,
+            LithosPsFlag::Color,
+            LithosPsFlag::NoColor,
             "--force-color and --no-color cannot be used together",
         ),
     ] {
@@ -40,7 +40,7 @@ fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
         }
     }
     let terminal = tty::is_terminal(io::stdout().as_fd());
-    if parsed.has(PsOption::Monitor) {
+    if parsed.has(LithosPsFlag::Monitor) {
         return match terminal {
             true => monitor::run(scan_processes),
             false => Err("--monitor needs a terminal; use --json".to_string()),
@@ -48,9 +48,10 @@ fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
     }
     let snapshot = scan_processes()?;
     let trees = running::group_by_supervisor(&snapshot);
-    let statuses: Vec<status::SupervisorStatus> = trees.iter().map(status::SupervisorStatus::load).collect();
+    let statuses: Vec<status::LithosSupervisorStatus> =
+        trees.iter().map(status::LithosSupervisorStatus::load).collect();
     let trees: Vec<_> = trees.iter().zip(&statuses).collect();
-    let text = match parsed.has(PsOption::Json) {
+    let text = match parsed.has(LithosPsFlag::Json) {
         true => json::render(&trees, snapshot.boot_time),
         false => text::render(&trees, snapshot.uptime, use_color(&parsed, terminal)),
     };
@@ -60,9 +61,9 @@ fn run(parsed: ParsedArgs<PsOption>) -> Result<i32, String> {
 }
 
 /// Returns whether to colour the output. Honours `NO_COLOR` (see no-color.org).
-fn use_color(parsed: &ParsedArgs<PsOption>, terminal: bool) -> bool {
+fn use_color(parsed: &ParsedArgs<LithosPsFlag>, terminal: bool) -> bool {
     let no_color_env = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
-    parsed.has(PsOption::Color) || terminal && !no_color_env && !parsed.has(PsOption::NoColor)
+    parsed.has(LithosPsFlag::Color) || terminal && !no_color_env && !parsed.has(LithosPsFlag::NoColor)
 }
 
 fn scan_processes() -> Result<ProcessTableSnapshot, String> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::running::{
     self, ProcessSubtreeUsage, ProcessTableSnapshot, RunningContainer, RunningSupervisor,
 };
-use super::status::SupervisorStatus;
+use super::status::LithosSupervisorStatus;
 use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::output::redraw;
@@ -25,7 +25,7 @@ pub fn run(scan: impl Fn() -> Result<ProcessTableSnapshot, String>) -> Result<i3
         std::thread::sleep(REFRESH_INTERVAL);
         let now = scan()?;
         let trees = running::group_by_supervisor(&now);
-        let statuses: Vec<SupervisorStatus> = trees.iter().map(SupervisorStatus::load).collect();
+        let statuses: Vec<LithosSupervisorStatus> = trees.iter().map(LithosSupervisorStatus::load).collect();
         let interval = now.uptime.saturating_sub(before.uptime).max(1);
         let table = render_table(&cpu_ticks_by_process(&before), interval, &rows(&trees, &statuses));
         redraw(&table).map_err(|e| format!("cannot write to stdout: {e}"))?;
@@ -36,9 +36,9 @@ pub fn run(scan: impl Fn() -> Result<ProcessTableSnapshot, String>) -> Result<i3
 /// Returns all instances sorted by name, each paired with the status of its supervisor.
 fn rows<'a>(
     trees: &[RunningSupervisor],
-    statuses: &'a [SupervisorStatus],
-) -> Vec<(RunningContainer, &'a SupervisorStatus)> {
-    let tree_rows = |(tree, status): (&RunningSupervisor, &'a SupervisorStatus)| {
+    statuses: &'a [LithosSupervisorStatus],
+) -> Vec<(RunningContainer, &'a LithosSupervisorStatus)> {
+    let tree_rows = |(tree, status): (&RunningSupervisor, &'a LithosSupervisorStatus)| {
         let knots = status.containers_including_missing(tree).into_iter();
         knots.map(|knot| (knot, status)).collect::<Vec<_>>()
     };
@@ -64,7 +64,7 @@ fn cpu_ticks_by_process(snapshot: &ProcessTableSnapshot) -> CpuTicksByProcess {
 fn render_table(
     previous: &CpuTicksByProcess,
     interval: u64,
-    rows: &[(RunningContainer, &SupervisorStatus)],
+    rows: &[(RunningContainer, &LithosSupervisorStatus)],
 ) -> String {
     let mut lines = vec![["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST", ""].map(String::from)];
     for (knot, status) in rows {
@@ -113,7 +113,7 @@ fn cpu_ticks_since(knot: &RunningContainer, previous: &CpuTicksByProcess) -> u64
 }
 
 /// Returns the problem labels of a container, such as `<failing>`, as in the default output.
-fn status_labels(knot: &RunningContainer, status: &SupervisorStatus) -> String {
+fn status_labels(knot: &RunningContainer, status: &LithosSupervisorStatus) -> String {
     if knot.pid == 0 {
         return " <not running>".into();
     }
@@ -140,7 +140,7 @@ mod tests {
         now.uptime += 100;
         now.processes.get_mut(&22).unwrap().cpu_times[0] += 50;
         let trees = running::group_by_supervisor(&now);
-        let unknown = [SupervisorStatus::default()];
+        let unknown = [LithosSupervisorStatus::default()];
         let text = render_table(&cpu_ticks_by_process(&before), 100, &rows(&trees, &unknown));
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
         assert_eq!(lines[0], ["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST"]);
@@ -154,7 +154,7 @@ mod tests {
             ["0", "shop/web.2", "0.0", "0", "0", "0B", "-", "<failing>"]
         );
         assert_eq!(lines.len(), 5);
-        let status = [SupervisorStatus::sample()];
+        let status = [LithosSupervisorStatus::sample()];
         let text = render_table(&cpu_ticks_by_process(&before), 100, &rows(&trees, &status));
         let restarts_column = text.find("RST").unwrap();
         let ends: Vec<&str> = text

@@ -13,20 +13,20 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
-use crate::lithos::tree::{self, ReloadAction};
+use crate::lithos::tree::{self, ContainerReloadAction};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{instance, reader, MetricLabels};
 
 /// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.
 #[derive(Debug, Default)]
-pub struct SupervisorStatus {
+pub struct LithosSupervisorStatus {
     /// Restart counts, keyed by `SANDBOX/PROCESS`.
     restarts: BTreeMap<String, u64>,
     /// Causes of crash loops, such as `exit code 1, 27 restarts`, keyed by `SANDBOX/PROCESS.N`.
     crashes: BTreeMap<String, String>,
     /// The action that a reload would take, keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot
     /// be read.
-    reload_actions: Option<BTreeMap<String, ReloadAction>>,
+    reload_actions: Option<BTreeMap<String, ContainerReloadAction>>,
     /// The configuration files edited after each container started, keyed by `SANDBOX/PROCESS.N`.
     edited_files: BTreeMap<String, Vec<&'static str>>,
     /// A map from each blocked instance (`SANDBOX/PROCESS.N`) to the container that must exit before the
@@ -36,7 +36,7 @@ pub struct SupervisorStatus {
 
 /// The difference between a running container and the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConfigDrift {
+pub enum ContainerConfigDrift {
     /// The container matches the configuration.
     None,
     /// The container runs with an outdated configuration or image.
@@ -48,13 +48,13 @@ pub enum ConfigDrift {
     Edited,
 }
 
-impl SupervisorStatus {
+impl LithosSupervisorStatus {
     /// Reads the metrics and configuration of `tree`. Returns an empty status if the supervisor is not
     /// running or not trusted.
-    pub fn load(tree: &RunningSupervisor) -> SupervisorStatus {
+    pub fn load(tree: &RunningSupervisor) -> LithosSupervisorStatus {
         let process = PathBuf::from(format!("/proc/{}", tree.pid));
         if tree.pid == 0 || !is_trusted(&process) {
-            return SupervisorStatus::default();
+            return LithosSupervisorStatus::default();
         }
         let names: Vec<String> = tree.knots.iter().map(entry_name).collect();
         let preview = master_file_path(&process, tree)
@@ -65,12 +65,12 @@ impl SupervisorStatus {
             // A reload would seem to start this container although it is running. Either it started during
             // the scan, or it is still being set up and has no record yet.
             let verdict = verdicts.as_mut().and_then(|all| all.get_mut(&knot.full_name()));
-            if let Some(verdict) = verdict.filter(|verdict| **verdict == ReloadAction::Start) {
-                *verdict = ReloadAction::Keep;
+            if let Some(verdict) = verdict.filter(|verdict| **verdict == ContainerReloadAction::Start) {
+                *verdict = ContainerReloadAction::Keep;
             }
         }
         let metrics = read_metrics(&process).unwrap_or_default();
-        SupervisorStatus {
+        LithosSupervisorStatus {
             restarts: restart_counts(&metrics, names.iter().map(String::as_str)),
             crashes: crash_loops(&metrics),
             reload_actions: verdicts,
@@ -93,23 +93,27 @@ impl SupervisorStatus {
     }
 
     /// Returns the container's configuration drift, or `None` if the configuration cannot be read.
-    pub fn drift(&self, knot: &RunningContainer) -> Option<ConfigDrift> {
+    pub fn drift(&self, knot: &RunningContainer) -> Option<ContainerConfigDrift> {
         Some(match self.reload_actions.as_ref()?.get(&knot.full_name()) {
-            Some(ReloadAction::Keep) if self.edited_files(knot).is_some() => ConfigDrift::Edited,
-            Some(ReloadAction::Keep) => ConfigDrift::None,
-            Some(ReloadAction::Replace) => ConfigDrift::Outdated,
-            Some(ReloadAction::Start) => ConfigDrift::None,
-            Some(ReloadAction::Stop) | None => ConfigDrift::NotConfigured,
+            Some(ContainerReloadAction::Keep) if self.edited_files(knot).is_some() => {
+                ContainerConfigDrift::Edited
+            }
+            Some(ContainerReloadAction::Keep) => ContainerConfigDrift::None,
+            Some(ContainerReloadAction::Replace) => ContainerConfigDrift::Outdated,
+            Some(ContainerReloadAction::Start) => ContainerConfigDrift::None,
+            Some(ContainerReloadAction::Stop) | None => ContainerConfigDrift::NotConfigured,
         })
     }
 
     /// Returns the label that shows the container's configuration drift, such as `<outdated>`.
     pub fn drift_label(&self, knot: &RunningContainer) -> Option<String> {
         match self.drift(knot)? {
-            ConfigDrift::Outdated => Some("<outdated>".into()),
-            ConfigDrift::NotConfigured => Some("<not configured>".into()),
-            ConfigDrift::Edited => Some(format!("<edited: {}>", self.edited_files(knot)?.join(", "))),
-            ConfigDrift::None => None,
+            ContainerConfigDrift::Outdated => Some("<outdated>".into()),
+            ContainerConfigDrift::NotConfigured => Some("<not configured>".into()),
+            ContainerConfigDrift::Edited => {
+                Some(format!("<edited: {}>", self.edited_files(knot)?.join(", ")))
+            }
+            ContainerConfigDrift::None => None,
         }
     }
 
@@ -147,22 +151,22 @@ impl SupervisorStatus {
     /// be read.
     pub fn missing_instances(&self) -> Option<Vec<&str>> {
         let verdicts = self.reload_actions.as_ref()?.iter();
-        let start = verdicts.filter(|(_, verdict)| **verdict == ReloadAction::Start);
+        let start = verdicts.filter(|(_, verdict)| **verdict == ContainerReloadAction::Start);
         Some(start.map(|(name, _)| name.as_str()).collect())
     }
 
     #[cfg(test)]
-    pub fn sample() -> SupervisorStatus {
+    pub fn sample() -> LithosSupervisorStatus {
         let verdict = |name: &str, verdict| (format!("shop/web.{name}"), verdict);
-        SupervisorStatus {
+        LithosSupervisorStatus {
             restarts: BTreeMap::from([("shop/web".into(), 3), ("blog/php".into(), 0)]),
             crashes: BTreeMap::from([("shop/web.2".into(), "exit code 1, 3 restarts".into())]),
             reload_actions: Some(BTreeMap::from([
-                verdict("0", ReloadAction::Keep),
-                verdict("1", ReloadAction::Start),
-                verdict("2", ReloadAction::Replace),
-                verdict("10", ReloadAction::Stop),
-                ("blog/php.0".into(), ReloadAction::Keep),
+                verdict("0", ContainerReloadAction::Keep),
+                verdict("1", ContainerReloadAction::Start),
+                verdict("2", ContainerReloadAction::Replace),
+                verdict("10", ContainerReloadAction::Stop),
+                ("blog/php.0".into(), ContainerReloadAction::Keep),
             ])),
             edited_files: BTreeMap::from([("blog/php.0".into(), vec!["container file", "sandbox file"])]),
             blocked_by: BTreeMap::from([("shop/web.1".into(), "blog/php.0".into())]),

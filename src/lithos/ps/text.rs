@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
-use super::status::SupervisorStatus;
+use super::status::LithosSupervisorStatus;
 use crate::cli::units;
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
@@ -60,11 +60,11 @@ struct PsRenderContext<'a> {
     colors: TextColorizer,
     /// The host's uptime in clock ticks.
     now: u64,
-    status: &'a SupervisorStatus,
+    status: &'a LithosSupervisorStatus,
 }
 
 /// Renders all supervisors and their containers. `now` is the host's uptime in clock ticks.
-pub fn render(trees: &[(&RunningSupervisor, &SupervisorStatus)], now: u64, color: bool) -> String {
+pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], now: u64, color: bool) -> String {
     let colors = TextColorizer(color);
     let mut text = String::new();
     for (tree, status) in trees {
@@ -206,7 +206,7 @@ mod tests {
     fn renders_tree_with_totals() {
         let snapshot = samples::snapshot();
         let trees = group_by_supervisor(&snapshot);
-        let unknown = SupervisorStatus::default();
+        let unknown = LithosSupervisorStatus::default();
         let trees = [(&trees[0], &unknown)];
         assert_eq!(
             render(&trees, snapshot.uptime, false),
@@ -233,7 +233,7 @@ mod tests {
         let trees = group_by_supervisor(&snapshot);
         assert_eq!(
             render(
-                &[(&trees[0], &SupervisorStatus::sample())],
+                &[(&trees[0], &LithosSupervisorStatus::sample())],
                 snapshot.uptime,
                 false
             ),

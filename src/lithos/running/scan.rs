@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use crate::sys::monotonic;
-use crate::sys::proc::{size_field_bytes, ProcReader, ProcessStat};
+use crate::sys::proc::{size_field_bytes, ProcPidStatFields, ProcfsReader};
 
 /// The kernel process name (`comm`) of the node's supervisor.
 pub const TREE_PROCESS_NAME: &str = "lithos_tree";
@@ -52,7 +52,7 @@ pub struct ProcessTableSnapshot {
 ///
 /// Fails if the directory cannot be listed or if it hides the processes of other users.
 pub fn scan(path: &Path) -> io::Result<ProcessTableSnapshot> {
-    let mut proc = ProcReader::open(path)?;
+    let mut proc = ProcfsReader::open(path)?;
     let mut snapshot = ProcessTableSnapshot {
         boot_time: proc.boot_time().unwrap_or_default(),
         // Avoid `/proc/uptime`: under lxcfs it reports the container's age, whereas process start times count
@@ -61,8 +61,8 @@ pub fn scan(path: &Path) -> io::Result<ProcessTableSnapshot> {
         ..ProcessTableSnapshot::default()
     };
     for pid in proc.pids()? {
-        let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
-        if let Some(stat) = stat.filter(ProcessStat::is_alive) {
+        let stat = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse);
+        if let Some(stat) = stat.filter(ProcPidStatFields::is_alive) {
             snapshot.processes.insert(pid, ScannedProcess::new(&stat));
         }
     }
@@ -76,7 +76,7 @@ pub fn scan(path: &Path) -> io::Result<ProcessTableSnapshot> {
 
 /// Reads command lines and memory usage. These reads are expensive, so they are limited to the processes that
 /// need them.
-fn read_details(proc: &mut ProcReader, processes: &mut BTreeMap<u32, ScannedProcess>) {
+fn read_details(proc: &mut ProcfsReader, processes: &mut BTreeMap<u32, ScannedProcess>) {
     let inside = container_pids(processes);
     for (pid, process) in processes.iter_mut() {
         if [TREE_PROCESS_NAME, KNOT_PROCESS_NAME].contains(&process.name.as_str()) {
@@ -115,7 +115,7 @@ fn ancestors(processes: &BTreeMap<u32, ScannedProcess>, pid: u32) -> Vec<u32> {
 }
 
 impl ScannedProcess {
-    fn new(stat: &ProcessStat<'_>) -> ScannedProcess {
+    fn new(stat: &ProcPidStatFields<'_>) -> ScannedProcess {
         ScannedProcess {
             parent: stat.parent_pid,
             name: String::from_utf8_lossy(stat.name).into_owned(),

@@ -1,14 +1,14 @@
 //! Command-line options and manual page of `lithos_switch`.
 
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
 /// A command-line option of `lithos_switch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SwitchOption {
+pub enum LithosSwitchFlag {
     /// `--master`
     Master,
     /// `--wait`
@@ -20,29 +20,29 @@ pub enum SwitchOption {
 }
 
 /// The command-line definition and manual page of `lithos_switch`.
-pub const TOOL: CliDefinition<SwitchOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
     flags: &[
-        options::master(SwitchOption::Master),
+        options::master(LithosSwitchFlag::Master),
         CliOption::new(
-            SwitchOption::Wait,
+            LithosSwitchFlag::Wait,
             &["--wait"],
             "Wait until the replaced and removed containers have exited and the new ones are ready",
         ),
         CliOption::new(
-            SwitchOption::Timeout,
+            LithosSwitchFlag::Timeout,
             &["--timeout"],
             "Timeout for --wait, in seconds (default: 600)",
         )
         .takes("SECONDS"),
-        options::verbose(SwitchOption::Verbose, "Print each step"),
+        options::verbose(LithosSwitchFlag::Verbose, "Print each step"),
     ],
     positionals: &[
         options::sandbox("Sandbox whose processes file is replaced"),
         PositionalArg {
             name: "new_config",
-            arity: PositionalArity::Required,
+            arity: PositionalArgArity::Required,
             help: "The new processes file; it is copied, not moved",
-            completion: CompletionSource::Files,
+            completion: ShellCompletionSource::Files,
         },
     ],
     value_completions: options::VALUE_COMPLETIONS,
@@ -82,5 +82,5 @@ pub const TOOL: CliDefinition<SwitchOption> = CliDefinition {
         ],
         see_also: &["lithos_check(8)", "lithos_tree(8)"],
     },
-    ..CliDefinition::new("lithos_switch", "replaces the processes file of a sandbox")
+    ..CliProgramSpec::new("lithos_switch", "replaces the processes file of a sandbox")
 };

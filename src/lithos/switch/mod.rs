@@ -14,15 +14,15 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::flags::{SwitchOption, TOOL};
-use self::wait_ready::SwitchWaiter;
+use self::flags::{LithosSwitchFlag, TOOL};
+use self::wait_ready::SandboxSwitchWaiter;
 use super::config::master::DEFAULT_PATH;
-use super::config::{self, MasterConfig, ProcessesConfig, SandboxConfig};
+use super::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use super::instance::origin::ContainerConfigFingerprints;
-use super::once::SingletonStateFiles;
+use super::once::SingletonDaemonStateFiles;
 use super::running::TREE_PROCESS_NAME;
 use super::tree;
-use super::tree::configuration::report::{self, ReloadReport};
+use super::tree::configuration::report::{self, ConfigReloadReport};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::daemon::{executable, ONCE_VARIABLE};
@@ -47,27 +47,27 @@ pub fn main() -> i32 {
     TOOL.run(|parsed| run(&parsed))
 }
 
-fn run(parsed: &ParsedArgs<SwitchOption>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     let [name, new] = parsed.positionals.as_slice() else {
         return Err("a sandbox name and a processes file are required".into());
     };
-    let timeout = match parsed.last(SwitchOption::Timeout).map(str::parse) {
+    let timeout = match parsed.last(LithosSwitchFlag::Timeout).map(str::parse) {
         Some(Err(_)) => return Ok(TOOL.usage_error("--timeout must be a number of seconds")),
-        Some(Ok(_)) if !parsed.has(SwitchOption::Wait) => {
+        Some(Ok(_)) if !parsed.has(LithosSwitchFlag::Wait) => {
             return Ok(TOOL.usage_error("--timeout requires --wait"))
         }
         Some(Ok(seconds)) => Duration::from_secs(seconds),
         None => Duration::from_secs(DEFAULT_WAIT_TIMEOUT_SECS),
     };
-    let master_path = PathBuf::from(parsed.last(SwitchOption::Master).unwrap_or(DEFAULT_PATH));
+    let master_path = PathBuf::from(parsed.last(LithosSwitchFlag::Master).unwrap_or(DEFAULT_PATH));
     let new = Path::new(new);
     // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
     let (bytes, mode) = read_content_and_mode(new)?;
-    let master: MasterConfig = config::read(&master_path).map_err(|problems| problems.to_string())?;
+    let master: LithosMasterConfig = config::read(&master_path).map_err(|problems| problems.to_string())?;
     let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
         (
             removal::clear_processes(name, &master, &master_path)?,
-            ProcessesConfig::new(),
+            ProcessesFileConfig::new(),
         )
     } else {
         let target = load_sandbox(name, &master, &master_path)?.processes_file(name, &master, &master_path);
@@ -75,18 +75,18 @@ fn run(parsed: &ParsedArgs<SwitchOption>) -> Result<i32, String> {
         (target, processes)
     };
     let once = std::env::var(ONCE_VARIABLE).ok();
-    let once_files = SingletonStateFiles::new(name, &target, &master.runtime_dir);
+    let once_files = SingletonDaemonStateFiles::new(name, &target, &master.runtime_dir);
     if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
         return Ok(report_not_applied(&format!(
             "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
         )));
     }
-    let arrival = SwitchWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
-    let arrival = parsed.has(SwitchOption::Wait).then_some(arrival);
-    if parsed.has(SwitchOption::Verbose) {
+    let arrival = SandboxSwitchWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
+    let arrival = parsed.has(LithosSwitchFlag::Wait).then_some(arrival);
+    if parsed.has(LithosSwitchFlag::Verbose) {
         print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));
     }
-    let verbose = parsed.has(SwitchOption::Verbose);
+    let verbose = parsed.has(LithosSwitchFlag::Verbose);
     // Wait 2 ms before requesting the reload, so that the reload gets a later timestamp than the file
     // replacement. Timestamps have millisecond resolution, and a reload with the same timestamp may have read
     // the old file.
@@ -141,7 +141,7 @@ fn validate_and_replace(
     target: &Path,
     bytes: &[u8],
     mode: u32,
-) -> Result<ProcessesConfig, String> {
+) -> Result<ProcessesFileConfig, String> {
     let fail = |path: &Path, e: std::io::Error| format!("{}: {e}", path.display());
     let temporary = target.with_file_name(format!(".tmp.{sandbox}"));
     let _lock = acquire_lock(&temporary, LOCK_TIMEOUT).map_err(|e| fail(&temporary, e))?;
@@ -207,7 +207,11 @@ fn read_content_and_mode(path: &Path) -> Result<(Vec<u8>, u32), String> {
     Ok((bytes, metadata.permissions().mode() & 0o777))
 }
 
-fn load_sandbox(name: &str, master: &MasterConfig, master_path: &Path) -> Result<SandboxConfig, String> {
+fn load_sandbox(
+    name: &str,
+    master: &LithosMasterConfig,
+    master_path: &Path,
+) -> Result<SandboxConfig, String> {
     if !super::instance::is_component(name) {
         return Err(format!(
             "invalid sandbox name {name:?}: use the name of a sandbox file, without a directory or .yaml"
@@ -251,10 +255,10 @@ fn report_not_applied(reason: &str) -> i32 {
 /// Fails if `lithos_tree` rejects the sandbox's configuration or does not confirm the reload.
 fn wait_for_reload(
     name: &str,
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     tree: &OwnedFd,
     since: u64,
-    before: Option<ReloadReport>,
+    before: Option<ConfigReloadReport>,
 ) -> Result<u64, String> {
     let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), RELOAD_TIMEOUT)?;
     let problems = report.problems_for(name);
@@ -267,7 +271,7 @@ fn wait_for_reload(
 /// Sends the reload signal to `lithos_tree` and returns its pidfd, or `None` if it is not running.
 ///
 /// Fails if `lithos_tree` may be running but could not be signalled.
-fn signal_reload(master: &MasterConfig, verbose: bool) -> Result<Option<OwnedFd>, String> {
+fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<OwnedFd>, String> {
     let not_running = |reason: &str| {
         let text = "the processes file was replaced and will be used when lithos_tree starts";
         print_stderr(&format!(

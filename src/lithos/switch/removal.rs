@@ -8,11 +8,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::cli::output::print_stderr;
-use crate::lithos::config::{self, sandboxes, MasterConfig, ProcessesConfig, SandboxConfig};
+use crate::lithos::config::{self, sandboxes, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::lithos::instance::is_component;
 
 /// Returns whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
-pub fn is_requested(name: &str, master: &MasterConfig, master_path: &Path, content: &[u8]) -> bool {
+pub fn is_requested(name: &str, master: &LithosMasterConfig, master_path: &Path, content: &[u8]) -> bool {
     let dir = master.sandboxes_dir(master_path);
     let file = dir.join(format!("{name}.yaml"));
     is_component(name)
@@ -20,12 +20,16 @@ pub fn is_requested(name: &str, master: &MasterConfig, master_path: &Path, conte
         && file
             .symlink_metadata()
             .is_err_and(|e| e.kind() == ErrorKind::NotFound)
-        && config::parse::<ProcessesConfig>(name, content).is_ok_and(|processes| processes.is_empty())
+        && config::parse::<ProcessesFileConfig>(name, content).is_ok_and(|processes| processes.is_empty())
 }
 
 /// Deletes the processes file of the removed sandbox `name` and returns the file's path. If the file
 /// remained, the old containers would start again as soon as a sandbox of the same name is added.
-pub fn clear_processes(name: &str, master: &MasterConfig, master_path: &Path) -> Result<PathBuf, String> {
+pub fn clear_processes(
+    name: &str,
+    master: &LithosMasterConfig,
+    master_path: &Path,
+) -> Result<PathBuf, String> {
     print_stderr(&format!(
         "lithos_switch: warning: sandbox {name} does not exist; stopping its remaining containers\n"
     ));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::cli::output::print_stderr;
 use crate::daemon::executable;
-use crate::lithos::config::{ProcessKind, ProcessesConfig};
+use crate::lithos::config::{ProcessEntryKind, ProcessesFileConfig};
 use crate::lithos::instance;
 use crate::lithos::running::KNOT_PROCESS_NAME;
 use crate::lithos::tree::configuration::last_good;
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the running containers of a sandbox match a new processes file.
 #[derive(Debug)]
-pub struct SwitchWaiter {
+pub struct SandboxSwitchWaiter {
     /// The sandbox name.
     pub sandbox: String,
     /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
@@ -41,7 +41,7 @@ pub struct SwitchWaiter {
 
 /// The progress of a sandbox's containers towards the new processes file.
 #[derive(Debug, PartialEq, Eq)]
-enum SwitchProgress {
+enum SandboxSwitchProgress {
     /// All containers match the processes file.
     Done,
     /// The switch is still in progress. Each message describes one unmet condition.
@@ -50,25 +50,25 @@ enum SwitchProgress {
     Failed(String),
 }
 
-impl SwitchWaiter {
+impl SandboxSwitchWaiter {
     /// Creates a waiter for the daemons in `processes`. `master` is the path of the master file.
     pub fn new(
         sandbox: &str,
-        processes: &ProcessesConfig,
+        processes: &ProcessesFileConfig,
         runtime: &Path,
         master: &Path,
         timeout: Duration,
-    ) -> SwitchWaiter {
+    ) -> SandboxSwitchWaiter {
         let daemons = processes
             .iter()
-            .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
+            .filter(|(_, entry)| entry.kind == ProcessEntryKind::Daemon);
         let desired = daemons.flat_map(|(process, entry)| {
             (0..entry.instances).map(move |index| {
-                let json = instance::InstanceConfig::from_entry(entry, index).to_json();
+                let json = instance::ContainerInstanceConfig::from_entry(entry, index).to_json();
                 (format!("{sandbox}/{process}.{index}"), json)
             })
         });
-        SwitchWaiter {
+        SandboxSwitchWaiter {
             sandbox: sandbox.to_string(),
             desired: desired.collect(),
             runtime: runtime.to_path_buf(),
@@ -98,9 +98,9 @@ impl SwitchWaiter {
                 }
             };
             let missing = match self.progress(&findings, &active_config, since) {
-                SwitchProgress::Done => return 0,
-                SwitchProgress::Failed(reason) => return report_not_ready(&reason),
-                SwitchProgress::Pending(missing) => missing,
+                SandboxSwitchProgress::Done => return 0,
+                SandboxSwitchProgress::Failed(reason) => return report_not_ready(&reason),
+                SandboxSwitchProgress::Pending(missing) => missing,
             };
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 let (timeout, missing) = (self.timeout, missing.join(", "));
@@ -136,8 +136,8 @@ impl SwitchWaiter {
     /// configured daemons and no running containers.
     pub fn exit_code_without_supervisor(&self) -> i32 {
         match self.progress(&self.find_containers(), &BTreeMap::new(), 0) {
-            SwitchProgress::Done if self.desired.is_empty() => 0,
-            SwitchProgress::Pending(missing) => report_not_ready(&format!(
+            SandboxSwitchProgress::Done if self.desired.is_empty() => 0,
+            SandboxSwitchProgress::Pending(missing) => report_not_ready(&format!(
                 "the supervisor is not running, and {}",
                 missing.join(", ")
             )),
@@ -175,9 +175,11 @@ impl SwitchWaiter {
         findings: &ContainerScanResult,
         active_config: &BTreeMap<String, DesiredProcessEntry>,
         since: u64,
-    ) -> SwitchProgress {
+    ) -> SandboxSwitchProgress {
         if let Some(reason) = &findings.incomplete_reason {
-            return SwitchProgress::Failed(format!("the running containers cannot be listed: {reason}"));
+            return SandboxSwitchProgress::Failed(format!(
+                "the running containers cannot be listed: {reason}"
+            ));
         }
         let found: Vec<&DiscoveredContainer> = findings
             .adopted
@@ -191,9 +193,9 @@ impl SwitchWaiter {
             since,
             monotonic::millis(),
         ) {
-            SwitchProgress::Pending(missing) => missing,
-            SwitchProgress::Done => Vec::new(),
-            failed @ SwitchProgress::Failed(_) => return failed,
+            SandboxSwitchProgress::Pending(missing) => missing,
+            SandboxSwitchProgress::Done => Vec::new(),
+            failed @ SandboxSwitchProgress::Failed(_) => return failed,
         };
         let in_setup = findings.in_setup.iter().filter(|(name, json)| {
             // Early in the setup, a container's name is briefly unknown.
@@ -207,8 +209,8 @@ impl SwitchWaiter {
         missing
             .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
         match missing.is_empty() {
-            true => SwitchProgress::Done,
-            false => SwitchProgress::Pending(missing),
+            true => SandboxSwitchProgress::Done,
+            false => SandboxSwitchProgress::Pending(missing),
         }
     }
 
@@ -244,7 +246,7 @@ impl SwitchWaiter {
         completed: &BTreeSet<String>,
         since: u64,
         now: u64,
-    ) -> SwitchProgress {
+    ) -> SandboxSwitchProgress {
         let mut missing = Vec::new();
         for container in found
             .iter()
@@ -270,7 +272,7 @@ impl SwitchWaiter {
             let uptime = now.saturating_sub(container.started.unwrap_or(now));
             match container.ready {
                 Some(false) => {
-                    return SwitchProgress::Failed(format!(
+                    return SandboxSwitchProgress::Failed(format!(
                         "{name} did not become ready within its readiness timeout"
                     ))
                 }
@@ -285,8 +287,8 @@ impl SwitchWaiter {
             .filter(|name| !is_running(name) && !completed.contains(*name));
         missing.extend(absent.map(|name| format!("{name} is not running")));
         match missing.is_empty() {
-            true => SwitchProgress::Done,
-            false => SwitchProgress::Pending(missing),
+            true => SandboxSwitchProgress::Done,
+            false => SandboxSwitchProgress::Pending(missing),
         }
     }
 }
@@ -305,9 +307,9 @@ mod tests {
 
     const SINCE: u64 = 10_000;
 
-    fn waiter(text: &str) -> SwitchWaiter {
-        let processes: ProcessesConfig = parse("p", text.as_bytes()).unwrap();
-        SwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
+    fn waiter(text: &str) -> SandboxSwitchWaiter {
+        let processes: ProcessesFileConfig = parse("p", text.as_bytes()).unwrap();
+        SandboxSwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
     }
 
     fn found(name: &str, image: &str, started: u64, ready: Option<bool>) -> DiscoveredContainer {
@@ -332,15 +334,19 @@ mod tests {
             let found: Vec<&DiscoveredContainer> = found.iter().collect();
             waiter_for_app.evaluate(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
         };
-        let missing =
-            |messages: &[&str]| SwitchProgress::Pending(messages.iter().map(ToString::to_string).collect());
+        let missing = |messages: &[&str]| {
+            SandboxSwitchProgress::Pending(messages.iter().map(ToString::to_string).collect())
+        };
         let ready = found("app/web.0", "new", SINCE, Some(true));
         assert_eq!(evaluate(&[]), missing(&["app/web.0 is not running"]));
         let old = found("app/web.0", "old", 1, Some(true));
         assert_eq!(evaluate(&[old]), missing(&["app/web.0 has not exited"]));
         let starting = found("app/web.0", "new", SINCE, None);
         assert_eq!(evaluate(&[starting]), missing(&["app/web.0 is not ready"]));
-        assert_eq!(evaluate(std::slice::from_ref(&ready)), SwitchProgress::Done);
+        assert_eq!(
+            evaluate(std::slice::from_ref(&ready)),
+            SandboxSwitchProgress::Done
+        );
         let gone = found("app/gone.0", "new", 1, Some(true));
         assert_eq!(
             evaluate(&[ready.clone(), gone]),
@@ -352,10 +358,10 @@ mod tests {
             missing(&["app/web.1 has not exited"])
         );
         let other = found("app.eu/gone.0", "new", 1, None);
-        assert_eq!(evaluate(&[ready, other]), SwitchProgress::Done);
+        assert_eq!(evaluate(&[ready, other]), SandboxSwitchProgress::Done);
         let never = found("app/web.0", "new", SINCE, Some(false));
-        assert!(matches!(evaluate(&[never]), SwitchProgress::Failed(_)));
+        assert!(matches!(evaluate(&[never]), SandboxSwitchProgress::Failed(_)));
         let stays = found("app/web.0", "new", 1, Some(false));
-        assert_eq!(evaluate(&[stays]), SwitchProgress::Done, "it ran before");
+        assert_eq!(evaluate(&[stays]), SandboxSwitchProgress::Done, "it ran before");
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::configuration::report;
-use super::options::{self, TreeOption};
+use super::options::{self, LithosTreeFlag};
 use crate::cli::ParsedArgs;
 use crate::daemon::pid_file;
 use crate::lithos::running::TREE_PROCESS_NAME;
@@ -18,7 +18,7 @@ use crate::sys::{monotonic, pidfd};
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reloads the running `lithos_tree`. Succeeds only if it accepts the whole configuration.
-pub fn reload(parsed: &ParsedArgs<TreeOption>) -> Result<(), String> {
+pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
     let loaded =
         options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;

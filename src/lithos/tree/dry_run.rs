@@ -6,37 +6,37 @@ use std::collections::BTreeMap;
 use super::configuration::last_good;
 use super::configuration::read::{self as reading, ProcessesFileOverrides};
 use super::containers::records::ContainerRecordStore;
-use super::lifecycle::{BlockingContainer, LifecycleStateMachine, ReloadAction};
-use super::options::LoadedMasterFile;
+use super::lifecycle::{ContainerReloadAction, ContainerSupervisionStateMachine, StartBlockingContainer};
+use super::options::LoadedMasterConfigFile;
 use super::takeover::adoption;
 use crate::config::YamlDocument;
 use crate::daemon::executable;
-use crate::lithos::config::{LithosConfigFile, MasterConfig};
+use crate::lithos::config::{LithosConfigFileKind, LithosMasterConfig};
 use crate::sys::monotonic;
 
 /// The changes that a configuration reload would make to the running containers.
 #[derive(Debug, Default)]
-pub struct ReloadPreview {
+pub struct ConfigReloadPreview {
     /// One message for each configuration error.
     pub problems: Vec<String>,
     /// The PID and name of each container that no `lithos_tree` supervises.
     pub strays: Vec<(i32, String)>,
     /// The planned action for each container, keyed by `SANDBOX/PROCESS.N`.
-    pub actions: BTreeMap<String, ReloadAction>,
+    pub actions: BTreeMap<String, ContainerReloadAction>,
     /// For each container that would keep running, the configuration files edited since its start.
     pub edited: BTreeMap<String, Vec<&'static str>>,
     /// For each instance that cannot start yet, the container that must exit first. Keyed by
     /// `SANDBOX/PROCESS.N`.
-    pub blocked_by: BTreeMap<String, BlockingContainer>,
+    pub blocked_by: BTreeMap<String, StartBlockingContainer>,
 }
 
 /// Compares the configuration with the container records and running processes. Fails if the running
 /// containers cannot be listed.
 pub fn compute_preview(
-    loaded: &LoadedMasterFile,
+    loaded: &LoadedMasterConfigFile,
     alternates: &ProcessesFileOverrides,
-) -> Result<ReloadPreview, String> {
-    let mut lifecycle = LifecycleStateMachine::new(0);
+) -> Result<ConfigReloadPreview, String> {
+    let mut lifecycle = ContainerSupervisionStateMachine::new(0);
     let mut problems = Vec::new();
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(last_good_entries) => lifecycle.restore(last_good_entries),
@@ -67,13 +67,13 @@ pub fn compute_preview(
     lifecycle.update_desired_state(&read.readings, monotonic::millis());
     let verdicts = lifecycle.preview();
     let master_fingerprint = YamlDocument::parse_bytes("", loaded.text.as_bytes())
-        .fingerprint(MasterConfig::FINGERPRINT_EXCLUDED_KEYS);
+        .fingerprint(LithosMasterConfig::FINGERPRINT_EXCLUDED_KEYS);
     let edited = origins.iter().filter_map(|(name, origin_at_start)| {
         let files = origin_at_start.changed_files(&read.origin(name, master_fingerprint)?);
-        let is_kept = verdicts.get(name) == Some(&ReloadAction::Keep);
+        let is_kept = verdicts.get(name) == Some(&ContainerReloadAction::Keep);
         (is_kept && !files.is_empty()).then(|| (name.clone(), files))
     });
-    Ok(ReloadPreview {
+    Ok(ConfigReloadPreview {
         problems,
         strays: findings.strays,
         edited: edited.collect(),
@@ -83,7 +83,7 @@ pub fn compute_preview(
 }
 
 /// Returns the output lines of `--dry-run`: first the configuration errors, then one line per container.
-pub fn output_lines(loaded: &LoadedMasterFile) -> Result<Vec<String>, String> {
+pub fn output_lines(loaded: &LoadedMasterConfigFile) -> Result<Vec<String>, String> {
     let preview = compute_preview(loaded, &ProcessesFileOverrides::new())?;
     let problems = preview
         .problems
@@ -98,7 +98,7 @@ pub fn output_lines(loaded: &LoadedMasterFile) -> Result<Vec<String>, String> {
             .get(name)
             .map(|files| format!(" (edited: {}; takes effect at the next start)", files.join(", ")));
         let waits = preview.blocked_by.get(name);
-        let waits = waits.map(|BlockingContainer { name, resource: what }| {
+        let waits = waits.map(|StartBlockingContainer { name, resource: what }| {
             format!(" (after {name} exits, because both use {what})")
         });
         let note = waits.or(edited).unwrap_or_default();
@@ -107,11 +107,11 @@ pub fn output_lines(loaded: &LoadedMasterFile) -> Result<Vec<String>, String> {
     Ok(problems.chain(strays).chain(verdicts).collect())
 }
 
-fn action_label(verdict: ReloadAction) -> &'static str {
+fn action_label(verdict: ContainerReloadAction) -> &'static str {
     match verdict {
-        ReloadAction::Start => "start  ",
-        ReloadAction::Stop => "stop   ",
-        ReloadAction::Replace => "replace",
-        ReloadAction::Keep => "keep   ",
+        ContainerReloadAction::Start => "start  ",
+        ContainerReloadAction::Stop => "stop   ",
+        ContainerReloadAction::Replace => "replace",
+        ContainerReloadAction::Keep => "keep   ",
     }
 }

@@ -10,23 +10,27 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::lifecycle::counters::{ContainerCounters, SupervisorCounters};
 use crate::metrics::instance::InstanceStateMetric;
 use crate::metrics::meta::MAX_FIELDS;
-use crate::metrics::{MetricDefinition, MetricFieldKind, MetricsWriter};
+use crate::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
 
 /// The name and kind of a metric, with accessors for its value in a counters struct `T`.
-struct MetricAccessor<T> {
+struct CounterMetricAccessor<T> {
     name: &'static str,
     kind: MetricFieldKind,
     get: fn(&T) -> u64,
     set: fn(&mut T, u64),
 }
 
-const fn counter<T>(name: &'static str, get: fn(&T) -> u64, set: fn(&mut T, u64)) -> MetricAccessor<T> {
+const fn counter<T>(
+    name: &'static str,
+    get: fn(&T) -> u64,
+    set: fn(&mut T, u64),
+) -> CounterMetricAccessor<T> {
     let kind = MetricFieldKind::Counter;
-    MetricAccessor { name, kind, get, set }
+    CounterMetricAccessor { name, kind, get, set }
 }
 
-const fn gauge<T>(name: &'static str, get: fn(&T) -> u64) -> MetricAccessor<T> {
-    MetricAccessor {
+const fn gauge<T>(name: &'static str, get: fn(&T) -> u64) -> CounterMetricAccessor<T> {
+    CounterMetricAccessor {
         name,
         kind: MetricFieldKind::Signed,
         get,
@@ -36,7 +40,7 @@ const fn gauge<T>(name: &'static str, get: fn(&T) -> u64) -> MetricAccessor<T> {
 }
 
 /// The metrics of the `master` group.
-const MASTER_METRICS: [MetricAccessor<SupervisorCounters>; 5] = [
+const MASTER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 5] = [
     counter("restarts", |f| f.restarts, |f, v| f.restarts = v),
     gauge("sandboxes", |f| f.sandboxes),
     gauge("containers", |f| f.containers),
@@ -47,11 +51,11 @@ const MASTER_METRICS: [MetricAccessor<SupervisorCounters>; 5] = [
 /// Two additional metrics of the `containers` group. `unknown` is the number of `lithos_knot` processes that
 /// this supervisor does not manage. `standbys` is always 0 and exists only for compatibility with existing
 /// readers.
-const EXTRA_CONTAINER_METRICS: [MetricAccessor<SupervisorCounters>; 2] =
+const EXTRA_CONTAINER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 2] =
     [gauge("unknown", |f| f.unknown), gauge("standbys", |_| 0)];
 
 /// The metrics of the `containers` group and of each `processes.SANDBOX.PROCESS` group.
-const COUNTER_METRICS: [MetricAccessor<ContainerCounters>; 7] = [
+const COUNTER_METRICS: [CounterMetricAccessor<ContainerCounters>; 7] = [
     counter("started", |c| c.started, |c, v| c.started = v),
     counter("deaths", |c| c.deaths, |c, v| c.deaths = v),
     counter("failures", |c| c.failures, |c, v| c.failures = v),
@@ -233,7 +237,7 @@ impl SupervisorMetricsPublisher {
         let mut metrics = metric_definitions(figures.entries.keys());
         let states = instances
             .iter()
-            .map(|(key, index)| MetricDefinition::state(&format!("{key}.{index}")));
+            .map(|(key, index)| PublishedMetricSpec::state(&format!("{key}.{index}")));
         metrics.extend(states);
         self.instances = instances.into_iter().map(|name| (name, None)).collect();
         self.writer = Some(MetricsWriter::open(&self.prefix, &metrics).map_err(|e| {
@@ -277,8 +281,8 @@ fn max_instances(figures: &SupervisorCounters) -> usize {
 }
 
 /// Returns the definitions of all numeric metrics, in the order of their values in the file.
-fn metric_definitions<'a>(keys: impl Iterator<Item = &'a String>) -> Vec<MetricDefinition> {
-    let mut all: Vec<MetricDefinition> = MASTER_METRICS
+fn metric_definitions<'a>(keys: impl Iterator<Item = &'a String>) -> Vec<PublishedMetricSpec> {
+    let mut all: Vec<PublishedMetricSpec> = MASTER_METRICS
         .iter()
         .map(|field| metric("master", field))
         .collect();
@@ -291,15 +295,15 @@ fn metric_definitions<'a>(keys: impl Iterator<Item = &'a String>) -> Vec<MetricD
     for key in keys {
         let group = format!("processes.{}", key.replacen('/', ".", 1));
         all.extend(COUNTER_METRICS.iter().map(|field| metric(&group, field)));
-        all.push(MetricDefinition::level(&group, START_TIME_METRIC));
+        all.push(PublishedMetricSpec::level(&group, START_TIME_METRIC));
     }
     all
 }
 
-fn metric<T>(group: &str, field: &MetricAccessor<T>) -> MetricDefinition {
+fn metric<T>(group: &str, field: &CounterMetricAccessor<T>) -> PublishedMetricSpec {
     match field.kind {
-        MetricFieldKind::Counter => MetricDefinition::counter(group, field.name),
-        _ => MetricDefinition::level(group, field.name),
+        MetricFieldKind::Counter => PublishedMetricSpec::counter(group, field.name),
+        _ => PublishedMetricSpec::level(group, field.name),
     }
 }
 

@@ -16,10 +16,10 @@ mod supervisor;
 pub mod takeover;
 
 use configuration::read::ProcessesFileOverrides;
-pub use dry_run::ReloadPreview;
-pub use lifecycle::{BlockingContainer, ReloadAction};
-use options::{TreeOption, TOOL};
-use supervisor::NodeSupervisor;
+pub use dry_run::ConfigReloadPreview;
+pub use lifecycle::{ContainerReloadAction, StartBlockingContainer};
+use options::{LithosTreeFlag, TOOL};
+use supervisor::NodeContainerSupervisor;
 
 use std::ffi::CStr;
 use std::path::Path;
@@ -47,12 +47,12 @@ pub fn main() -> i32 {
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
-    if parsed.has(TreeOption::DryRun) {
+    if parsed.has(LithosTreeFlag::DryRun) {
         return print_dry_run(&parsed);
     }
-    let result = if parsed.has(TreeOption::Reload) {
+    let result = if parsed.has(LithosTreeFlag::Reload) {
         control::reload(&parsed).map(|()| 0).map_err(|text| (1, text))
-    } else if parsed.has(TreeOption::Check) {
+    } else if parsed.has(LithosTreeFlag::Check) {
         supervisor::check(&parsed).map(|()| 0)
     } else {
         supervisor::start(&parsed).map(|mut supervisor| supervise(&mut supervisor))
@@ -68,7 +68,7 @@ pub fn main() -> i32 {
 
 /// Runs the main loop until shutdown. After a panic, the supervisor re-executes itself and the containers
 /// keep running.
-fn supervise(supervisor: &mut NodeSupervisor) -> i32 {
+fn supervise(supervisor: &mut NodeContainerSupervisor) -> i32 {
     let run = std::panic::AssertUnwindSafe(|| supervisor.run());
     let Ok(shutdown_signal) = std::panic::catch_unwind(run) else {
         // The signal handler in `sys::crash` catches this abort and restarts the program.
@@ -87,9 +87,12 @@ fn supervise(supervisor: &mut NodeSupervisor) -> i32 {
 /// overrides the processes files of some sandboxes.
 ///
 /// Fails if the master file or the list of running containers cannot be read.
-pub fn preview_reload(master: &Path, alternates: &ProcessesFileOverrides) -> Result<ReloadPreview, String> {
+pub fn preview_reload(
+    master: &Path,
+    alternates: &ProcessesFileOverrides,
+) -> Result<ConfigReloadPreview, String> {
     let (read, text) = options::read_master(master)?;
-    let loaded = options::LoadedMasterFile {
+    let loaded = options::LoadedMasterConfigFile {
         path: master.to_path_buf(),
         master: read,
         text,
@@ -97,7 +100,7 @@ pub fn preview_reload(master: &Path, alternates: &ProcessesFileOverrides) -> Res
     dry_run::compute_preview(&loaded, alternates)
 }
 
-fn print_dry_run(parsed: &ParsedArgs<TreeOption>) -> i32 {
+fn print_dry_run(parsed: &ParsedArgs<LithosTreeFlag>) -> i32 {
     let loaded = match executable::current_path().and_then(|_| options::load(parsed, None)) {
         Ok(loaded) => loaded,
         Err(error) => return TOOL.fatal(&error),

@@ -4,16 +4,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::takeover::handover::TreeHandoverState;
-use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
+use super::takeover::handover::SupervisorHandoverState;
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use crate::config::document::read_limited;
-use crate::lithos::config::{self, LithosConfigFile, MasterConfig};
+use crate::lithos::config::{self, LithosConfigFileKind, LithosMasterConfig};
 use crate::lithos::log::umask;
 use crate::lithos::options;
 
 /// A command-line option of `lithos_tree`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TreeOption {
+pub enum LithosTreeFlag {
     /// The path of the master file.
     Config,
     /// Also log to standard error.
@@ -31,28 +31,28 @@ pub enum TreeOption {
 }
 
 /// The command-line definition and manual page of `lithos_tree`.
-pub const TOOL: CliDefinition<TreeOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
     flags: &[
-        options::config(TreeOption::Config),
-        options::log_stderr(TreeOption::LogStderr),
-        options::log_level(TreeOption::LogLevel),
+        options::config(LithosTreeFlag::Config),
+        options::log_stderr(LithosTreeFlag::LogStderr),
+        options::log_level(LithosTreeFlag::LogLevel),
         CliOption::new(
-            TreeOption::DieWithTree,
+            LithosTreeFlag::DieWithTree,
             &["--die-with-tree"],
             "Stop all containers if the supervisor dies, instead of leaving them for the next supervisor to adopt",
         ),
         CliOption::new(
-            TreeOption::DryRun,
+            LithosTreeFlag::DryRun,
             &["--dry-run"],
             "Print what a reload would start, stop, replace and keep, and exit",
         ),
         CliOption::new(
-            TreeOption::Reload,
+            LithosTreeFlag::Reload,
             &["--reload"],
             "Reload the running lithos_tree, and exit with 1 if it rejects any part of the configuration",
         ),
         CliOption::new(
-            TreeOption::Check,
+            LithosTreeFlag::Check,
             &["--check"],
             "Check the master file, create its directories, and exit with 1 if lithos_tree cannot start with it",
         ),
@@ -104,16 +104,16 @@ pub const TOOL: CliDefinition<TreeOption> = CliDefinition {
         ],
         see_also: &["lithos_check(8)", "lithos_switch(8)", "lithos_ps(8)"],
     },
-    ..CliDefinition::new("lithos_tree", "supervises the containers on this host")
+    ..CliProgramSpec::new("lithos_tree", "supervises the containers on this host")
 };
 
 /// The path, parsed content and raw text of the master file.
 #[derive(Debug)]
-pub struct LoadedMasterFile {
+pub struct LoadedMasterConfigFile {
     /// The absolute path of the master file.
     pub path: PathBuf,
     /// The parsed and validated master file.
-    pub master: MasterConfig,
+    pub master: LithosMasterConfig,
     /// The file's raw text, which is passed to the new program on a reload.
     pub text: String,
 }
@@ -121,22 +121,22 @@ pub struct LoadedMasterFile {
 /// Loads the master file named on the command line. After a reload, falls back to the copy in `state` if the
 /// file has become invalid.
 pub fn load(
-    parsed: &ParsedArgs<TreeOption>,
-    state: Option<&TreeHandoverState>,
-) -> Result<LoadedMasterFile, String> {
+    parsed: &ParsedArgs<LithosTreeFlag>,
+    state: Option<&SupervisorHandoverState>,
+) -> Result<LoadedMasterConfigFile, String> {
     let configured_path = parsed
-        .last(TreeOption::Config)
+        .last(LithosTreeFlag::Config)
         .unwrap_or(crate::lithos::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
         None => absolute(configured_path).map_err(|e| format!("{configured_path}: {e}"))?,
     };
     match (read_master(&path), state) {
-        (Ok((master, text)), _) => Ok(LoadedMasterFile { path, master, text }),
+        (Ok((master, text)), _) => Ok(LoadedMasterConfigFile { path, master, text }),
         (Err(_), Some(state)) => {
             let text = state.master_text.clone();
             let master = parse_master(&path, &text)?;
-            Ok(LoadedMasterFile { path, master, text })
+            Ok(LoadedMasterConfigFile { path, master, text })
         }
         (Err(e), None) => Err(e),
     }
@@ -148,12 +148,12 @@ pub fn absolute(path: &str) -> io::Result<PathBuf> {
 }
 
 /// Reads and parses the master file, and also returns its raw text. The error message lists all problems.
-pub fn read_master(path: &Path) -> Result<(MasterConfig, String), String> {
+pub fn read_master(path: &Path) -> Result<(LithosMasterConfig, String), String> {
     let fail = |reason: String| format!("{}: {reason}", path.display());
     let bytes = read_limited(path).map_err(|e| match e.kind() {
         std::io::ErrorKind::NotFound => fail(format!(
             "cannot read the file: {e}{}",
-            MasterConfig::MISSING_FILE_HINT
+            LithosMasterConfig::MISSING_FILE_HINT
         )),
         _ => fail(format!("cannot read the file: {e}")),
     })?;
@@ -162,7 +162,7 @@ pub fn read_master(path: &Path) -> Result<(MasterConfig, String), String> {
 }
 
 /// Parses the text of a master file. `path` is used only in error messages.
-pub fn parse_master(path: &Path, text: &str) -> Result<MasterConfig, String> {
+pub fn parse_master(path: &Path, text: &str) -> Result<LithosMasterConfig, String> {
     let name = path.display().to_string();
     config::parse(&name, text.as_bytes()).map_err(|problems| problems.to_string())
 }
@@ -172,7 +172,7 @@ pub fn parse_master(path: &Path, text: &str) -> Result<MasterConfig, String> {
 /// The supervisor can run without logs, so a log directory that cannot be created only yields a warning in
 /// the returned list. Any other failure is an error. A missing parent directory is always an error, because
 /// it indicates a mistake in the master file.
-pub fn make_directories(master: &MasterConfig) -> Result<Vec<String>, String> {
+pub fn make_directories(master: &LithosMasterConfig) -> Result<Vec<String>, String> {
     let private = ["knots", "last-good"].map(|name| (master.runtime_dir.join(name), 0o700));
     let visible = master.directories().into_iter().map(|dir| (dir, 0o755));
     let format_error = |dir: &Path, e: io::Error| format!("cannot create directory {}: {e}", dir.display());

@@ -13,8 +13,8 @@ use serde_derive::{Deserialize, Serialize};
 use super::containers::ContainerManager;
 use super::HELPER_PROCESS_NAME;
 use crate::daemon::journal::DaemonLogger;
-use crate::daemon::worker::{self, ForkedWorker};
-use crate::lithos::config::MasterConfig;
+use crate::daemon::worker::{self, ForkedWorkerProcess};
+use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::knot::message::RunningContainerState;
 use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
 use crate::lithos::log::reopen;
@@ -29,7 +29,7 @@ const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Schedules rotation and reopening of the container logs and the supervisor's own log.
 #[derive(Debug, Default)]
-pub struct LogMaintenance {
+pub struct LogMaintenanceScheduler {
     /// The logs whose sandbox configures rotation.
     rotation: LogRotationTracker,
     /// The time of the next rotation check, or `None` if no log has a rotation rule.
@@ -42,7 +42,7 @@ pub struct LogMaintenance {
     /// files.
     needs_reopen: bool,
     /// The running helper process, if any.
-    helper: Option<ForkedWorker>,
+    helper: Option<ForkedWorkerProcess>,
     /// Whether the helper's output has been read completely.
     helper_output_complete: bool,
 }
@@ -65,9 +65,9 @@ struct LogMaintenanceReport {
     own_log_missing: bool,
 }
 
-impl LogMaintenance {
+impl LogMaintenanceScheduler {
     /// Sets the logs and their rotation rules after a reload, and schedules the recreation of missing logs.
-    pub fn configure(&mut self, rules: RotationRulesBySandbox, master: &MasterConfig) {
+    pub fn configure(&mut self, rules: RotationRulesBySandbox, master: &LithosMasterConfig) {
         let (limited, rotated): (BTreeMap<_, _>, BTreeMap<_, _>) =
             (rules.into_values().flatten()).partition(|(_, rule)| *rule == LogRotationRule::NONE);
         let limited = limited.into_keys().chain([master.log_file()]);
@@ -98,7 +98,7 @@ impl LogMaintenance {
     pub fn run_due_tasks(
         &mut self,
         containers: &ContainerManager,
-        master: &MasterConfig,
+        master: &LithosMasterConfig,
         journal: &DaemonLogger,
     ) {
         let now = Instant::now();
@@ -140,7 +140,7 @@ impl LogMaintenance {
             };
             worker::write_json_line(output, &report)
         };
-        match ForkedWorker::start_with_fd(growth.watch(), HELPER_PROCESS_NAME, work) {
+        match ForkedWorkerProcess::start_with_fd(growth.watch(), HELPER_PROCESS_NAME, work) {
             Ok(helper) => (self.helper, self.helper_output_complete) = (Some(helper), false),
             Err(e) => self.handle_helper_failure(&e.to_string(), journal),
         }
@@ -150,7 +150,7 @@ impl LogMaintenance {
     pub fn handle_helper_exit(
         &mut self,
         pid: i32,
-        master: &MasterConfig,
+        master: &LithosMasterConfig,
         journal: &mut DaemonLogger,
     ) -> bool {
         let Some(mut helper) = self.helper.take_if(|helper| helper.pid() == pid) else {

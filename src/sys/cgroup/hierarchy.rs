@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::layout::{self, CgroupMount, SUPERVISOR_CGROUP};
 use super::{control, invalid_input, CgroupOptions, CgroupProcInfo, CgroupVersion, DEFAULT_CONTROLLERS};
 use crate::sys::fs::with_path_context;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Permissions of newly created cgroup directories.
 const CGROUP_DIR_MODE: u32 = 0o755;
@@ -22,7 +22,7 @@ pub struct CgroupHierarchy {
     /// Whether the hierarchy accounts for or limits resources, rather than only grouping processes.
     pub tracks_resources: bool,
     /// The directory on which the hierarchy is mounted.
-    mount_root: ConfinedRoot,
+    mount_root: ConfinedRootDir,
     /// The slice's parent cgroup, relative to `mount_root`. Empty if the parent is `mount_root` itself.
     base: PathBuf,
     slice_name: String,
@@ -204,7 +204,7 @@ impl CgroupHierarchy {
     }
 
     /// Creates the cgroup `name` inside `slice`. Returns `false` if it already exists.
-    pub fn create_child(&self, slice: &ConfinedRoot, name: &str) -> io::Result<bool> {
+    pub fn create_child(&self, slice: &ConfinedRootDir, name: &str) -> io::Result<bool> {
         match slice.mkdir(name, CGROUP_DIR_MODE) {
             Ok(()) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(false),
@@ -214,7 +214,7 @@ impl CgroupHierarchy {
 
     /// Copies the CPUs and memory nodes from `parent` to `group` if they are unset. A v1 cpuset accepts no
     /// processes until both are set (`cgroup-v1/cpusets.rst`).
-    pub fn inherit_cpuset(&self, parent: &ConfinedRoot, group: &ConfinedRoot) -> io::Result<()> {
+    pub fn inherit_cpuset(&self, parent: &ConfinedRootDir, group: &ConfinedRootDir) -> io::Result<()> {
         if self.version == CgroupVersion::V2 || !self.controllers.iter().any(|c| c == "cpuset") {
             return Ok(());
         }
@@ -240,7 +240,7 @@ impl CgroupHierarchy {
     }
 
     /// Opens the slice directory.
-    pub fn open_slice(&self) -> io::Result<ConfinedRoot> {
+    pub fn open_slice(&self) -> io::Result<ConfinedRootDir> {
         self.mount_root.subroot(self.slice_path())
     }
 
@@ -349,7 +349,7 @@ impl CgroupHierarchy {
         })
     }
 
-    fn open_cgroup(&self, path: &Path) -> io::Result<ConfinedRoot> {
+    fn open_cgroup(&self, path: &Path) -> io::Result<ConfinedRootDir> {
         self.mount_root
             .subroot(path)
             .map_err(|e| with_path_context(e, "open cgroup", &self.mount_root.path().join(path)))
@@ -377,8 +377,8 @@ impl CgroupHierarchy {
     }
 }
 
-fn open_mount_point(mount: &CgroupMount) -> io::Result<ConfinedRoot> {
-    ConfinedRoot::open(&mount.mount_point).map_err(|e| with_path_context(e, "open", &mount.mount_point))
+fn open_mount_point(mount: &CgroupMount) -> io::Result<ConfinedRootDir> {
+    ConfinedRootDir::open(&mount.mount_point).map_err(|e| with_path_context(e, "open", &mount.mount_point))
 }
 
 fn outside_mount_error(mount: &CgroupMount, path: &str) -> io::Error {

@@ -29,7 +29,7 @@ use layout::CgroupMembership;
 pub use layout::SUPERVISOR_CGROUP;
 pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US};
 pub use name::{container_name, scope_name};
-pub use scope::{ContainerCgroup, OomCounter};
+pub use scope::{CgroupOomKillCounter, ContainerCgroup};
 
 use super::block;
 

@@ -15,7 +15,7 @@ const MAX_OPEN_LEVELS: usize = 32;
 
 /// The directories from the root of a traversal down to the current directory.
 #[derive(Debug, Default)]
-pub struct DirStack {
+pub struct DirTraversalStack {
     levels: Vec<DirStackFrame>,
 }
 
@@ -30,11 +30,11 @@ struct DirStackFrame {
     pinned: bool,
 }
 
-impl DirStack {
+impl DirTraversalStack {
     /// Creates a stack that starts at `root`. The root stays open so that `leave_to_root` can return to it at
     /// any time.
-    pub fn with_root(root: BorrowedFd<'_>) -> io::Result<DirStack> {
-        let mut stack = DirStack::default();
+    pub fn with_root(root: BorrowedFd<'_>) -> io::Result<DirTraversalStack> {
+        let mut stack = DirTraversalStack::default();
         stack.enter(root.try_clone_to_owned()?)?;
         if let Some(level) = stack.levels.last_mut() {
             level.pinned = true;

@@ -21,17 +21,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 pub use copy::{
-    copy_selected, copy_tree, next_data_range, supports_reflink, CopyFilterDecision, FileCopyMethod,
-    PermissionPolicy, TreeCopyOptions, TreeCopyStats,
+    copy_selected, copy_tree, next_data_range, supports_reflink, CopyFilterDecision, CopyPermissionPolicy,
+    DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod,
 };
-pub use dir_stack::DirStack;
+pub use dir_stack::DirTraversalStack;
 pub use identity::{identity, FileIdentity};
 pub use lock::{lock, lock_waiting, try_lock_file, FileLock};
 pub use remove::{force_remove_at, remove_at, remove_contents, remove_tree};
 pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
 pub use scratch::LockedTempDir;
 pub use space::{space, FileSystemSpace};
-pub use walk::{for_each_entry, walk, WalkEntry, WalkEvent};
+pub use walk::{for_each_entry, walk, DirWalkEntry, DirWalkEvent};
 
 /// The type of a file, such as regular file, directory or symlink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub struct FileTimestamp {
 
 /// File metadata, as returned by `stat(2)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FileStatus {
+pub struct FileStatMetadata {
     /// The file type and the 12 permission bits.
     pub mode: u32,
     /// The owner's UID in the current user namespace.
@@ -118,7 +118,7 @@ pub struct FileStatus {
     pub rdev: u64,
 }
 
-impl FileStatus {
+impl FileStatMetadata {
     /// Returns the file type.
     pub fn kind(&self) -> FileKind {
         FileKind::from_mode(self.mode)
@@ -130,16 +130,16 @@ impl FileStatus {
     }
 
     /// Returns whether both values refer to the same inode on the same device.
-    pub fn same_file(&self, other: &FileStatus) -> bool {
+    pub fn same_file(&self, other: &FileStatMetadata) -> bool {
         (self.dev, self.ino) == (other.dev, other.ino)
     }
 }
 
 // The field widths of `libc::stat` differ between architectures.
 #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
-impl From<libc::stat> for FileStatus {
-    fn from(s: libc::stat) -> FileStatus {
-        FileStatus {
+impl From<libc::stat> for FileStatMetadata {
+    fn from(s: libc::stat) -> FileStatMetadata {
+        FileStatMetadata {
             mode: s.st_mode,
             uid: s.st_uid,
             gid: s.st_gid,
@@ -237,7 +237,7 @@ pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 /// `*at` system calls.
 ///
 /// Fails if `path` has no file name or the directory cannot be opened.
-pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRoot, &OsStr)> {
+pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRootDir, &OsStr)> {
     let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -249,7 +249,7 @@ pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRoot, &OsStr
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    Ok((super::path::ConfinedRoot::open(parent)?, name))
+    Ok((super::path::ConfinedRootDir::open(parent)?, name))
 }
 
 #[cfg(test)]

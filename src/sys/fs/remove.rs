@@ -10,7 +10,7 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::dir_stack::DirStack;
+use super::dir_stack::DirTraversalStack;
 use super::FileKind;
 use crate::sys::at;
 use crate::sys::mount::{mount_id, same_mount};
@@ -29,7 +29,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
 
 /// Removes the entry `name` of `dir`, like [`remove_tree`].
 pub fn remove_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    remove(dir, name, &TreeRemovalOptions::default())
+    remove(dir, name, &DirTreeRemovalOptions::default())
 }
 
 /// Removes a tree that other processes may still have open. Each directory is chowned to the current user and
@@ -41,7 +41,7 @@ pub fn force_remove_at(dir: BorrowedFd<'_>, name: &OsStr, deadline: Option<Insta
     remove(
         dir,
         name,
-        &TreeRemovalOptions {
+        &DirTreeRemovalOptions {
             take_ownership: true,
             deadline,
         },
@@ -54,14 +54,14 @@ const MAX_DIR_BYTES_WITH_DEADLINE: u64 = 64 << 10;
 
 /// Options for removing a directory tree.
 #[derive(Default)]
-struct TreeRemovalOptions {
+struct DirTreeRemovalOptions {
     /// Whether to take ownership of each directory before emptying it.
     take_ownership: bool,
     /// Time after which the removal fails with `TimedOut`.
     deadline: Option<Instant>,
 }
 
-impl TreeRemovalOptions {
+impl DirTreeRemovalOptions {
     fn take_ownership_if_enabled(&self, dir: &OwnedFd) -> io::Result<()> {
         match self.take_ownership {
             true => chown_and_make_private(dir),
@@ -85,7 +85,7 @@ impl TreeRemovalOptions {
     }
 }
 
-fn remove(dir: BorrowedFd<'_>, name: &OsStr, options: &TreeRemovalOptions) -> io::Result<()> {
+fn remove(dir: BorrowedFd<'_>, name: &OsStr, options: &DirTreeRemovalOptions) -> io::Result<()> {
     let error = match at::unlink(dir, name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(e) => e,
@@ -111,7 +111,7 @@ fn remove(dir: BorrowedFd<'_>, name: &OsStr, options: &TreeRemovalOptions) -> io
 pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
     let dot = OsStr::new(".");
     let original_mode = at::fstat(dir)?.permissions();
-    empty_directory(open_for_removal(dir, dot)?, &TreeRemovalOptions::default())?;
+    empty_directory(open_for_removal(dir, dot)?, &DirTreeRemovalOptions::default())?;
     match at::fstat(dir)?.permissions() == original_mode {
         true => Ok(()),
         false => at::chmod(dir, dot, original_mode),
@@ -119,19 +119,19 @@ pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// A directory that is being emptied.
-struct RemovalFrame {
+struct DirRemovalStackFrame {
     /// The directory's name in its parent.
     name: OsString,
     /// Subdirectories that remain to be removed.
     pending: Vec<OsString>,
 }
 
-fn empty_directory(top: OwnedFd, options: &TreeRemovalOptions) -> io::Result<()> {
+fn empty_directory(top: OwnedFd, options: &DirTreeRemovalOptions) -> io::Result<()> {
     let mut found_mount_point = false;
     options.take_ownership_if_enabled(&top)?;
     let mount = mount_id(top.as_fd())?;
-    let mut stack = DirStack::default();
-    let mut levels = vec![RemovalFrame {
+    let mut stack = DirTraversalStack::default();
+    let mut levels = vec![DirRemovalStackFrame {
         name: OsString::new(),
         pending: unlink_files(top.as_fd(), options)?,
     }];
@@ -146,7 +146,7 @@ fn empty_directory(top: OwnedFd, options: &TreeRemovalOptions) -> io::Result<()>
             options.take_ownership_if_enabled(&fd)?;
             let pending = unlink_files(fd.as_fd(), options)?;
             stack.enter(fd)?;
-            levels.push(RemovalFrame { name, pending });
+            levels.push(DirRemovalStackFrame { name, pending });
             continue;
         }
         let done = levels.pop();
@@ -173,7 +173,7 @@ fn chown_and_make_private(dir: &OwnedFd) -> io::Result<()> {
 }
 
 /// Unlinks all non-directory entries of `dir` and returns the names of its subdirectories.
-fn unlink_files(dir: BorrowedFd<'_>, options: &TreeRemovalOptions) -> io::Result<Vec<OsString>> {
+fn unlink_files(dir: BorrowedFd<'_>, options: &DirTreeRemovalOptions) -> io::Result<Vec<OsString>> {
     let mut directories = Vec::new();
     options.check_dir_size(dir)?;
     for entry in list(dir)? {
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::process::{
-        exit_now, fork, kill, set_ids, wait, ForkOutcome, NamespaceFlags, WaitOptions,
+        exit_now, fork, kill, set_ids, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags,
     };
 
     #[test]
@@ -246,7 +246,7 @@ mod tests {
             return crate::skip::skip("needs root");
         }
         let t = TestTempDir::new();
-        let top = crate::sys::path::ConfinedRoot::open(&t.0).unwrap();
+        let top = crate::sys::path::ConfinedRootDir::open(&t.0).unwrap();
         for path in ["d", "d/e"] {
             top.mkdir(path, 0o777).unwrap();
             top.chown(path, 4711, 4711).unwrap();
@@ -268,7 +268,7 @@ mod tests {
         }
         let removed = force_remove_at(top.as_fd(), OsStr::new("d"), None);
         let _ = kill(child.pid, libc::SIGKILL);
-        let _ = wait(Some(child.pid), WaitOptions::default());
+        let _ = wait(Some(child.pid), ChildWaitOptions::default());
         assert!(removed.is_ok(), "{removed:?}");
         assert!(!t.0.join("d").exists());
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of temporary file names to try. If all of them exist, another process is assumed to be
 /// occupying them deliberately.
@@ -58,7 +58,7 @@ pub fn replace_symlink_at(dir: BorrowedFd<'_>, name: &OsStr, target: &OsStr) -> 
 
 /// Calls `create` with a temporary name, renames the new entry to `name`, and syncs the directory.
 fn replace_and_sync(
-    dir: &ConfinedRoot,
+    dir: &ConfinedRootDir,
     name: &OsStr,
     create: impl Fn(BorrowedFd<'_>, &OsStr) -> io::Result<()>,
 ) -> io::Result<()> {

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use super::dir_stack::DirStack;
-use super::{with_path_context, FileKind, FileStatus};
+use super::dir_stack::DirTraversalStack;
+use super::{with_path_context, FileKind, FileStatMetadata};
 use crate::sys::at;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The kind of event that a directory walk reports for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WalkEvent {
+pub enum DirWalkEvent {
     /// A directory, reported before its contents.
     EnterDir,
     /// An entry that is not a directory.
@@ -25,8 +25,8 @@ pub enum WalkEvent {
 
 /// An entry reported by a directory walk.
 #[derive(Debug)]
-pub struct WalkEntry<'a> {
-    pub event: WalkEvent,
+pub struct DirWalkEntry<'a> {
+    pub event: DirWalkEvent,
     /// The parent directory. It may be an `O_PATH` descriptor.
     pub dir: BorrowedFd<'a>,
     /// The entry's name in `dir`, or `.` for the root of the walk.
@@ -34,10 +34,10 @@ pub struct WalkEntry<'a> {
     /// The path relative to the root of the walk. Empty for the root itself.
     pub path: &'a Path,
     /// The entry's metadata when it was first reached. Symlinks are not followed.
-    pub stat: FileStatus,
+    pub stat: FileStatMetadata,
 }
 
-impl WalkEntry<'_> {
+impl DirWalkEntry<'_> {
     /// Opens the file or directory for reading. Fails if it was replaced after the walk reached it.
     pub fn open(&self) -> io::Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
@@ -53,21 +53,24 @@ impl WalkEntry<'_> {
 }
 
 /// A directory that the walk is currently inside.
-struct WalkFrame {
+struct DirWalkStackFrame {
     name: OsString,
-    stat: FileStatus,
+    stat: FileStatMetadata,
     /// Subdirectories that remain to be visited, in reverse order.
-    pending: Vec<(OsString, FileStatus)>,
+    pending: Vec<(OsString, FileStatMetadata)>,
 }
 
 /// Calls `visit` for `root` and everything below it. Within each directory, non-directories come first and
 /// then subdirectories, each sorted bytewise by name. Symlinks are not followed. An error from `visit` aborts
 /// the walk.
-pub fn walk(root: &ConfinedRoot, visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Result<()>) -> io::Result<()> {
+pub fn walk(
+    root: &ConfinedRootDir,
+    visit: &mut dyn FnMut(&DirWalkEntry<'_>) -> io::Result<()>,
+) -> io::Result<()> {
     let dot = OsStr::new(".");
     let stat = at::stat(root.as_fd(), dot)?;
     let mut path = PathBuf::new();
-    let mut stack = DirStack::default();
+    let mut stack = DirTraversalStack::default();
     let top = (root.as_fd(), dot, stat);
     let mut levels = vec![enter(&mut stack, top, &path, visit)?];
     while let Some(level) = levels.last_mut() {
@@ -83,8 +86,8 @@ pub fn walk(root: &ConfinedRoot, visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Re
             true => root.as_fd(),
             false => stack.current()?,
         };
-        visit(&WalkEntry {
-            event: WalkEvent::LeaveDir,
+        visit(&DirWalkEntry {
+            event: DirWalkEvent::LeaveDir,
             dir,
             name: &level.name,
             path: &path,
@@ -98,11 +101,11 @@ pub fn walk(root: &ConfinedRoot, visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Re
 /// Calls `visit` once for every entry below `root`, in [`walk`] order, with the entry's relative path and
 /// `lstat` metadata.
 pub fn for_each_entry(
-    root: &ConfinedRoot,
-    visit: &mut dyn FnMut(&Path, &FileStatus) -> io::Result<()>,
+    root: &ConfinedRootDir,
+    visit: &mut dyn FnMut(&Path, &FileStatMetadata) -> io::Result<()>,
 ) -> io::Result<()> {
     walk(root, &mut |entry| match entry.event {
-        WalkEvent::LeaveDir => Ok(()),
+        DirWalkEvent::LeaveDir => Ok(()),
         _ if entry.path.as_os_str().is_empty() => Ok(()),
         _ => visit(entry.path, &entry.stat),
     })
@@ -110,13 +113,13 @@ pub fn for_each_entry(
 
 /// Visits a directory and its non-directory entries, and pushes the directory onto `stack`.
 fn enter(
-    stack: &mut DirStack,
-    (dir, name, stat): (BorrowedFd<'_>, &OsStr, FileStatus),
+    stack: &mut DirTraversalStack,
+    (dir, name, stat): (BorrowedFd<'_>, &OsStr, FileStatMetadata),
     path: &Path,
-    visit: &mut dyn FnMut(&WalkEntry<'_>) -> io::Result<()>,
-) -> io::Result<WalkFrame> {
-    visit(&WalkEntry {
-        event: WalkEvent::EnterDir,
+    visit: &mut dyn FnMut(&DirWalkEntry<'_>) -> io::Result<()>,
+) -> io::Result<DirWalkStackFrame> {
+    visit(&DirWalkEntry {
+        event: DirWalkEvent::EnterDir,
         dir,
         name,
         path,
@@ -133,8 +136,8 @@ fn enter(
             pending.push((entry.name, stat));
             continue;
         }
-        visit(&WalkEntry {
-            event: WalkEvent::NonDir,
+        visit(&DirWalkEntry {
+            event: DirWalkEvent::NonDir,
             dir: fd.as_fd(),
             name: &entry.name,
             path: &path.join(&entry.name),
@@ -143,7 +146,7 @@ fn enter(
     }
     pending.reverse();
     stack.enter(fd)?;
-    Ok(WalkFrame {
+    Ok(DirWalkStackFrame {
         name: name.to_os_string(),
         stat,
         pending,
@@ -167,13 +170,13 @@ mod tests {
         }
         std::os::unix::fs::symlink("a", t.0.join("link")).unwrap();
         let mut seen = Vec::new();
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         walk(&root, &mut |v| {
             assert!(at::stat(v.dir, v.name)?.same_file(&v.stat));
             let marker = match v.event {
-                WalkEvent::EnterDir => '+',
-                WalkEvent::NonDir => ' ',
-                WalkEvent::LeaveDir => '-',
+                DirWalkEvent::EnterDir => '+',
+                DirWalkEvent::NonDir => ' ',
+                DirWalkEvent::LeaveDir => '-',
             };
             seen.push(format!("{marker}{}", v.path.display()));
             Ok(())
@@ -193,7 +196,7 @@ mod tests {
         fs::write(t.0.join("a"), "1234").unwrap();
         std::os::unix::fs::symlink("/", t.0.join("b/c/link")).unwrap();
         let mut seen = Vec::new();
-        for_each_entry(&ConfinedRoot::open(&t.0).unwrap(), &mut |path, stat| {
+        for_each_entry(&ConfinedRootDir::open(&t.0).unwrap(), &mut |path, stat| {
             seen.push((path.to_str().unwrap().to_string(), stat.kind()));
             Ok(())
         })
@@ -206,7 +209,7 @@ mod tests {
     #[test]
     fn deep_trees_are_walked() {
         let t = TestTempDir::new();
-        let mut dir = ConfinedRoot::open(&t.0).unwrap();
+        let mut dir = ConfinedRootDir::open(&t.0).unwrap();
         let name = "d".repeat(200);
         for _ in 0..100 {
             dir.mkdir(&name, 0o755).unwrap();
@@ -214,7 +217,7 @@ mod tests {
         }
         dir.create_new("file", 0o644).unwrap();
         let mut max_path_len = 0;
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         walk(&root, &mut |v| {
             max_path_len = max_path_len.max(v.path.as_os_str().len());
             Ok(())

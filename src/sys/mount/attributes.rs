@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 
 use super::{is_syscall_unavailable, syscalls, MountFlags};
 use crate::sys::at;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
 const STATX_MNT_ID: u32 = 0x1000;
@@ -38,7 +38,7 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::
 /// attached.
 pub fn has_mount_setattr() -> bool {
     // Probe with an empty set of flags. Such a call changes nothing, so it needs no privileges.
-    let probe = ConfinedRoot::open("/")
+    let probe = ConfinedRootDir::open("/")
         .and_then(|root| syscalls::mount_setattr(root.as_fd(), false, MountFlags::empty()));
     !matches!(probe, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))
 }

@@ -12,8 +12,8 @@ use std::path::Path;
 use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::namespace::unshare;
-use crate::sys::path::ConfinedRoot;
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 
 /// The directory on which the helper process of `clone_tree` creates its temporary bind mount. `/proc` is
 /// known to exist, because mounting with `mount(2)` needs `/proc/self/fd` anyway.
@@ -92,7 +92,7 @@ fn clone_tree_in_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
         ForkOutcome::Parent(child) => {
             drop(child_end);
             let response = parent_end.receive();
-            process::wait(Some(child.pid), WaitOptions::default())?;
+            process::wait(Some(child.pid), ChildWaitOptions::default())?;
             parse_child_response(response?)
         }
     }
@@ -124,5 +124,5 @@ fn bind_in_new_namespace(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     make_private()?;
     let mount_point = OsStr::new(TEMP_MOUNT_POINT);
     syscalls::mount(Some(OsStr::new(".")), mount_point, None, libc::MS_BIND, None)?;
-    ConfinedRoot::open(Path::new(mount_point))?.open_dir(".")
+    ConfinedRootDir::open(Path::new(mount_point))?.open_dir(".")
 }

@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 
 use crate::sys::descriptors;
-use crate::sys::namespace::{self, IdMap, IdMapMethod};
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 
 /// Locks all current mounts by entering a nested user and mount namespace in which every ID maps to itself.
 /// `uid` and `gid` are the ID maps of the current user namespace. `method` is the method by which those maps
@@ -19,12 +19,12 @@ use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitO
 ///
 /// Fails with `ENOSPC` or `EPERM` if user namespaces are exhausted or forbidden. Fails with `EBUSY` if the
 /// current user namespace owns the network namespace, because root would lose control of the network.
-pub fn lock(uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
+pub fn lock(uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap, method: &IdMapWriteMethod) -> io::Result<()> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
     let (uid, gid) = (uid.identity(), gid.identity());
-    if *method == IdMapMethod::SingleId {
+    if *method == IdMapWriteMethod::SingleId {
         namespace::unshare(NamespaceFlags::USER | NamespaceFlags::MOUNT)?;
         return namespace::write_maps(std::process::id() as i32, &uid, &gid, method);
     }
@@ -39,10 +39,10 @@ pub fn lock(uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
         }
         ForkOutcome::Parent(helper) => {
             drop(read_end);
-            let user = namespace::write_maps(helper.pid, &uid, &gid, &IdMapMethod::Direct)
+            let user = namespace::write_maps(helper.pid, &uid, &gid, &IdMapWriteMethod::Direct)
                 .and_then(|()| File::open(format!("/proc/{}/ns/user", helper.pid)));
             drop(write_end);
-            process::wait(Some(helper.pid), WaitOptions::default())?;
+            process::wait(Some(helper.pid), ChildWaitOptions::default())?;
             lock_in(user?.as_fd())
         }
     }
@@ -56,8 +56,8 @@ pub fn lock(uid: &IdMap, gid: &IdMap, method: &IdMapMethod) -> io::Result<()> {
 ///
 /// Fails with the same errors as [`lock`]. In that case `work` has not started.
 pub fn vfork_locked<T>(
-    uid: &IdMap,
-    gid: &IdMap,
+    uid: &UserNamespaceIdMap,
+    gid: &UserNamespaceIdMap,
     work: impl FnOnce() -> T,
 ) -> io::Result<(ChildProcess, Option<T>)> {
     if owns_network()? {
@@ -67,7 +67,7 @@ pub fn vfork_locked<T>(
     // shares the address space. The `/proc` files of a non-dumpable process belong to the host's root, so the
     // maps could not be written afterwards.
     let prepare = |pid| {
-        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &IdMapMethod::Direct)?;
+        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &IdMapWriteMethod::Direct)?;
         descriptors::set_non_dumpable()
     };
     process::vfork_into(NamespaceFlags::USER | NamespaceFlags::MOUNT, prepare, work)

@@ -1,7 +1,7 @@
 //! Mount operations that use file descriptors for the source and the target, so that no path is resolved
 //! twice.
 //!
-//! Targets are paths inside a [`ConfinedRoot`], so that a symlink in an image cannot redirect a mount. Descriptors
+//! Targets are paths inside a [`ConfinedRootDir`], so that a symlink in an image cannot redirect a mount. Descriptors
 //! must be opened in the caller's mount namespace (after `unshare` or `clone`), and [`make_private`] should
 //! be called before anything is mounted.
 //!
@@ -25,7 +25,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::at;
-use super::path::ConfinedRoot;
+use super::path::ConfinedRootDir;
 pub use attributes::{has_mount_setattr, mount_id, same_mount, set_flags, unescape};
 pub use detached::{
     attach, attach_to_path, clone_tree, detached_bind, detached_disk, detached_filesystem,
@@ -100,7 +100,7 @@ impl fmt::Display for MountFlags {
 /// with `EINVAL`.
 pub fn bind(
     source: BorrowedFd<'_>,
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     recursive: bool,
     flags: MountFlags,
@@ -145,7 +145,7 @@ pub fn detached_device(path: &Path) -> io::Result<Option<OwnedFd>> {
 }
 
 /// Attaches the detached mount `tree` over the entry `name` of `dir`, which must not be a symlink.
-pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRoot, name: &Path) -> io::Result<()> {
+pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRootDir, name: &Path) -> io::Result<()> {
     syscalls::move_mount_at(tree, dir.as_fd(), name.as_os_str())
 }
 
@@ -153,7 +153,7 @@ pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRoot, name: &Path) -> io::R
 /// its mode and owner cannot be changed. `target` must be the entry `name` of `dir`.
 pub fn bind_device(
     source: BorrowedFd<'_>,
-    dir: &ConfinedRoot,
+    dir: &ConfinedRootDir,
     name: &Path,
     target: BorrowedFd<'_>,
 ) -> io::Result<()> {
@@ -176,7 +176,7 @@ pub fn bind_device(
 }
 
 /// Recursively bind-mounts the entry `name` of `dir` onto itself with the additional restrictions `flags`.
-pub fn restrict_subtree(dir: &ConfinedRoot, name: &str, flags: MountFlags) -> io::Result<()> {
+pub fn restrict_subtree(dir: &ConfinedRootDir, name: &str, flags: MountFlags) -> io::Result<()> {
     let restricted = syscalls::open_subtree(dir.as_fd(), name.as_ref())
         .and_then(|tree| syscalls::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
     match restricted {
@@ -192,7 +192,7 @@ pub fn restrict_subtree(dir: &ConfinedRoot, name: &str, flags: MountFlags) -> io
 /// -o`.
 pub fn filesystem(
     fs_type: &str,
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     flags: MountFlags,
     options: &OsStr,
@@ -231,7 +231,7 @@ pub fn filesystem(
 
 /// Mounts an empty tmpfs with `nosuid,nodev`. `size` is in bytes and defaults to half of the RAM.
 pub fn tmpfs(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     size: Option<u64>,
     mode: u32,
@@ -256,14 +256,14 @@ pub fn tmpfs(
 ///
 /// In a user namespace, the kernel requires that another procfs is already mounted and that no mount hides
 /// any part of it. Otherwise this fails with `EPERM`.
-pub fn proc(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+pub fn proc(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     filesystem("proc", root, path, flags, OsStr::new(""))
 }
 
 /// Mounts a new devpts instance. New terminals belong to the group `tty_gid`, which should be given only if
 /// that group exists in the container.
-pub fn devpts(root: &ConfinedRoot, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
+pub fn devpts(root: &ConfinedRootDir, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
     let mut options = "newinstance,ptmxmode=0666,mode=0620".to_string();
     if let Some(gid) = tty_gid {
         options.push_str(&format!(",gid={gid}"));
@@ -277,7 +277,7 @@ pub fn devpts(root: &ConfinedRoot, path: impl AsRef<Path>, tty_gid: Option<u32>)
 ///
 /// If `user_namespace` is true, overlay metadata is stored in `user.*` extended attributes (Linux 5.11).
 pub fn overlay(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
@@ -292,7 +292,7 @@ pub fn overlay(
 /// unmounting do not flush to disk. Use this if the contents of `upper` are not considered valid until the
 /// writer commits them in a later step.
 pub fn overlay_volatile(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
@@ -302,7 +302,7 @@ pub fn overlay_volatile(
 }
 
 fn overlay_with(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     path: impl AsRef<Path>,
     lower: &[BorrowedFd<'_>],
     upper: BorrowedFd<'_>,
@@ -334,14 +334,14 @@ pub fn make_private() -> io::Result<()> {
 }
 
 /// Lazily unmounts `path` inside `root`. The mount is released once it is no longer in use.
-pub fn umount(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+pub fn umount(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> {
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
     syscalls::umount(&at::proc_fd_path(target.as_fd()))
 }
 
 /// Remounts the file system at `path` inside `root` read-only for all its mounts, so that its on-disk state
 /// is complete. Fails with `EBUSY` if a file is open for writing.
-pub fn remount_read_only(root: &ConfinedRoot, path: impl AsRef<Path>) -> io::Result<()> {
+pub fn remount_read_only(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> {
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
     let flags = libc::MS_REMOUNT | libc::MS_RDONLY;
     syscalls::mount(None, &at::proc_fd_path(target.as_fd()), None, flags, None)
@@ -360,7 +360,7 @@ pub fn pivot_root(new_root: BorrowedFd<'_>) -> io::Result<()> {
 
 /// Adds `flags` to a mount that `mount(2)` just created. It reopens `path` to get a descriptor for the new
 /// mount.
-fn restrict(root: &ConfinedRoot, path: &Path, recursive: bool, flags: MountFlags) -> io::Result<()> {
+fn restrict(root: &ConfinedRootDir, path: &Path, recursive: bool, flags: MountFlags) -> io::Result<()> {
     if flags.is_empty() {
         return Ok(());
     }

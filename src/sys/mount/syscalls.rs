@@ -32,7 +32,7 @@ const EMPTY_PATH: &CStr = c"";
 
 /// The kernel's `struct mount_attr` from `linux/mount.h`.
 #[repr(C)]
-struct MountAttr {
+struct KernelMountAttr {
     attr_set: u64,
     attr_clr: u64,
     propagation: u64,
@@ -172,7 +172,7 @@ fn set_attributes(
     flags: MountFlags,
     propagation: u64,
 ) -> io::Result<()> {
-    let attr = MountAttr {
+    let attr = KernelMountAttr {
         attr_set: flags.bits(),
         attr_clr: 0,
         propagation,
@@ -185,8 +185,8 @@ fn set_attributes(
             fd.as_raw_fd(),
             EMPTY_PATH.as_ptr(),
             AT_EMPTY_PATH | recursive_flag(recursive),
-            &attr as *const MountAttr,
-            std::mem::size_of::<MountAttr>(),
+            &attr as *const KernelMountAttr,
+            std::mem::size_of::<KernelMountAttr>(),
         )
     };
     check(n).map(drop)

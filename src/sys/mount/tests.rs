@@ -12,7 +12,7 @@ use crate::sys::seccomp;
 
 /// Enters a private mount namespace and creates a test directory tree. Returns `None` and skips the test
 /// without permission to do so.
-fn setup_mount_namespace() -> Option<(TestTempDir, ConfinedRoot)> {
+fn setup_mount_namespace() -> Option<(TestTempDir, ConfinedRootDir)> {
     if unshare(CloneFlags::CLONE_NEWNS).is_err() {
         skip("needs root");
         return None;
@@ -23,7 +23,7 @@ fn setup_mount_namespace() -> Option<(TestTempDir, ConfinedRoot)> {
         fs::create_dir_all(t.0.join(dir)).unwrap();
     }
     fs::write(t.0.join("source/f"), "x").unwrap();
-    let root = ConfinedRoot::open(&t.0).unwrap();
+    let root = ConfinedRootDir::open(&t.0).unwrap();
     Some((t, root))
 }
 
@@ -115,7 +115,7 @@ fn symlinks_cannot_redirect_mount() {
         let Some((t, _)) = setup_mount_namespace() else {
             return;
         };
-        let image = ConfinedRoot::open(t.0.join("source")).unwrap();
+        let image = ConfinedRootDir::open(t.0.join("source")).unwrap();
         symlink("../outside", t.0.join("source/up")).unwrap();
         symlink(t.0.join("outside"), t.0.join("source/absolute")).unwrap();
         for link in ["up", "absolute"] {
@@ -154,7 +154,7 @@ fn restrict_in_user_namespace(t: &TestTempDir) {
     use nix::sys::statvfs::{statvfs, FsFlags};
     unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS).unwrap();
     make_private().unwrap();
-    let root = ConfinedRoot::open(&t.0).unwrap();
+    let root = ConfinedRootDir::open(&t.0).unwrap();
     let source = root.open_dir("source").unwrap();
     bind(source.as_fd(), &root, "target", true, MountFlags::READ_ONLY).unwrap();
     assert!(is_read_only(t.0.join("target")));
@@ -218,7 +218,7 @@ fn pivot_root_removes_old_root() {
         };
         let source = root.open_dir("source").unwrap();
         bind(source.as_fd(), &root, "target", true, MountFlags::empty()).unwrap();
-        let new = ConfinedRoot::open(t.0.join("target")).unwrap();
+        let new = ConfinedRootDir::open(t.0.join("target")).unwrap();
         // Keep a descriptor for the old root, so that the test can return to it. The test directory is shared
         // with the parent process and cannot be cleaned up from inside the new root.
         let outside = nix::fcntl::open("/", OFlag::O_PATH, nix::sys::stat::Mode::empty()).unwrap();
@@ -281,7 +281,7 @@ fn check_clone_tree() {
     tmpfs(&root, "source/below", None, 0o755, None, None).unwrap();
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let source = root.open_dir("source").unwrap();
-    let copy = ConfinedRoot::from_fd(clone_tree(source.as_fd()).unwrap().unwrap(), t.0.clone());
+    let copy = ConfinedRootDir::from_fd(clone_tree(source.as_fd()).unwrap().unwrap(), t.0.clone());
     assert_eq!(fs::read_to_string("/proc/self/mountinfo").unwrap(), mounts);
     fs::write(t.0.join("source/below/mounted"), "").unwrap();
     assert!(!copy.exists("below/mounted") && copy.exists("f"));

@@ -30,7 +30,7 @@ const MAX_DEVICE_NAME_BYTES: usize = 15;
 
 /// A network device as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NetworkLink {
+pub struct NetworkDeviceInfo {
     /// Interface index within the network namespace.
     pub index: u32,
     /// Interface name, such as `eth0`.
@@ -52,7 +52,7 @@ pub struct NetworkLink {
 
 /// The type of network device to create.
 #[derive(Debug, Clone, Copy)]
-pub enum LinkKind<'a> {
+pub enum NetworkDeviceKind<'a> {
     /// A bridge without ports.
     Bridge,
     /// A veth pair.
@@ -66,19 +66,19 @@ pub enum LinkKind<'a> {
 
 /// A per-device IPv4 setting (`net.ipv4.conf.DEVICE.*`) that is set over netlink instead of procfs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ipv4Option {
+pub enum Ipv4DeviceSetting {
     /// Forwards packets that arrive on this device.
     Forwarding,
     /// Allows routing of 127.0.0.0/8 addresses on this device.
     RouteLocalnet,
 }
 
-impl Ipv4Option {
+impl Ipv4DeviceSetting {
     /// Returns the `IPV4_DEVCONF_*` constant from `linux/ip.h`.
     fn number(self) -> u16 {
         match self {
-            Ipv4Option::Forwarding => 1,
-            Ipv4Option::RouteLocalnet => 26,
+            Ipv4DeviceSetting::Forwarding => 1,
+            Ipv4DeviceSetting::RouteLocalnet => 26,
         }
     }
 }
@@ -88,17 +88,17 @@ impl NetlinkSocket {
     ///
     /// Fails with `AlreadyExists`, `Unsupported` (the kernel lacks this device type), `InvalidInput` (invalid
     /// name) or `PermissionDenied`.
-    pub fn add_link(&mut self, name: &str, kind: LinkKind<'_>) -> io::Result<()> {
+    pub fn add_link(&mut self, name: &str, kind: NetworkDeviceKind<'_>) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         let mut m = NetlinkMessageBuilder::new(libc::RTM_NEWLINK, flags as u16, &[0; IFINFOMSG_BYTES]);
         m.put_str(IFLA_IFNAME, name);
         let info = m.open_nested(IFLA_LINKINFO);
         let label = match kind {
-            LinkKind::Bridge => "bridge",
-            LinkKind::Veth { .. } => "veth",
+            NetworkDeviceKind::Bridge => "bridge",
+            NetworkDeviceKind::Veth { .. } => "veth",
         };
         m.put_str(IFLA_INFO_KIND, label);
-        if let LinkKind::Veth { peer, netns } = kind {
+        if let NetworkDeviceKind::Veth { peer, netns } = kind {
             check_name(peer)?;
             let data = m.open_nested(IFLA_INFO_DATA);
             let peer_info = m.open_nested(VETH_INFO_PEER);
@@ -161,7 +161,7 @@ impl NetlinkSocket {
     }
 
     /// Sets an IPv4 option of one device.
-    pub fn set_ipv4_option(&mut self, name: &str, option: Ipv4Option, on: bool) -> io::Result<()> {
+    pub fn set_ipv4_option(&mut self, name: &str, option: Ipv4DeviceSetting, on: bool) -> io::Result<()> {
         let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
         let families = m.open_nested(IFLA_AF_SPEC);
         let ipv4 = m.open_nested(libc::AF_INET as u16);
@@ -174,7 +174,7 @@ impl NetlinkSocket {
     }
 
     /// Looks up a device by name. Fails with `NotFound` if it does not exist.
-    pub fn link(&mut self, name: &str) -> io::Result<NetworkLink> {
+    pub fn link(&mut self, name: &str) -> io::Result<NetworkDeviceInfo> {
         let operation = format!("find device {name}");
         let m = link_message(libc::RTM_GETLINK, name, 0)?;
         let links = self.query(&operation, m, read_link)?;
@@ -239,13 +239,13 @@ fn check_name(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn read_link(body: &[u8]) -> Option<NetworkLink> {
+fn read_link(body: &[u8]) -> Option<NetworkDeviceInfo> {
     let rest = body.get(IFINFOMSG_BYTES..)?;
     // The device type is read only to check that the `ifinfomsg` header is complete.
     read_u16(body, 2)?;
     let string_attribute = |kind| attribute(rest, kind).map(read_string).unwrap_or_default();
     let info = attribute(rest, IFLA_LINKINFO).unwrap_or_default();
-    Some(NetworkLink {
+    Some(NetworkDeviceInfo {
         index: read_u32(body, 4)?,
         name: string_attribute(IFLA_IFNAME),
         up: read_u32(body, 8)? & libc::IFF_UP as u32 != 0,

@@ -16,7 +16,7 @@ pub struct NetlinkMessageBuilder(Vec<u8>);
 /// A nested attribute that is still being written. `close_nested` fills in its length.
 #[derive(Debug)]
 #[must_use]
-pub struct NestedAttribute(usize);
+pub struct NestedNetlinkAttribute(usize);
 
 impl NetlinkMessageBuilder {
     /// Starts a message with the given type, `NLM_F_*` flags and family-specific header (such as `ifinfomsg`
@@ -58,15 +58,15 @@ impl NetlinkMessageBuilder {
     }
 
     /// Starts a nested attribute, which contains everything that is appended until `close_nested` is called.
-    pub fn open_nested(&mut self, kind: u16) -> NestedAttribute {
+    pub fn open_nested(&mut self, kind: u16) -> NestedNetlinkAttribute {
         let start = self.0.len();
         self.0.extend([0; 2]);
         self.0.extend((kind | NLA_F_NESTED).to_ne_bytes());
-        NestedAttribute(start)
+        NestedNetlinkAttribute(start)
     }
 
     /// Finishes a nested attribute. Inner nested attributes must be closed first.
-    pub fn close_nested(&mut self, nest: NestedAttribute) -> &mut NetlinkMessageBuilder {
+    pub fn close_nested(&mut self, nest: NestedNetlinkAttribute) -> &mut NetlinkMessageBuilder {
         let length = self.0.len() - nest.0;
         self.set_length(nest.0, length);
         self

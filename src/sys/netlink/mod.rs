@@ -30,7 +30,7 @@ use message::{
 };
 
 pub use address::CidrAddress;
-pub use link::{Ipv4Option, LinkKind};
+pub use link::{Ipv4DeviceSetting, NetworkDeviceKind};
 pub use route::NetworkRoute;
 
 /// Receive timeout. The kernel responds either immediately or never.
@@ -217,7 +217,7 @@ impl NetlinkSocket {
         parse: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<Option<Vec<T>>, (io::Error, String)> {
         let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
-        let mut dump = NetlinkDump::new(self.sequence);
+        let mut dump = NetlinkResponseCollector::new(self.sequence);
         while !dump.add_datagram(self.receive(&mut buffer)?, &parse)? {}
         Ok((!dump.interrupted).then_some(dump.items))
     }
@@ -245,16 +245,16 @@ impl NetlinkSocket {
 }
 
 /// Collects the response messages for one netlink request.
-struct NetlinkDump<T> {
+struct NetlinkResponseCollector<T> {
     sequence: u32,
     items: Vec<T>,
     /// True if any message of the dump had the `NLM_F_DUMP_INTR` flag.
     interrupted: bool,
 }
 
-impl<T> NetlinkDump<T> {
-    fn new(sequence: u32) -> NetlinkDump<T> {
-        NetlinkDump {
+impl<T> NetlinkResponseCollector<T> {
+    fn new(sequence: u32) -> NetlinkResponseCollector<T> {
+        NetlinkResponseCollector {
             sequence,
             items: Vec::new(),
             interrupted: false,

@@ -75,7 +75,7 @@ pub enum NetfilterHook {
 
 /// A condition on a packet. A rule applies only if all its conditions match.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PacketMatch {
+pub enum NftablesMatchCondition {
     /// The packet arrived on the named device (`iifname`).
     InputDevice(String),
     /// The packet leaves through the named device (`oifname`).
@@ -92,7 +92,7 @@ pub enum PacketMatch {
 
 /// The action that a rule takes on a matching packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PacketVerdict {
+pub enum NftablesVerdict {
     /// Lets the packet through.
     Accept,
     /// Discards the packet without notifying the sender.
@@ -107,9 +107,9 @@ pub enum PacketVerdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NftablesRule {
     /// Conditions, in evaluation order.
-    pub matches: Vec<PacketMatch>,
+    pub matches: Vec<NftablesMatchCondition>,
     /// Action to take if all conditions match.
-    pub verdict: PacketVerdict,
+    pub verdict: NftablesVerdict,
 }
 
 /// A chain of packet filter rules. The chain is named after its hook.
@@ -243,15 +243,15 @@ fn new_rule(family: u8, table: &str, chain: &NftablesChain, rule: &NftablesRule)
     m
 }
 
-fn add_match(m: &mut NetlinkMessageBuilder, condition: &PacketMatch) {
+fn add_match(m: &mut NetlinkMessageBuilder, condition: &NftablesMatchCondition) {
     match condition {
-        PacketMatch::InputDevice(device) => compare_device(m, META_IIFNAME, device),
-        PacketMatch::OutputDevice(device) => compare_device(m, META_OIFNAME, device),
+        NftablesMatchCondition::InputDevice(device) => compare_device(m, META_IIFNAME, device),
+        NftablesMatchCondition::OutputDevice(device) => compare_device(m, META_OIFNAME, device),
         // 12 and 16 are the offsets of the source and destination addresses in the IPv4 header.
-        PacketMatch::Source(ip, prefix) => compare_network(m, 12, *ip, *prefix),
-        PacketMatch::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
-        PacketMatch::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
-        PacketMatch::UdpPort(port) => compare_port(m, libc::IPPROTO_UDP as u8, *port),
+        NftablesMatchCondition::Source(ip, prefix) => compare_network(m, 12, *ip, *prefix),
+        NftablesMatchCondition::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
+        NftablesMatchCondition::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
+        NftablesMatchCondition::UdpPort(port) => compare_port(m, libc::IPPROTO_UDP as u8, *port),
     }
 }
 
@@ -334,12 +334,12 @@ fn load_immediate(m: &mut NetlinkMessageBuilder, register: u32, value: &[u8]) {
     });
 }
 
-fn add_verdict(m: &mut NetlinkMessageBuilder, verdict: PacketVerdict) {
+fn add_verdict(m: &mut NetlinkMessageBuilder, verdict: NftablesVerdict) {
     match verdict {
-        PacketVerdict::Drop => add_verdict_code(m, 0),
-        PacketVerdict::Accept => add_verdict_code(m, 1),
-        PacketVerdict::Masquerade => add_expression(m, "masq", |_| {}),
-        PacketVerdict::Redirect(ip, port) => {
+        NftablesVerdict::Drop => add_verdict_code(m, 0),
+        NftablesVerdict::Accept => add_verdict_code(m, 1),
+        NftablesVerdict::Masquerade => add_expression(m, "masq", |_| {}),
+        NftablesVerdict::Redirect(ip, port) => {
             load_immediate(m, NFT_REG_1, &ip.octets());
             load_immediate(m, NFT_REG_2, &port.to_be_bytes());
             // NAT type 1 is destination NAT.
@@ -388,19 +388,19 @@ impl fmt::Display for NftablesRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for condition in &self.matches {
             match condition {
-                PacketMatch::InputDevice(device) => write!(f, "iifname \"{device}\" "),
-                PacketMatch::OutputDevice(device) => write!(f, "oifname \"{device}\" "),
-                PacketMatch::Source(ip, prefix) => write!(f, "ip saddr {ip}/{prefix} "),
-                PacketMatch::Destination(ip, prefix) => write!(f, "ip daddr {ip}/{prefix} "),
-                PacketMatch::TcpPort(port) => write!(f, "tcp dport {port} "),
-                PacketMatch::UdpPort(port) => write!(f, "udp dport {port} "),
+                NftablesMatchCondition::InputDevice(device) => write!(f, "iifname \"{device}\" "),
+                NftablesMatchCondition::OutputDevice(device) => write!(f, "oifname \"{device}\" "),
+                NftablesMatchCondition::Source(ip, prefix) => write!(f, "ip saddr {ip}/{prefix} "),
+                NftablesMatchCondition::Destination(ip, prefix) => write!(f, "ip daddr {ip}/{prefix} "),
+                NftablesMatchCondition::TcpPort(port) => write!(f, "tcp dport {port} "),
+                NftablesMatchCondition::UdpPort(port) => write!(f, "udp dport {port} "),
             }?;
         }
         match self.verdict {
-            PacketVerdict::Accept => f.write_str("accept"),
-            PacketVerdict::Drop => f.write_str("drop"),
-            PacketVerdict::Masquerade => f.write_str("masquerade"),
-            PacketVerdict::Redirect(ip, port) => write!(f, "dnat to {ip}:{port}"),
+            NftablesVerdict::Accept => f.write_str("accept"),
+            NftablesVerdict::Drop => f.write_str("drop"),
+            NftablesVerdict::Masquerade => f.write_str("masquerade"),
+            NftablesVerdict::Redirect(ip, port) => write!(f, "dnat to {ip}:{port}"),
         }
     }
 }

@@ -7,11 +7,14 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use super::nftables::{
-    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
+    NftablesVerdict,
 };
 use super::*;
 use crate::sys::namespace::{setns, unshare};
-use crate::sys::process::{exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{
+    exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 
 const BRIDGE_IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 1);
 const PEER_IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 2);
@@ -25,7 +28,9 @@ fn run_in_new_namespaces(test: impl FnOnce() -> io::Result<()>) {
         }
         exit_now(if result.is_ok() { 0 } else { 1 });
     };
-    let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+    let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+        .unwrap()
+        .unwrap();
     assert_eq!(status, ChildWaitStatus::Exited(0), "the reason is on stderr");
 }
 
@@ -50,9 +55,9 @@ fn setup_bridged_namespaces() -> io::Result<(NetlinkSocket, NetlinkSocket, File,
     unshare(NamespaceFlags::NET)?;
     let second_ns = current_netns()?;
     let mut second = NetlinkSocket::route()?;
-    first.add_link("br0", LinkKind::Bridge)?;
+    first.add_link("br0", NetworkDeviceKind::Bridge)?;
     let netns = Some(second_ns.as_fd());
-    first.add_link("port1", LinkKind::Veth { peer: "eth0", netns })?;
+    first.add_link("port1", NetworkDeviceKind::Veth { peer: "eth0", netns })?;
     first.set_master("port1", Some("br0"))?;
     first.add_address("br0", CidrAddress::v4(BRIDGE_IP, 24))?;
     second.add_address("eth0", CidrAddress::v4(PEER_IP, 24))?;
@@ -79,7 +84,7 @@ fn dump_reports_interruption_and_errors() {
     let done =
         |errno: i32| NetlinkMessageBuilder::new(kind(libc::NLMSG_DONE), 0, &errno.to_ne_bytes()).finish(3);
     let read = |datagrams: &[Vec<u8>]| {
-        let mut list = NetlinkDump::new(3);
+        let mut list = NetlinkResponseCollector::new(3);
         for datagram in datagrams {
             if list
                 .add_datagram(datagram, |body| body.first().copied())
@@ -126,16 +131,16 @@ fn bridge_and_veth_pair_carry_packets() {
 fn sets_device_alias_and_ipv4_options() {
     run_in_new_namespaces(|| {
         let mut netlink = NetlinkSocket::route()?;
-        netlink.add_link("d0", LinkKind::Bridge)?;
+        netlink.add_link("d0", NetworkDeviceKind::Bridge)?;
         netlink.set_alias("d0", "the child")?;
-        netlink.set_ipv4_option("d0", Ipv4Option::Forwarding, true)?;
-        netlink.set_ipv4_option("d0", Ipv4Option::RouteLocalnet, true)?;
+        netlink.set_ipv4_option("d0", Ipv4DeviceSetting::Forwarding, true)?;
+        netlink.set_ipv4_option("d0", Ipv4DeviceSetting::RouteLocalnet, true)?;
         ensure(netlink.link("d0")?.alias == "the child", "alias")?;
         let forwarding = std::fs::read_to_string("/proc/thread-self/net/dev");
         ensure(forwarding.is_ok_and(|t| t.contains("d0")), "in this namespace")?;
         netlink.add_link(
             "v0",
-            LinkKind::Veth {
+            NetworkDeviceKind::Veth {
                 peer: "v1",
                 netns: None,
             },
@@ -152,11 +157,11 @@ fn errors_name_the_failed_operation() {
         ensure(e.kind() == io::ErrorKind::NotFound, "kind")?;
         ensure(e.to_string().contains("set device nosuch up: "), &e.to_string())?;
         for bad in ["", "sixteen-letters-", "a/b", "a%d", "a\0b"] {
-            let e = netlink.add_link(bad, LinkKind::Bridge).unwrap_err();
+            let e = netlink.add_link(bad, NetworkDeviceKind::Bridge).unwrap_err();
             ensure(e.kind() == io::ErrorKind::InvalidInput, bad)?;
         }
-        netlink.add_link("twice", LinkKind::Bridge)?;
-        let e = netlink.add_link("twice", LinkKind::Bridge).unwrap_err();
+        netlink.add_link("twice", NetworkDeviceKind::Bridge)?;
+        let e = netlink.add_link("twice", NetworkDeviceKind::Bridge).unwrap_err();
         ensure(e.kind() == io::ErrorKind::AlreadyExists, "exists")?;
         let route = NetworkRoute::default_via(BRIDGE_IP.into());
         let e = netlink.add_route(&route).unwrap_err();
@@ -183,11 +188,11 @@ fn owned_dnat_table_redirects_until_socket_is_closed() {
         let port = listener.local_addr()?.port();
         let rules = vec![NftablesRule {
             matches: vec![
-                PacketMatch::InputDevice("eth0".into()),
-                PacketMatch::Destination(PEER_IP, 32),
-                PacketMatch::TcpPort(1234),
+                NftablesMatchCondition::InputDevice("eth0".into()),
+                NftablesMatchCondition::Destination(PEER_IP, 32),
+                NftablesMatchCondition::TcpPort(1234),
             ],
-            verdict: PacketVerdict::Redirect(PEER_IP, port),
+            verdict: NftablesVerdict::Redirect(PEER_IP, port),
         }];
         let hook = NetfilterHook::Prerouting;
         let mut filter = NetlinkSocket::netfilter()?;
@@ -209,14 +214,14 @@ fn tables_are_replaced_atomically() {
         let rules = vec![
             NftablesRule {
                 matches: vec![
-                    PacketMatch::Source(BRIDGE_IP, 24),
-                    PacketMatch::OutputDevice("br0".into()),
+                    NftablesMatchCondition::Source(BRIDGE_IP, 24),
+                    NftablesMatchCondition::OutputDevice("br0".into()),
                 ],
-                verdict: PacketVerdict::Masquerade,
+                verdict: NftablesVerdict::Masquerade,
             },
             NftablesRule {
-                matches: vec![PacketMatch::UdpPort(53)],
-                verdict: PacketVerdict::Accept,
+                matches: vec![NftablesMatchCondition::UdpPort(53)],
+                verdict: NftablesVerdict::Accept,
             },
         ];
         let hook = NetfilterHook::Postrouting;
@@ -244,10 +249,10 @@ fn tables_are_replaced_atomically() {
 fn tables_display_in_nft_syntax() {
     let rules = vec![NftablesRule {
         matches: vec![
-            PacketMatch::InputDevice("a".into()),
-            PacketMatch::OutputDevice("b".into()),
+            NftablesMatchCondition::InputDevice("a".into()),
+            NftablesMatchCondition::OutputDevice("b".into()),
         ],
-        verdict: PacketVerdict::Drop,
+        verdict: NftablesVerdict::Drop,
     }];
     let hook = NetfilterHook::Forward;
     assert_eq!(

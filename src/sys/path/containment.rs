@@ -1,7 +1,7 @@
 //! Opens user-supplied paths with the host's normal symlink semantics, and rejects paths that resolve outside
 //! the root.
 //!
-//! `ConfinedRoot::open_with` treats the root as `/`, which suits images. A project directory needs different
+//! `ConfinedRootDir::open_with` treats the root as `/`, which suits images. A project directory needs different
 //! rules. An absolute symlink to a file in the same project must work. `..` in the top directory must lead to
 //! its real parent, and is then rejected.
 
@@ -14,10 +14,10 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
-use super::{require_regular_file, ConfinedRoot};
+use super::{require_regular_file, ConfinedRootDir};
 use crate::sys::at;
 
-impl ConfinedRoot {
+impl ConfinedRootDir {
     /// Opens `path` with `O_PATH`, following symlinks as the host would. The containment check is made on the
     /// opened file rather than on the path, so a concurrently changed symlink cannot cause an escape.
     ///
@@ -87,7 +87,7 @@ mod tests {
             ("chain-out", PathBuf::from("out"), false),
             ("dir", PathBuf::from(".."), false),
         ];
-        let root = ConfinedRoot::open(&top).unwrap();
+        let root = ConfinedRootDir::open(&top).unwrap();
         for (name, target, is_inside) in links {
             symlink(target, top.join(name)).unwrap();
             let opened = root.open_inside(name);
@@ -116,7 +116,7 @@ mod tests {
         fs::create_dir(&top).unwrap();
         fs::write(top.join("a"), "inside").unwrap();
         fs::write(t.path().join("b"), "outside").unwrap();
-        let (root, done) = (ConfinedRoot::open(&top).unwrap(), AtomicBool::new(false));
+        let (root, done) = (ConfinedRootDir::open(&top).unwrap(), AtomicBool::new(false));
         std::thread::scope(|threads| {
             threads.spawn(|| {
                 while !done.load(Ordering::Relaxed) {

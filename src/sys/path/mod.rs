@@ -1,5 +1,5 @@
 //! Path resolution that cannot escape a directory. Files in images, archives, volumes and containers are
-//! accessed only through a `ConfinedRoot`.
+//! accessed only through a `ConfinedRootDir`.
 //!
 //! Paths are resolved relative to a directory descriptor, using `openat2(2)` with `RESOLVE_IN_ROOT |
 //! RESOLVE_NO_MAGICLINKS`. If the kernel or an outer sandbox does not support that call, the path is walked
@@ -23,7 +23,7 @@ use nix::sys::stat::Mode;
 
 use super::at;
 pub use super::at::TypedDirEntry;
-use super::fs::{FileKind, FileStatus, FileTimestamp};
+use super::fs::{FileKind, FileStatMetadata, FileTimestamp};
 pub use containment::is_escape_error;
 
 /// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
@@ -39,7 +39,7 @@ const MAX_OPENAT2_ATTEMPTS: u32 = 32;
 /// otherwise, a symlink in the last path component is not followed. Symlinks in earlier components are
 /// followed within the root.
 #[derive(Debug)]
-pub struct ConfinedRoot {
+pub struct ConfinedRootDir {
     fd: OwnedFd,
     path: PathBuf,
 }
@@ -66,20 +66,20 @@ impl ParentDirAndName<'_> {
     }
 }
 
-impl ConfinedRoot {
+impl ConfinedRootDir {
     /// Opens the host directory `path` as a root, following symlinks.
-    pub fn open(path: impl AsRef<Path>) -> io::Result<ConfinedRoot> {
+    pub fn open(path: impl AsRef<Path>) -> io::Result<ConfinedRootDir> {
         let path = path.as_ref();
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        Ok(ConfinedRoot {
+        Ok(ConfinedRootDir {
             fd: nix::fcntl::open(path, flags, Mode::empty())?,
             path: path.to_path_buf(),
         })
     }
 
     /// Wraps an open directory descriptor (`O_PATH` is sufficient). `path` is used only in messages.
-    pub fn from_fd(fd: OwnedFd, path: PathBuf) -> ConfinedRoot {
-        ConfinedRoot { fd, path }
+    pub fn from_fd(fd: OwnedFd, path: PathBuf) -> ConfinedRootDir {
+        ConfinedRootDir { fd, path }
     }
 
     /// Returns the path that the root was opened with, for use in messages.
@@ -88,17 +88,17 @@ impl ConfinedRoot {
     }
 
     /// Returns a second handle to the same directory.
-    pub fn try_clone(&self) -> io::Result<ConfinedRoot> {
-        Ok(ConfinedRoot {
+    pub fn try_clone(&self) -> io::Result<ConfinedRootDir> {
+        Ok(ConfinedRootDir {
             fd: self.fd.try_clone()?,
             path: self.path.clone(),
         })
     }
 
     /// Opens a subdirectory as a new root.
-    pub fn subroot(&self, path: impl AsRef<Path>) -> io::Result<ConfinedRoot> {
+    pub fn subroot(&self, path: impl AsRef<Path>) -> io::Result<ConfinedRootDir> {
         let path = path.as_ref();
-        Ok(ConfinedRoot {
+        Ok(ConfinedRootDir {
             fd: self.open_dir(path)?,
             path: self.path.join(path.strip_prefix("/").unwrap_or(path)),
         })
@@ -150,12 +150,12 @@ impl ConfinedRoot {
     }
 
     /// Returns the metadata of `path`, following symlinks.
-    pub fn stat(&self, path: impl AsRef<Path>) -> io::Result<FileStatus> {
+    pub fn stat(&self, path: impl AsRef<Path>) -> io::Result<FileStatMetadata> {
         at::fstat(self.open_with(path, OFlag::O_PATH, 0)?.as_fd())
     }
 
     /// Returns the metadata of `path` without following a final symlink.
-    pub fn lstat(&self, path: impl AsRef<Path>) -> io::Result<FileStatus> {
+    pub fn lstat(&self, path: impl AsRef<Path>) -> io::Result<FileStatMetadata> {
         let entry = self.resolve_parent(path.as_ref())?;
         at::stat(entry.dir(), entry.name)
     }
@@ -351,7 +351,7 @@ impl ConfinedRoot {
     }
 }
 
-impl AsFd for ConfinedRoot {
+impl AsFd for ConfinedRootDir {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }

@@ -12,11 +12,11 @@ use super::*;
 use crate::sys::fs::tests::{isolated, TestTempDir};
 use crate::sys::seccomp;
 
-fn temp_root() -> (TestTempDir, ConfinedRoot) {
+fn temp_root() -> (TestTempDir, ConfinedRootDir) {
     let t = TestTempDir::new();
     fs::create_dir(t.0.join("root")).unwrap();
     fs::write(t.0.join("secret"), "outside").unwrap();
-    let root = ConfinedRoot::open(t.0.join("root")).unwrap();
+    let root = ConfinedRootDir::open(t.0.join("root")).unwrap();
     (t, root)
 }
 
@@ -198,7 +198,7 @@ fn path() -> impl Strategy<Value = String> {
 
 fn create_tree(root: &Path, seeds: &[RandomTreeEntry]) {
     fs::create_dir(root).unwrap();
-    let root = ConfinedRoot::open(root).unwrap();
+    let root = ConfinedRootDir::open(root).unwrap();
     for (path, link, dir) in seeds {
         // Errors are expected, because most entries collide with another entry or have no parent.
         let _ = match (link, dir) {
@@ -244,7 +244,7 @@ proptest! {
         let (one, two) = (base.join("1"), base.join("2"));
         create_tree(&one, &seeds);
         create_tree(&two, &seeds);
-        let (kernel, ours) = (ConfinedRoot::open(&one).unwrap(), ConfinedRoot::open(&two).unwrap());
+        let (kernel, ours) = (ConfinedRootDir::open(&one).unwrap(), ConfinedRootDir::open(&two).unwrap());
         for (path, flags) in queries {
             let flags = OFlag::O_CLOEXEC | [
                 OFlag::O_PATH,

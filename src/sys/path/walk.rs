@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::dir_stack::DirStack;
+use crate::sys::fs::dir_stack::DirTraversalStack;
 use crate::sys::fs::FileKind;
 
 /// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.
@@ -27,8 +27,8 @@ pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::R
         return Err(Errno::ENOENT.into());
     }
     let exclusive = flags.contains(OFlag::O_CREAT | OFlag::O_EXCL);
-    let mut walk = PathResolver {
-        stack: DirStack::with_root(root)?,
+    let mut walk = ConfinedPathResolver {
+        stack: DirTraversalStack::with_root(root)?,
         remaining: Vec::new(),
         symlinks_followed: 0,
         follow_last: !flags.contains(OFlag::O_NOFOLLOW) && !exclusive,
@@ -44,9 +44,9 @@ pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::R
     }
 }
 
-struct PathResolver {
+struct ConfinedPathResolver {
     /// Directories from the root to the current one.
-    stack: DirStack,
+    stack: DirTraversalStack,
     /// Remaining path components in reverse order, so that the next one can be popped.
     remaining: Vec<OsString>,
     symlinks_followed: u32,
@@ -54,7 +54,7 @@ struct PathResolver {
     creates: bool,
 }
 
-impl PathResolver {
+impl ConfinedPathResolver {
     /// Inserts the components of a path or symlink target before the remaining components.
     fn push(&mut self, path: &[u8]) {
         if path.first() == Some(&b'/') {

@@ -1,7 +1,7 @@
 //! Reads and parses `/proc` (see proc(5)) for all four tools.
 //!
-//! `ProcReader` opens and reads files through one shared buffer. `OpenProcFile` keeps a descriptor open, so
-//! that re-reading a file costs one system call. `ProcessStat`, `find_field` and `parse_number` parse the
+//! `ProcfsReader` opens and reads files through one shared buffer. `OpenProcFile` keeps a descriptor open, so
+//! that re-reading a file costs one system call. `ProcPidStatFields`, `find_field` and `parse_number` parse the
 //! resulting bytes. Functions such as `start_time` and `socket_fds` query a single process. This module
 //! contains no policy.
 
@@ -24,7 +24,7 @@ pub use process::{
     boot_id, children, command_line, env_var, executable_path, is_alive, is_exiting, is_in_cgroup,
     namespace_pids, open_fd_count, running_name, socket_fds, start_time,
 };
-pub use stat::ProcessStat;
+pub use stat::ProcPidStatFields;
 pub use text::{find_env_var, find_field, parse_number, parse_numbers, size_field_bytes};
 
 use super::at;
@@ -37,16 +37,16 @@ pub const MAX_FILE_BYTES: usize = 4 << 20;
 
 /// Reads files from an open `/proc` directory, or from a copy of it in tests.
 #[derive(Debug)]
-pub struct ProcReader {
+pub struct ProcfsReader {
     dir: OwnedFd,
     buffer: Vec<u8>,
 }
 
-impl ProcReader {
+impl ProcfsReader {
     /// Opens the procfs directory at `path`, which is normally `/proc`.
-    pub fn open(path: &Path) -> io::Result<ProcReader> {
+    pub fn open(path: &Path) -> io::Result<ProcfsReader> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        Ok(ProcReader {
+        Ok(ProcfsReader {
             dir: nix::fcntl::open(path, flags, Mode::empty())?,
             buffer: Vec::new(),
         })
@@ -179,18 +179,18 @@ mod tests {
     use super::*;
 
     /// Returns the number of read system calls that this thread has made.
-    fn read_syscall_count(proc: &mut ProcReader) -> u64 {
+    fn read_syscall_count(proc: &mut ProcfsReader) -> u64 {
         parse_number(find_field(proc.read_all("thread-self/io").unwrap(), "syscr").unwrap()).unwrap()
     }
 
     #[test]
     fn lists_and_reads_own_process() {
-        let mut proc = ProcReader::open(Path::new("/proc")).unwrap();
+        let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
         let me = std::process::id();
         for _ in 0..2 {
             assert!(proc.pids().unwrap().binary_search(&me).is_ok(), "each time");
         }
-        let stat = ProcessStat::parse(proc.read(me, "stat").unwrap()).unwrap();
+        let stat = ProcPidStatFields::parse(proc.read(me, "stat").unwrap()).unwrap();
         assert_eq!(
             (stat.pid, stat.parent_pid),
             (me, nix::unistd::getppid().as_raw() as u32)
@@ -205,14 +205,14 @@ mod tests {
     #[test]
     fn open_file_needs_one_syscall_per_read_and_fails_after_exit() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
-        let mut proc = ProcReader::open(Path::new("/proc")).unwrap();
+        let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
         let stat_file = proc.open_file(&format!("{}/stat", child.id())).unwrap();
         let mut buffer = Vec::new();
         let before = read_syscall_count(&mut proc);
         let overhead = read_syscall_count(&mut proc) - before;
         for _ in 0..10 {
             assert_eq!(
-                ProcessStat::parse(stat_file.read_record(&mut buffer).unwrap())
+                ProcPidStatFields::parse(stat_file.read_record(&mut buffer).unwrap())
                     .unwrap()
                     .pid,
                 child.id()
@@ -232,7 +232,7 @@ mod tests {
         let dir = crate::sys::fs::tests::TestTempDir::new();
         let text: Vec<u8> = (0..5 * INITIAL_READ_BYTES).map(|n| n as u8).collect();
         std::fs::write(dir.0.join("long"), &text).unwrap();
-        let mut proc = ProcReader::open(&dir.0).unwrap();
+        let mut proc = ProcfsReader::open(&dir.0).unwrap();
         assert_eq!(proc.read_all("long").unwrap(), text);
         let mut buffer = Vec::new();
         assert_eq!(

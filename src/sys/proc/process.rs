@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use super::{find_env_var, find_field, parse_numbers, OpenProcFile, ProcessStat};
+use super::{find_env_var, find_field, parse_numbers, OpenProcFile, ProcPidStatFields};
 
 /// Reads `/proc/PID/NAME`.
 fn read(pid: i32, name: &str) -> io::Result<Vec<u8>> {
@@ -21,9 +21,9 @@ fn open(pid: i32, name: &str) -> io::Result<OpenProcFile> {
 }
 
 /// Parses `/proc/PID/stat` and passes the result to `extract`.
-fn with_stat<T>(pid: i32, extract: impl FnOnce(&ProcessStat<'_>) -> Option<T>) -> Option<T> {
+fn with_stat<T>(pid: i32, extract: impl FnOnce(&ProcPidStatFields<'_>) -> Option<T>) -> Option<T> {
     let mut line = Vec::new();
-    extract(&ProcessStat::parse(
+    extract(&ProcPidStatFields::parse(
         open(pid, "stat").ok()?.read_record(&mut line).ok()?,
     )?)
 }
@@ -35,7 +35,7 @@ pub fn start_time(pid: i32) -> Option<u64> {
 
 /// Returns the name (`comm`) of a running process, or `None` if the process does not exist or is a zombie.
 pub fn running_name(pid: i32) -> Option<String> {
-    let name = |stat: &ProcessStat<'_>| String::from_utf8_lossy(stat.name).into_owned();
+    let name = |stat: &ProcPidStatFields<'_>| String::from_utf8_lossy(stat.name).into_owned();
     with_stat(pid, |stat| stat.is_alive().then(|| name(stat)))
 }
 
@@ -48,7 +48,7 @@ pub fn is_alive(pid: i32) -> bool {
 /// the kernel.
 pub fn is_exiting(pid: i32) -> bool {
     // A multithreaded process can keep running after its main thread has exited.
-    let exiting = |stat: &ProcessStat<'_>| stat.threads <= 1 && (stat.is_exiting || !stat.is_alive());
+    let exiting = |stat: &ProcPidStatFields<'_>| stat.threads <= 1 && (stat.is_exiting || !stat.is_alive());
     with_stat(pid, |stat| Some(exiting(stat))).unwrap_or(true)
 }
 

@@ -11,7 +11,7 @@ const PF_EXITING: u64 = 0x4;
 
 /// The fields of `/proc/PID/stat` that this project uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProcessStat<'a> {
+pub struct ProcPidStatFields<'a> {
     pub pid: u32,
     /// Process name (`comm`): up to 15 arbitrary bytes, or more for kernel threads.
     pub name: &'a [u8],
@@ -45,9 +45,9 @@ pub struct ProcessStat<'a> {
     pub arg_start: u64,
 }
 
-impl<'a> ProcessStat<'a> {
+impl<'a> ProcPidStatFields<'a> {
     /// Parses the contents of `/proc/PID/stat`. Returns `None` if the line is malformed or truncated.
-    pub fn parse(line: &'a [u8]) -> Option<ProcessStat<'a>> {
+    pub fn parse(line: &'a [u8]) -> Option<ProcPidStatFields<'a>> {
         // The process name may contain any byte, including parentheses and newlines.
         let open = line.iter().position(|b| *b == b'(')?;
         let close = line.iter().rposition(|b| *b == b')')?;
@@ -68,7 +68,7 @@ impl<'a> ProcessStat<'a> {
             count = index;
         }
         // All fields up to the resident set size (24) have existed since Linux 2.6.
-        (count >= 24).then_some(ProcessStat {
+        (count >= 24).then_some(ProcPidStatFields {
             pid,
             name,
             state,
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn parses_name_with_parentheses_and_newline() {
-        let stat = ProcessStat::parse(LINE.as_bytes()).unwrap();
+        let stat = ProcPidStatFields::parse(LINE.as_bytes()).unwrap();
         assert_eq!(
             (stat.pid, stat.parent_pid, stat.threads, stat.start_ticks),
             (7, 3, 5, 900)
@@ -112,21 +112,21 @@ mod tests {
         assert_eq!((stat.virtual_memory, stat.resident_pages), (4096, 2));
         assert!(stat.is_alive() && !stat.is_kernel_thread);
         let zombie = LINE.replace(" S 3", " Z 3");
-        assert!(!ProcessStat::parse(zombie.as_bytes()).unwrap().is_alive());
+        assert!(!ProcPidStatFields::parse(zombie.as_bytes()).unwrap().is_alive());
         let ending = LINE.replace("4194560", "4194564");
-        assert!(!stat.is_exiting && ProcessStat::parse(ending.as_bytes()).unwrap().is_exiting);
+        assert!(!stat.is_exiting && ProcPidStatFields::parse(ending.as_bytes()).unwrap().is_exiting);
     }
 
     #[test]
     fn rejects_malformed_and_truncated_lines() {
         for end in 0..LINE.len() {
             // A line truncated at any point must either be rejected or yield correct values.
-            if let Some(stat) = ProcessStat::parse(&LINE.as_bytes()[..end]) {
+            if let Some(stat) = ProcPidStatFields::parse(&LINE.as_bytes()[..end]) {
                 assert_eq!(stat.start_ticks, 900, "{end}");
             }
         }
         for bad in ["", "7", "x (a) S 1", "7 )a( S 1 2 3", "7 (a) S x 7 7 0 -1 4"] {
-            assert_eq!(ProcessStat::parse(bad.as_bytes()), None, "{bad}");
+            assert_eq!(ProcPidStatFields::parse(bad.as_bytes()), None, "{bad}");
         }
     }
 }

@@ -24,7 +24,7 @@ mod spawn;
 mod vfork;
 
 use super::pidfd;
-pub use super::wait::{wait, ChildWaitStatus, WaitOptions};
+pub use super::wait::{wait, ChildWaitOptions, ChildWaitStatus};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
 pub use fork::{fork, ForkOptions, ForkOutcome};
@@ -32,7 +32,7 @@ pub use parent::set_parent_death_signal;
 pub use signal::{
     kill, kill_all_except_init, kill_group, kill_namespace, kill_own_group, name_of_signal, signal_by_name,
 };
-pub use spawn::{spawn, SpawnOptions};
+pub use spawn::{spawn, ProcessSpawnOptions};
 pub use vfork::{vfork, vfork_into};
 
 /// A set of Linux namespace types, stored as `CLONE_NEW*` flags.
@@ -108,7 +108,7 @@ impl ChildProcess {
 /// Returns only on failure, with the errno of execve(2) or with `InvalidInput` if a string contains a NUL
 /// byte.
 pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Error {
-    match PreparedExec::new(program, argv, env) {
+    match PreparedExecveArgs::new(program, argv, env) {
         Ok(program) => program.exec(),
         Err(e) => e,
     }
@@ -116,7 +116,7 @@ pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> 
 
 /// A program path, arguments and environment, converted in advance to the form that execve(2) takes.
 #[derive(Debug)]
-pub struct PreparedExec {
+pub struct PreparedExecveArgs {
     path: CString,
     /// Owns the strings that `argv` and `env` point to.
     _strings: Vec<CString>,
@@ -124,10 +124,14 @@ pub struct PreparedExec {
     env: Vec<*const libc::c_char>,
 }
 
-impl PreparedExec {
+impl PreparedExecveArgs {
     /// Converts the arguments, which have the same meaning as for [`exec`]. Fails with `InvalidInput` if a
     /// string contains a NUL byte.
-    pub fn new(path: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Result<PreparedExec> {
+    pub fn new(
+        path: &Path,
+        argv: &[OsString],
+        env: &[(OsString, OsString)],
+    ) -> io::Result<PreparedExecveArgs> {
         let c_string = |s: &OsStr| CString::new(s.as_bytes()).map_err(io::Error::from);
         let pair = |(name, value): &(OsString, OsString)| {
             c_string(&[name, value].map(|s| s.as_os_str()).join("=".as_ref()))
@@ -135,7 +139,7 @@ impl PreparedExec {
         let words = argv.iter().map(|s| c_string(s));
         let strings: Vec<CString> = words.chain(env.iter().map(pair)).collect::<io::Result<_>>()?;
         let (words, variables) = strings.split_at(argv.len());
-        Ok(PreparedExec {
+        Ok(PreparedExecveArgs {
             path: c_string(path.as_os_str())?,
             argv: pointers(words),
             env: pointers(variables),

@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 
-use super::{check_errno, exit_now, fork, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use super::{
+    check_errno, exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::namespace;
 
 /// `SIGRTMIN` and `SIGRTMAX` as defined by glibc (see signal(7)), which most images use. These values apply
@@ -125,7 +127,7 @@ pub fn kill_all_except_init(init_pid: i32, signal: i32) -> io::Result<()> {
 /// Waits for `child` and returns its exit code, which is an errno. Returns `EPERM` if the child did not exit
 /// normally.
 fn wait_for_errno(child: i32) -> io::Result<i32> {
-    match wait(Some(child), WaitOptions::default())? {
+    match wait(Some(child), ChildWaitOptions::default())? {
         Some((_, ChildWaitStatus::Exited(code))) => Ok(code.into()),
         _ => Ok(libc::EPERM),
     }

@@ -6,12 +6,12 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 
 use super::dispositions::{set_default_action, set_mask, MAX_SIGNAL};
-use super::{vfork, wait, ChildProcess, PreparedExec, WaitOptions};
+use super::{vfork, wait, ChildProcess, ChildWaitOptions, PreparedExecveArgs};
 use crate::sys::descriptors::remap_for_exec;
 
 /// The program, arguments, environment and descriptors of a process to start with [`spawn`].
 #[derive(Debug, Clone, Copy)]
-pub struct SpawnOptions<'a> {
+pub struct ProcessSpawnOptions<'a> {
     /// Path of the executable. `PATH` is not searched.
     pub program: &'a Path,
     /// Arguments, including the program name.
@@ -30,8 +30,8 @@ pub struct SpawnOptions<'a> {
 ///
 /// Fails with the errno of clone(2), fcntl(2), dup2(2) or execve(2), and leaves no child behind. Fails with
 /// `InvalidInput` if a string contains a NUL byte.
-pub fn spawn(options: &SpawnOptions<'_>) -> io::Result<ChildProcess> {
-    let program = PreparedExec::new(options.program, options.argv, options.env)?;
+pub fn spawn(options: &ProcessSpawnOptions<'_>) -> io::Result<ChildProcess> {
+    let program = PreparedExecveArgs::new(options.program, options.argv, options.env)?;
     let (child, exec_error) = vfork(|| match prepare(options) {
         Ok(()) => program.exec(),
         Err(e) => e,
@@ -39,14 +39,14 @@ pub fn spawn(options: &SpawnOptions<'_>) -> io::Result<ChildProcess> {
     match exec_error {
         None => Ok(child),
         Some(e) => {
-            let _ = wait(Some(child.pid), WaitOptions::default());
+            let _ = wait(Some(child.pid), ChildWaitOptions::default());
             Err(e)
         }
     }
 }
 
 /// Sets up descriptors and signals in the child before the exec.
-fn prepare(options: &SpawnOptions<'_>) -> io::Result<()> {
+fn prepare(options: &ProcessSpawnOptions<'_>) -> io::Result<()> {
     remap_for_exec(options.descriptors)?;
     let mut ignored = (1..=MAX_SIGNAL).filter(|signal| options.signals_to_reset & (1 << (signal - 1)) != 0);
     ignored.try_for_each(set_default_action)?;
@@ -66,7 +66,7 @@ mod tests {
         let argv: Vec<OsString> = argv.iter().map(OsString::from).collect();
         let env = [("WORD".into(), "there".into())];
         let other = File::open("/proc/self/status")?;
-        let child = spawn(&SpawnOptions {
+        let child = spawn(&ProcessSpawnOptions {
             program: Path::new(program),
             argv: &argv,
             env: &env,
@@ -78,7 +78,7 @@ mod tests {
         drop(write);
         let mut text = String::new();
         File::from(read).read_to_string(&mut text)?;
-        let (_, status) = wait(Some(child.pid), WaitOptions::default())?.unwrap();
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())?.unwrap();
         Ok((text, status))
     }
 

@@ -12,7 +12,12 @@ use super::*;
 fn in_child(ns: NamespaceFlags, f: impl FnOnce() -> io::Result<i32>) -> ChildWaitStatus {
     match fork(ns).unwrap() {
         ForkOutcome::Child => exit_now(f().unwrap_or(99)),
-        ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
+        ForkOutcome::Parent(child) => {
+            wait(Some(child.pid), ChildWaitOptions::default())
+                .unwrap()
+                .unwrap()
+                .1
+        }
     }
 }
 
@@ -29,7 +34,7 @@ fn distinguishes_exit_codes_from_signals() {
     assert_eq!(killed, ChildWaitStatus::Signaled(libc::SIGKILL));
     assert_eq!(killed.exit_code(), 137);
     assert_eq!(
-        wait(Some(i32::MAX), WaitOptions::default())
+        wait(Some(i32::MAX), ChildWaitOptions::default())
             .unwrap_err()
             .raw_os_error(),
         Some(libc::ECHILD)
@@ -40,7 +45,12 @@ fn distinguishes_exit_codes_from_signals() {
 fn clone_fallback_creates_child() {
     let status = match fork::clone(&NamespaceFlags::empty().into()).unwrap() {
         ForkOutcome::Child => exit_now(3),
-        ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1,
+        ForkOutcome::Parent(child) => {
+            wait(Some(child.pid), ChildWaitOptions::default())
+                .unwrap()
+                .unwrap()
+                .1
+        }
     };
     assert_eq!(status, ChildWaitStatus::Exited(3));
 }
@@ -57,7 +67,7 @@ fn pidfd_becomes_ready_when_child_exits() {
             [true]
         );
     }
-    wait(Some(child.pid), WaitOptions::default()).unwrap();
+    wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
 }
 
 #[test]
@@ -110,7 +120,7 @@ fn init_process_keeps_signals_sent_before_it_is_ready() {
         };
         child.signal(libc::SIGTERM)?;
         drop((read, write));
-        let (_, status) = wait(Some(child.pid), WaitOptions::default())?.ok_or(io::ErrorKind::Other)?;
+        let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())?.ok_or(io::ErrorKind::Other)?;
         Ok(status.exit_code().into())
     });
     assert_eq!(status, ChildWaitStatus::Exited(0));
@@ -249,7 +259,7 @@ fn clone_parent_child_is_reaped_by_callers_parent() {
         }) else {
             exit_now(1)
         };
-        let statuses: Vec<_> = (0..2).map(|_| wait(None, WaitOptions::default())).collect();
+        let statuses: Vec<_> = (0..2).map(|_| wait(None, ChildWaitOptions::default())).collect();
         let mut codes: Vec<_> = statuses
             .iter()
             .flatten()
@@ -259,6 +269,8 @@ fn clone_parent_child_is_reaped_by_callers_parent() {
         codes.sort_unstable();
         exit_now(if codes == [5, 7] { 0 } else { 1 })
     };
-    let (_, status) = wait(Some(outer.pid), WaitOptions::default()).unwrap().unwrap();
+    let (_, status) = wait(Some(outer.pid), ChildWaitOptions::default())
+        .unwrap()
+        .unwrap();
     assert_eq!(status, ChildWaitStatus::Exited(0));
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::dispositions::set_mask;
 use super::fork::ensure_default_sigchld;
 use super::parent::with_vfork_child_state;
-use super::{check_errno, exit_now, pipe, wait, ChildProcess, NamespaceFlags, WaitOptions};
+use super::{check_errno, exit_now, pipe, wait, ChildProcess, ChildWaitOptions, NamespaceFlags};
 
 /// Size of the child's stack mapping. Only the pages that the child touches use memory.
 const CHILD_STACK_BYTES: usize = 256 << 10;
@@ -63,7 +63,7 @@ pub fn vfork_into<T>(
         wait_until_cleared(&child_shares_memory);
         match started {
             Ok(_) => Ok(child),
-            Err(e) => wait(Some(child.pid), WaitOptions::default()).and(Err(e)),
+            Err(e) => wait(Some(child.pid), ChildWaitOptions::default()).and(Err(e)),
         }
     })?;
     Ok((child, job.result))
@@ -223,11 +223,14 @@ impl Drop for VforkStack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{ChildWaitStatus, PreparedExec};
+    use crate::sys::process::{ChildWaitStatus, PreparedExecveArgs};
     use std::path::Path;
 
     fn status(child: &ChildProcess) -> ChildWaitStatus {
-        wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap().1
+        wait(Some(child.pid), ChildWaitOptions::default())
+            .unwrap()
+            .unwrap()
+            .1
     }
 
     #[test]
@@ -275,7 +278,7 @@ mod tests {
         let (child, exec_error) = vfork(|| {
             let argv = ["sh", "-c", "exit $CODE"].map(Into::into);
             let env = [("CODE".into(), "5".into())];
-            match PreparedExec::new(Path::new("/bin/sh"), &argv, &env) {
+            match PreparedExecveArgs::new(Path::new("/bin/sh"), &argv, &env) {
                 Ok(program) => prepared_exec.insert(program).exec(),
                 Err(e) => e,
             }

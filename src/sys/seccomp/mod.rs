@@ -189,7 +189,7 @@ mod tests {
     use super::program::tests::errno as answer;
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, set_ids, wait, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions,
+        exit_now, fork, set_ids, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
     };
     use std::os::unix::fs::{chown, MetadataExt};
 
@@ -199,7 +199,9 @@ mod tests {
         match fork(NamespaceFlags::empty()).unwrap() {
             ForkOutcome::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
             ForkOutcome::Parent(child) => {
-                let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+                let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+                    .unwrap()
+                    .unwrap();
                 status == ChildWaitStatus::Exited(0)
             }
         }
@@ -213,7 +215,9 @@ mod tests {
             let refused = crate::sys::pidfd::open(1).unwrap_err().raw_os_error() == Some(libc::ENOSYS);
             let status = match fork(NamespaceFlags::empty())? {
                 ForkOutcome::Child => exit_now(6),
-                ForkOutcome::Parent(child) => wait(Some(child.pid), WaitOptions::default())?.map(|(_, s)| s),
+                ForkOutcome::Parent(child) => {
+                    wait(Some(child.pid), ChildWaitOptions::default())?.map(|(_, s)| s)
+                }
             };
             crate::sys::process::close_from(1000)?;
             Ok(refused && status == Some(ChildWaitStatus::Exited(6)))

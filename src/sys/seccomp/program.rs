@@ -202,7 +202,7 @@ fn build_filter(
 
 /// The filter's action for a range of system call numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct SyscallAction {
+struct SeccompFilterAction {
     /// Argument checks, which are evaluated first.
     checks: Vec<SyscallArgCheck>,
     /// The errno to return if no check matches. `None` allows the call.
@@ -218,7 +218,7 @@ struct SyscallAction {
 struct ReverseBpfAssembler {
     reversed: Vec<libc::sock_filter>,
     /// Emitted actions, nearest last, each with the index of its first instruction in `reversed`.
-    actions: Vec<(SyscallAction, usize)>,
+    actions: Vec<(SeccompFilterAction, usize)>,
 }
 
 impl ReverseBpfAssembler {
@@ -228,7 +228,7 @@ impl ReverseBpfAssembler {
     ///
     /// When the kernel installs a filter, it runs the filter once for every system call number. With a linear
     /// search, that would take longer than the rest of the container start.
-    fn emit_search(&mut self, segments: &[(u32, SyscallAction)]) -> usize {
+    fn emit_search(&mut self, segments: &[(u32, SeccompFilterAction)]) -> usize {
         let (low, high) = segments.split_at(segments.len() / 2);
         let Some((middle, action)) = high.first() else {
             return 0;
@@ -243,7 +243,7 @@ impl ReverseBpfAssembler {
         self.push(op(JUMP_GE, up, down, *middle))
     }
 
-    fn emit_action(&mut self, emit_action: &SyscallAction) -> usize {
+    fn emit_action(&mut self, emit_action: &SeccompFilterAction) -> usize {
         let existing = self.actions.iter().rfind(|(other, _)| other == emit_action);
         if let Some((_, index)) = existing.filter(|(_, index)| self.distance(*index) < MAX_REUSE_DISTANCE) {
             return *index;
@@ -280,7 +280,7 @@ impl ReverseBpfAssembler {
 
 /// Partitions all system call numbers into ascending segments. Returns the first number and the action of
 /// each segment.
-fn action_segments(ranges: &[(u32, u32)], exceptions: &[SeccompRule]) -> Vec<(u32, SyscallAction)> {
+fn action_segments(ranges: &[(u32, u32)], exceptions: &[SeccompRule]) -> Vec<(u32, SeccompFilterAction)> {
     let first_unlisted = ranges.last().map_or(0, |(_, last)| last.saturating_add(1));
     let mut boundaries = Vec::with_capacity(2 + 2 * (ranges.len() + exceptions.len()));
     boundaries.extend([0, first_unlisted]);
@@ -310,7 +310,7 @@ fn action_segments(ranges: &[(u32, u32)], exceptions: &[SeccompRule]) -> Vec<(u3
         let end = checks.iter().position(SyscallArgCheck::is_unconditional);
         let last = end.and_then(|end| checks.drain(end..).next());
         let errno = last.map_or_else(|| errno(call), |check| Some(check.errno));
-        SyscallAction { checks, errno }
+        SeccompFilterAction { checks, errno }
     };
     let mut segments: Vec<_> = boundaries
         .into_iter()

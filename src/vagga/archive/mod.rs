@@ -20,7 +20,9 @@ mod zip;
 
 pub use compression::{decompress, decompress_ahead};
 pub use guard::TarHeaderSizeGuard;
-pub use options::{DebUnpackOptions, UnpackOptions, UnpackOwnership, DEFAULT_MAX_UNPACKED_BYTES};
+pub use options::{
+    ArchiveUnpackOptions, DebUnpackOptions, UnpackedFileOwnership, DEFAULT_MAX_UNPACKED_BYTES,
+};
 pub use tar::unpack_tar;
 pub use whiteouts::OciLayerWhiteouts;
 pub use writer::ArchiveEntryWriter;
@@ -66,7 +68,7 @@ impl From<io::Error> for ArchiveError {
 
 /// Statistics and file lists collected while unpacking an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UnpackSummary {
+pub struct ArchiveUnpackSummary {
     /// Number of entries written.
     pub entries: u64,
     /// Number of content bytes written, excluding holes.

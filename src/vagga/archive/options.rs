@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// Determines the owner of unpacked files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnpackOwnership {
+pub enum UnpackedFileOwnership {
     /// All files are owned by root.
     Root,
     /// Files keep the UID and GID from the archive.
@@ -17,8 +17,8 @@ pub enum UnpackOwnership {
 
 /// Options for unpacking an archive.
 #[derive(Debug, Clone)]
-pub struct UnpackOptions {
-    pub owners: UnpackOwnership,
+pub struct ArchiveUnpackOptions {
+    pub owners: UnpackedFileOwnership,
     /// The subdirectory of the archive whose contents are unpacked directly into the destination. An empty
     /// path or `.` selects everything.
     pub subdir: PathBuf,
@@ -38,13 +38,13 @@ pub struct UnpackOptions {
     pub max_bytes: u64,
 }
 
-/// Default value of [`UnpackOptions::max_bytes`] and of the `max-unpacked-size` setting: 64 GiB.
+/// Default value of [`ArchiveUnpackOptions::max_bytes`] and of the `max-unpacked-size` setting: 64 GiB.
 pub const DEFAULT_MAX_UNPACKED_BYTES: u64 = 64 << 30;
 
-impl Default for UnpackOptions {
-    fn default() -> UnpackOptions {
-        UnpackOptions {
-            owners: UnpackOwnership::Root,
+impl Default for ArchiveUnpackOptions {
+    fn default() -> ArchiveUnpackOptions {
+        ArchiveUnpackOptions {
+            owners: UnpackedFileOwnership::Root,
             subdir: PathBuf::new(),
             skip: Vec::new(),
             package: None,

@@ -26,14 +26,14 @@ pub struct SparseFileInfo {
 
 /// Collects the `GNU.sparse.*` pax records of one entry.
 #[derive(Debug, Default)]
-pub struct SparseRecords {
+pub struct SparsePaxRecords {
     has_records: bool,
     major: Option<u64>,
     name: Option<PathBuf>,
     size: Option<u64>,
 }
 
-impl SparseRecords {
+impl SparsePaxRecords {
     /// Adds one record. `key` excludes the `GNU.sparse.` prefix.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         let number = || std::str::from_utf8(value).ok()?.parse().ok();

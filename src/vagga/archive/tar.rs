@@ -10,9 +10,9 @@ use ::tar::{Archive, Entry, EntryType, Header};
 
 use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, DefaultEntryHook, HookedContentReader};
 use super::guard::TarHeaderSizeGuard;
-use super::sparse::{SparseFileInfo, SparseFileReader, SparseRecords};
+use super::sparse::{SparseFileInfo, SparseFileReader, SparsePaxRecords};
 use super::writer::{normalize, ArchiveEntryMetadata, ArchiveEntryWriter};
-use super::{ArchiveError, UnpackSummary};
+use super::{ArchiveError, ArchiveUnpackSummary};
 
 /// Size of a tar block. Headers are one block, and contents are padded to whole blocks.
 const BLOCK_BYTES: usize = 512;
@@ -23,7 +23,10 @@ const XATTR_RECORD_PREFIX: &[u8] = b"SCHILY.xattr.";
 ///
 /// Fails if the archive is corrupt, a name escapes the destination, or a file system operation fails. The
 /// error names the entry.
-pub fn unpack_tar(stream: impl Read, writer: ArchiveEntryWriter) -> Result<UnpackSummary, ArchiveError> {
+pub fn unpack_tar(
+    stream: impl Read,
+    writer: ArchiveEntryWriter,
+) -> Result<ArchiveUnpackSummary, ArchiveError> {
     unpack_tar_with(stream, writer, &mut DefaultEntryHook)
 }
 
@@ -32,7 +35,7 @@ pub fn unpack_tar_with(
     stream: impl Read,
     mut writer: ArchiveEntryWriter,
     hook: &mut dyn ArchiveEntryHook,
-) -> Result<UnpackSummary, ArchiveError> {
+) -> Result<ArchiveUnpackSummary, ArchiveError> {
     let mut archive = open(stream)?;
     for entry in archive.entries()? {
         unpack_entry(entry?, &mut writer, hook)?;
@@ -201,7 +204,7 @@ struct ExtraPaxRecords {
 
 fn read_pax_records(entry: &mut Entry<impl Read>) -> io::Result<ExtraPaxRecords> {
     let mut extra = ExtraPaxRecords::default();
-    let mut sparse = SparseRecords::default();
+    let mut sparse = SparsePaxRecords::default();
     for record in entry.pax_extensions()?.into_iter().flatten() {
         let record = record?;
         let (key, value) = (record.key_bytes(), record.value_bytes());

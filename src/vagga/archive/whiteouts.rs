@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::{tar, ArchiveError};
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// File name of an opaque whiteout, which hides all lower-layer contents of its directory.
@@ -69,7 +69,7 @@ impl OciLayerWhiteouts {
     ///
     /// A symlink in the last path component is not followed, and other symlinks are resolved inside `root`.
     /// Filesystems mounted below `root` are not affected.
-    pub fn apply(&self, root: &ConfinedRoot) -> Result<(), ArchiveError> {
+    pub fn apply(&self, root: &ConfinedRootDir) -> Result<(), ArchiveError> {
         let root = super::writer::without_mounts(root).map_err(|e| ArchiveError::io(root.path(), &e))?;
         for path in &self.deleted_paths {
             ignore_missing(root.remove_all(path)).map_err(|e| ArchiveError::io(path, &e))?;
@@ -81,7 +81,7 @@ impl OciLayerWhiteouts {
     }
 }
 
-fn clear_dir(root: &ConfinedRoot, dir: &Path) -> io::Result<()> {
+fn clear_dir(root: &ConfinedRootDir, dir: &Path) -> io::Result<()> {
     if root.lstat(dir)?.kind() != FileKind::Dir {
         return Ok(());
     }

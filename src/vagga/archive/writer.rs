@@ -12,11 +12,11 @@ use std::time::{Duration, SystemTime};
 
 use super::content::{self, COPY_BUFFER_BYTES};
 use super::whiteouts::is_whiteout;
-use super::{ArchiveError, UnpackOptions, UnpackOwnership, UnpackSummary};
+use super::{ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary, UnpackedFileOwnership};
 use crate::sys::at::fstat;
 use crate::sys::fs::{FileKind, FileTimestamp};
 use crate::sys::mount::clone_tree;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of top-level names recorded in the unpack summary.
 const MAX_TOP_LEVEL_NAMES: usize = 64;
@@ -36,7 +36,7 @@ pub struct ArchiveEntryMetadata {
 /// An open directory into which archive entries are written.
 struct OpenParentDir {
     path: PathBuf,
-    root: ConfinedRoot,
+    root: ConfinedRootDir,
     /// Whether the directory has the setgid bit, so that new files inherit its group instead of the process's
     /// group.
     setgid: bool,
@@ -47,15 +47,15 @@ impl OpenParentDir {
     /// because new files already belong to root unless the directory has the setgid bit.
     fn set_owner(
         &self,
-        owners: UnpackOwnership,
+        owners: UnpackedFileOwnership,
         (uid, gid): (u32, u32),
         chown: impl FnOnce(u32, u32) -> io::Result<()>,
     ) -> io::Result<()> {
-        if owners == UnpackOwnership::Root || (uid, gid) == (0, 0) && !self.setgid {
+        if owners == UnpackedFileOwnership::Root || (uid, gid) == (0, 0) && !self.setgid {
             return Ok(());
         }
         match chown(uid, gid) {
-            Err(e) if owners == UnpackOwnership::KeepWherePossible && is_unmapped(&e) => Ok(()),
+            Err(e) if owners == UnpackedFileOwnership::KeepWherePossible && is_unmapped(&e) => Ok(()),
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
                 "owner {uid}:{gid} is not mapped in this container; check the container's `uids` and `gids`"
             ))),
@@ -66,8 +66,8 @@ impl OpenParentDir {
 
 /// Writes archive entries below a destination directory. Call `finish` after the last entry.
 pub struct ArchiveEntryWriter<'a> {
-    dest: ConfinedRoot,
-    options: &'a UnpackOptions,
+    dest: ConfinedRootDir,
+    options: &'a ArchiveUnpackOptions,
     /// The parent directory of the previous entry. It stays open because archives list the files of a
     /// directory together.
     cached_parent: Option<OpenParentDir>,
@@ -76,7 +76,7 @@ pub struct ArchiveEntryWriter<'a> {
     hard_links: Vec<(PathBuf, PathBuf)>,
     dir_times: Vec<(PathBuf, i64)>,
     top_level_names: HashSet<OsString>,
-    summary: UnpackSummary,
+    summary: ArchiveUnpackSummary,
     buffer: Vec<u8>,
 }
 
@@ -84,11 +84,11 @@ impl<'a> ArchiveEntryWriter<'a> {
     /// Creates a writer that unpacks into `path` inside `root`. Missing directories are created with mode
     /// 755.
     pub fn new(
-        root: &ConfinedRoot,
+        root: &ConfinedRootDir,
         path: &Path,
-        options: &'a UnpackOptions,
+        options: &'a ArchiveUnpackOptions,
     ) -> Result<ArchiveEntryWriter<'a>, ArchiveError> {
-        let open = || -> io::Result<ConfinedRoot> {
+        let open = || -> io::Result<ConfinedRootDir> {
             root.mkdir_all(path, 0o755)?;
             without_mounts(&root.subroot(path)?)
         };
@@ -100,7 +100,7 @@ impl<'a> ArchiveEntryWriter<'a> {
             hard_links: Vec::new(),
             dir_times: Vec::new(),
             top_level_names: HashSet::new(),
-            summary: UnpackSummary::default(),
+            summary: ArchiveUnpackSummary::default(),
             buffer: vec![0; COPY_BUFFER_BYTES],
         })
     }
@@ -199,7 +199,7 @@ impl<'a> ArchiveEntryWriter<'a> {
         }
     }
 
-    fn open_dir(&mut self, dir: &Path) -> io::Result<ConfinedRoot> {
+    fn open_dir(&mut self, dir: &Path) -> io::Result<ConfinedRootDir> {
         if dir.as_os_str().is_empty() {
             return self.dest.try_clone();
         }
@@ -445,7 +445,7 @@ impl<'a> ArchiveEntryWriter<'a> {
     /// Creates the hard links and sets the modification times of directories.
     ///
     /// Also fails if the requested `subdir` is not in the archive.
-    pub fn finish(mut self) -> Result<UnpackSummary, ArchiveError> {
+    pub fn finish(mut self) -> Result<ArchiveUnpackSummary, ArchiveError> {
         let subdir = &self.options.subdir;
         if self.summary.entries == 0 && !normalize(subdir)?.as_os_str().is_empty() {
             return Err(ArchiveError::new(format!(
@@ -481,7 +481,7 @@ impl<'a> ArchiveEntryWriter<'a> {
         }
         let mut top: Vec<PathBuf> = self.top_level_names.into_iter().map(PathBuf::from).collect();
         top.sort();
-        Ok(UnpackSummary {
+        Ok(ArchiveUnpackSummary {
             top_level_names: top,
             ..self.summary
         })
@@ -516,9 +516,9 @@ fn with_dpkg_new_suffix(path: &Path) -> PathBuf {
 
 /// Opens `dir` without the file systems that are mounted below it. Writes through the result therefore cannot
 /// reach the project directory or a cache that is mounted in the container.
-pub(super) fn without_mounts(dir: &ConfinedRoot) -> io::Result<ConfinedRoot> {
+pub(super) fn without_mounts(dir: &ConfinedRootDir) -> io::Result<ConfinedRootDir> {
     match clone_tree(dir.as_fd()) {
-        Ok(Some(fd)) => Ok(ConfinedRoot::from_fd(fd, dir.path().to_owned())),
+        Ok(Some(fd)) => Ok(ConfinedRootDir::from_fd(fd, dir.path().to_owned())),
         // This process lacks permission to mount, so it cannot have mounted anything below `dir`.
         Ok(None) => dir.try_clone(),
         // Use `dir` as it is. It has submounts that were inherited from outside the user namespace, and the
@@ -531,7 +531,7 @@ pub(super) fn without_mounts(dir: &ConfinedRoot) -> io::Result<ConfinedRoot> {
 /// Calls `create`. If `name` already exists, removes it and calls `create` again. A non-empty directory is
 /// removed only if `recursive` is set.
 fn create_or_replace<T>(
-    parent: &ConfinedRoot,
+    parent: &ConfinedRootDir,
     name: &OsStr,
     recursive: bool,
     create: impl Fn() -> io::Result<T>,

@@ -12,7 +12,7 @@ use ::zip::read::ZipFile;
 use ::zip::{DateTime, HasZipMetadata, ZipArchive};
 
 use super::writer::{ArchiveEntryMetadata, ArchiveEntryWriter};
-use super::{ArchiveError, UnpackSummary};
+use super::{ArchiveError, ArchiveUnpackSummary};
 use crate::sys::calendar::UtcDateTime;
 
 /// Maximum length of a symlink target (`PATH_MAX`).
@@ -28,7 +28,7 @@ const HOST_SYSTEM_FAT: u8 = 0;
 ///
 /// Fails if the archive is corrupt or encrypted, uses an unsupported compression method, or has paths that
 /// escape the destination.
-pub fn unpack_zip(file: File, mut writer: ArchiveEntryWriter) -> Result<UnpackSummary, ArchiveError> {
+pub fn unpack_zip(file: File, mut writer: ArchiveEntryWriter) -> Result<ArchiveUnpackSummary, ArchiveError> {
     let mut archive = ZipArchive::new(BufferedSeekReader::new(file)?).map_err(|e| {
         ArchiveError::new(format!(
             "cannot read the zip archive: {e}; check that the file is a complete zip archive"

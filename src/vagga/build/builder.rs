@@ -13,23 +13,23 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use super::distro::BaseDistribution;
+use super::distro::DistroPackageManager;
 use super::host_environment;
 use super::input_tracking::BuildInputState;
 use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::progress::BuildProgressReporter;
 use super::snapshot::{self, BuildStateSnapshot};
-use super::stack::{self, BuildLayerStack};
+use super::stack::{self, BuildOverlayLayerStack};
 use super::state::SharedBuildState;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch;
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::version::VersionHasher;
+use crate::vagga::version::ContainerVersionHasher;
 
 /// The state of one container build, which is passed to every build step.
 pub struct ImageBuilder<'a> {
@@ -42,7 +42,7 @@ pub struct ImageBuilder<'a> {
     /// Name of the container.
     pub name: String,
     /// The root filesystem being built.
-    pub root: ConfinedRoot,
+    pub root: ConfinedRootDir,
     /// The image directory that contains the root filesystem. Package lists are written here.
     pub image_dir: PathBuf,
     /// Environment variables for commands that run in the container.
@@ -63,10 +63,10 @@ pub struct ImageBuilder<'a> {
     /// The environment variables as they were before the first step.
     pub(super) initial_environ: BTreeMap<String, String>,
     /// The overlay layers that form the root filesystem, or `None` if it is a plain directory.
-    pub(super) stack: Option<BuildLayerStack>,
+    pub(super) stack: Option<BuildOverlayLayerStack>,
     /// The state of the container's version hash before each build step and after the last one. Contains only
     /// the states computed so far.
-    pub(super) step_digests: Vec<VersionHasher>,
+    pub(super) step_digests: Vec<ContainerVersionHasher>,
     /// Whether the build's input files have changed since they were hashed into `step_digests`.
     pub(super) input_state: BuildInputState,
     /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
@@ -167,15 +167,15 @@ impl<'a> ImageBuilder<'a> {
     /// In a forced rebuild, a remote file that has no checksum is downloaded again even if it is cached. If
     /// that download fails, the cached file is used.
     pub fn fetch(&mut self, urls: &[String], sha256: Option<&str>) -> Result<PathBuf, VaggaError> {
-        let request = fetch::FetchRequest {
+        let request = fetch::FileFetchRequest {
             urls,
             sha256,
             cache: &self.storage.cache,
             project: &self.project.root,
             external_volumes: &self.project.settings.external_volumes,
         };
-        let proxies = fetch::ProxyMode::from_setting(self.project.settings.proxy_env_vars);
-        let to_failure = |e: fetch::FetchError| VaggaError::new(e.to_string());
+        let proxies = fetch::ProxySettingsSource::from_setting(self.project.settings.proxy_env_vars);
+        let to_failure = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
         let client = || fetch::DownloadClient::new(&proxies);
         let progress = &mut self.progress;
         if self.force_rebuild && sha256.is_none() {
@@ -257,7 +257,7 @@ impl<'a> ImageBuilder<'a> {
     /// Runs `call` with the active distribution. Fails if the container has no base system yet.
     pub fn with_distribution<T>(
         &mut self,
-        call: impl FnOnce(&mut dyn BaseDistribution, &mut Self) -> Result<T, VaggaError>,
+        call: impl FnOnce(&mut dyn DistroPackageManager, &mut Self) -> Result<T, VaggaError>,
     ) -> Result<T, VaggaError> {
         let mut distribution = self.state.distribution.take().ok_or_else(|| {
             VaggaError::new("this step requires a Linux distribution, but the container has none yet")
@@ -306,9 +306,9 @@ impl<'a> ImageBuilder<'a> {
 }
 
 /// Sets up the root filesystem as a plain directory, without layers.
-fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRoot, VaggaError> {
+fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRootDir, VaggaError> {
     let path = job.dir.join("root");
-    let root = ConfinedRoot::open(&path).with_path("open", &path)?;
+    let root = ConfinedRootDir::open(&path).with_path("open", &path)?;
     stack::create_standard_directories(&root).with_path("create the directories of", &path)?;
     mounts::attach(&root, &job.project.root)?;
     Ok(root)
@@ -318,8 +318,15 @@ fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRoot, VaggaError> 
 /// state saved with those layers.
 fn open_layered_root(
     job: &ContainerBuildJob,
-) -> Result<(BuildLayerStack, Option<BuildStateSnapshot>, ConfinedRoot), VaggaError> {
-    let (mut stack, state) = BuildLayerStack::begin(job)?;
+) -> Result<
+    (
+        BuildOverlayLayerStack,
+        Option<BuildStateSnapshot>,
+        ConfinedRootDir,
+    ),
+    VaggaError,
+> {
+    let (mut stack, state) = BuildOverlayLayerStack::begin(job)?;
     let mounted = stack
         .make_stage(&job.project.root)
         .and_then(|()| stack.mount().with_path("mount", "layers"));

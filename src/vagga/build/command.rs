@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
-use super::guest::{self, GuestCommandLauncher, GuestCommandOutput};
+use super::guest::{self, BuildCommandLauncher, BuildCommandOutput};
 use super::network;
 use crate::config::redact::redact_url_credentials;
 use crate::vagga::failure::VaggaError;
@@ -18,7 +18,7 @@ pub const DEBUG_ENVIRON_VAR: &str = "VAGGA_DEBUG_CMDENV";
 
 /// A program to run inside the root filesystem being built.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuestCommand {
+pub struct InContainerBuildCommand {
     /// The program and its arguments. A program name without a slash is looked up in the build's `PATH`.
     pub argv: Vec<OsString>,
     /// Working directory inside the container. Defaults to `/work`.
@@ -44,14 +44,14 @@ pub struct GuestCommand {
     pub capture_stderr: bool,
 }
 
-impl GuestCommand {
+impl InContainerBuildCommand {
     /// Creates a command that runs as UID 0 in `/work` with the host's network.
-    pub fn new<I>(argv: I) -> GuestCommand
+    pub fn new<I>(argv: I) -> InContainerBuildCommand
     where
         I: IntoIterator,
         I::Item: Into<OsString>,
     {
-        GuestCommand {
+        InContainerBuildCommand {
             argv: argv.into_iter().map(Into::into).collect(),
             work_dir: "/work".into(),
             environ: BTreeMap::new(),
@@ -67,8 +67,8 @@ impl GuestCommand {
     }
 
     /// Creates the command `/bin/sh -exc SCRIPT`.
-    pub fn shell(script: &str) -> GuestCommand {
-        GuestCommand::new(["/bin/sh", "-exc", script])
+    pub fn shell(script: &str) -> InContainerBuildCommand {
+        InContainerBuildCommand::new(["/bin/sh", "-exc", script])
     }
 
     /// Formats the command line for messages. Quotes arguments where necessary and truncates long output.
@@ -101,23 +101,30 @@ impl GuestCommand {
 impl ImageBuilder<'_> {
     /// Runs a command in the root filesystem and forwards its output to stderr. Fails if the exit code is not
     /// 0.
-    pub fn run(&mut self, c: &GuestCommand) -> Result<(), VaggaError> {
+    pub fn run(&mut self, c: &InContainerBuildCommand) -> Result<(), VaggaError> {
         self.run_checked(c, false).map(|_| ())
     }
 
     /// Runs a command in the root filesystem and returns its stdout. Fails if the exit code is not 0.
-    pub fn capture_output(&mut self, c: &GuestCommand) -> Result<Vec<u8>, VaggaError> {
+    pub fn capture_output(&mut self, c: &InContainerBuildCommand) -> Result<Vec<u8>, VaggaError> {
         self.run_checked(c, true)
     }
 
     /// Runs a command and returns its stdout and whether it exited with code 0.
-    pub fn capture_output_and_status(&mut self, c: &GuestCommand) -> Result<(Vec<u8>, bool), VaggaError> {
+    pub fn capture_output_and_status(
+        &mut self,
+        c: &InContainerBuildCommand,
+    ) -> Result<(Vec<u8>, bool), VaggaError> {
         let outcome = self.execute(c, true)?;
         Ok((outcome.output, outcome.code == 0))
     }
 
     /// Runs a command like `run`, but returns `false` instead of failing if the command exits with `code`.
-    pub fn run_allowing_exit_code(&mut self, c: &GuestCommand, code: u8) -> Result<bool, VaggaError> {
+    pub fn run_allowing_exit_code(
+        &mut self,
+        c: &InContainerBuildCommand,
+        code: u8,
+    ) -> Result<bool, VaggaError> {
         match self.execute(c, false)?.code {
             0 => Ok(true),
             actual if actual == code => Ok(false),
@@ -125,7 +132,7 @@ impl ImageBuilder<'_> {
         }
     }
 
-    fn run_checked(&mut self, c: &GuestCommand, capture: bool) -> Result<Vec<u8>, VaggaError> {
+    fn run_checked(&mut self, c: &InContainerBuildCommand, capture: bool) -> Result<Vec<u8>, VaggaError> {
         let outcome = self.execute(c, capture)?;
         match outcome.code {
             0 => Ok(outcome.output),
@@ -133,22 +140,26 @@ impl ImageBuilder<'_> {
         }
     }
 
-    fn command_failure(&self, c: &GuestCommand, code: u8) -> VaggaError {
+    fn command_failure(&self, c: &InContainerBuildCommand, code: u8) -> VaggaError {
         let (note, exit_description) = (self.environ_note(c), describe_exit(code));
         VaggaError::new(format!("command {} {exit_description}{note}", c.display()))
     }
 
-    fn command_environ(&self, c: &GuestCommand) -> BTreeMap<String, String> {
+    fn command_environ(&self, c: &InContainerBuildCommand) -> BTreeMap<String, String> {
         let mut environ = self.environ.clone();
         environ.extend(c.environ.clone());
         environ
     }
 
-    fn environ_note(&self, c: &GuestCommand) -> String {
+    fn environ_note(&self, c: &InContainerBuildCommand) -> String {
         environ_note(&self.command_environ(c), std::env::var_os(DEBUG_ENVIRON_VAR))
     }
 
-    fn execute(&mut self, c: &GuestCommand, capture: bool) -> Result<GuestCommandOutput, VaggaError> {
+    fn execute(
+        &mut self,
+        c: &InContainerBuildCommand,
+        capture: bool,
+    ) -> Result<BuildCommandOutput, VaggaError> {
         let name = c
             .argv
             .first()
@@ -165,7 +176,7 @@ impl ImageBuilder<'_> {
             &self.project.settings,
             &mut environ,
         ));
-        let outcome = GuestCommandLauncher {
+        let outcome = BuildCommandLauncher {
             command: c,
             program: program.clone(),
             environ: environ.into_iter().collect(),
@@ -240,9 +251,9 @@ mod tests {
     #[test]
     fn words_are_quoted_when_needed() {
         assert_eq!(
-            GuestCommand::shell("echo hi").display(),
+            InContainerBuildCommand::shell("echo hi").display(),
             "/bin/sh -exc \"echo hi\""
         );
-        assert_eq!(GuestCommand::new(["true", ""]).display(), "true \"\"");
+        assert_eq!(InContainerBuildCommand::new(["true", ""]).display(), "true \"\"");
     }
 }

@@ -3,14 +3,14 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use crate::vagga::build::alpine::system::{AlpineSystem, SavedAlpineState};
-use crate::vagga::build::debian::system::AptSystem;
+use crate::vagga::build::alpine::system::{AlpinePackageManager, SavedAlpinePackageState};
+use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::failure::VaggaError;
 
 /// A tool or runtime that a language build step needs from the base system, independent of the distribution's
 /// package names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum BaseSystemFeature {
+pub enum BaseDistroFeature {
     /// A C compiler, make and the C library headers. Build-time only.
     BuildTools,
     /// CA certificates. Build-time only.
@@ -49,10 +49,10 @@ pub enum BaseSystemFeature {
     Mercurial,
 }
 
-impl BaseSystemFeature {
+impl BaseDistroFeature {
     /// Returns whether the feature's packages are removed at the end of the build.
     pub fn is_build_only(self) -> bool {
-        use BaseSystemFeature::*;
+        use BaseDistroFeature::*;
         matches!(
             self,
             BuildTools
@@ -74,7 +74,7 @@ impl BaseSystemFeature {
 ///
 /// Call these methods through `ImageBuilder::with_distribution`, which moves the distribution out of the build
 /// state for the duration of the call.
-pub trait BaseDistribution {
+pub trait DistroPackageManager {
     /// Returns a name for messages, such as `Debian bookworm`.
     fn name(&self) -> String;
     /// Installs `packages` permanently, in the given order and in a single package manager transaction.
@@ -85,7 +85,7 @@ pub trait BaseDistribution {
     /// Implements `!Repo`. `repo` has the form `[suite-or-branch/]component`.
     fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError>;
     /// Installs the packages that provide `feature`.
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError>;
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError>;
     /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
     fn lacks_npm(&self) -> bool {
         false
@@ -101,36 +101,36 @@ pub trait BaseDistribution {
     fn replay_install(&mut self, _packages: &[String]) {}
     /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
     /// not possible.
-    fn save(&self) -> Option<SavedDistributionState> {
+    fn save(&self) -> Option<SavedDistroPackageState> {
         None
     }
-    /// Returns this system as an `AptSystem`, for steps that exist only on Debian and Ubuntu.
-    fn as_apt(&mut self) -> Option<&mut AptSystem> {
+    /// Returns this system as an `AptPackageManager`, for steps that exist only on Debian and Ubuntu.
+    fn as_apt(&mut self) -> Option<&mut AptPackageManager> {
         None
     }
-    /// Returns this system as an `AlpineSystem`, for steps that exist only on Alpine.
-    fn as_alpine(&mut self) -> Option<&mut AlpineSystem> {
+    /// Returns this system as an `AlpinePackageManager`, for steps that exist only on Alpine.
+    fn as_alpine(&mut self) -> Option<&mut AlpinePackageManager> {
         None
     }
 }
 
 /// The state of a base system that is stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum SavedDistributionState {
+pub enum SavedDistroPackageState {
     /// Debian or Ubuntu.
-    Apt(AptSystem),
-    Alpine(SavedAlpineState),
+    Apt(AptPackageManager),
+    Alpine(SavedAlpinePackageState),
 }
 
-impl SavedDistributionState {
+impl SavedDistroPackageState {
     /// Reactivates the saved base system.
     ///
     /// At this point the root filesystem has all of the system's files and its caches are mounted. However,
     /// `/run` is empty, host directories are not mounted, and previously downloaded data may be stale.
-    pub fn restore(self, b: &mut ImageBuilder) -> Result<Box<dyn BaseDistribution>, VaggaError> {
+    pub fn restore(self, b: &mut ImageBuilder) -> Result<Box<dyn DistroPackageManager>, VaggaError> {
         match self {
-            SavedDistributionState::Apt(system) => Ok(Box::new(system.resume(b)?)),
-            SavedDistributionState::Alpine(saved) => Ok(Box::new(AlpineSystem::resume(saved)?)),
+            SavedDistroPackageState::Apt(system) => Ok(Box::new(system.resume(b)?)),
+            SavedDistroPackageState::Alpine(saved) => Ok(Box::new(AlpinePackageManager::resume(saved)?)),
         }
     }
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use super::builder::ImageBuilder;
 use super::{reproducibility, step};
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::ContainerConfig;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::VaggaContainerConfig;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Directories that must exist in every image.
 pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "/work"];
@@ -18,7 +18,7 @@ pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "
 const EMPTY_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// Runs all finalization tasks after the last step, in the documented order.
-pub fn finish(b: &mut ImageBuilder, config: &ContainerConfig) -> Result<(), VaggaError> {
+pub fn finish(b: &mut ImageBuilder, config: &VaggaContainerConfig) -> Result<(), VaggaError> {
     step::finish(b)?;
     if b.state.distribution.is_some() {
         b.with_distribution(|d, b| d.finish(b))?;
@@ -62,7 +62,7 @@ pub fn finish(b: &mut ImageBuilder, config: &ContainerConfig) -> Result<(), Vagg
 }
 
 /// Deletes the contents of `dir`. Does nothing if `dir` is missing or is not a directory.
-pub fn empty_dir(root: &ConfinedRoot, dir: &Path) -> Result<(), VaggaError> {
+pub fn empty_dir(root: &ConfinedRootDir, dir: &Path) -> Result<(), VaggaError> {
     let entries = match root.lstat(dir) {
         Ok(stat) if stat.kind() == FileKind::Dir => root.read_dir(dir).with_path("read", dir)?,
         Ok(_) => return Ok(()),
@@ -83,12 +83,12 @@ const MAX_LINKS: u32 = 40;
 ///
 /// If a component is a dangling symlink, its target is created. This happens with links into `/tmp`, which is
 /// emptied at the end of a build.
-pub fn ensure_dir(root: &ConfinedRoot, dir: &Path) -> Result<(), VaggaError> {
+pub fn ensure_dir(root: &ConfinedRootDir, dir: &Path) -> Result<(), VaggaError> {
     ensure_dir_with_link_limit(root, dir, MAX_LINKS)
 }
 
 fn ensure_dir_with_link_limit(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     dir: &Path,
     remaining_links: u32,
 ) -> Result<(), VaggaError> {
@@ -116,7 +116,7 @@ fn ensure_dir_with_link_limit(
 
 /// Truncates or creates `resolv.conf` and `hosts` as empty files. Paths that are not regular files are left
 /// unchanged.
-fn empty_resolver_files(root: &ConfinedRoot, config: &ContainerConfig) -> Result<(), VaggaError> {
+fn empty_resolver_files(root: &ConfinedRootDir, config: &VaggaContainerConfig) -> Result<(), VaggaError> {
     let standard = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
     let configured = [&config.resolv_conf_path, &config.hosts_file_path];
     for path in standard.iter().chain(configured.into_iter().flatten()) {
@@ -146,11 +146,11 @@ fn warn_nested(b: &mut ImageBuilder, keep: &[PathBuf]) {
 }
 
 /// Removes everything except the paths in `keep`, their contents and their parent directories.
-fn keep_only(root: &ConfinedRoot, keep: &[PathBuf]) -> Result<(), VaggaError> {
+fn keep_only(root: &ConfinedRootDir, keep: &[PathBuf]) -> Result<(), VaggaError> {
     prune(root, Path::new("/"), keep)
 }
 
-fn prune(root: &ConfinedRoot, dir: &Path, keep: &[PathBuf]) -> Result<(), VaggaError> {
+fn prune(root: &ConfinedRootDir, dir: &Path, keep: &[PathBuf]) -> Result<(), VaggaError> {
     for entry in root.read_dir(dir).with_path("read", dir)? {
         let path = dir.join(entry.name);
         if keep.iter().any(|k| path.starts_with(k)) {

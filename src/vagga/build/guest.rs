@@ -18,18 +18,18 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
-use super::command::GuestCommand;
+use super::command::InContainerBuildCommand;
 use super::progress::BuildProgressReporter;
-use crate::container::{dev, MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::container::{dev, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::namespace;
 use crate::sys::poll;
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::host_integration;
 use crate::vagga::ids::{lock_mounts, privileges, CommandCredentials, ContainerIdMaps};
-use crate::vagga::masking::{self, MaskedDirs};
+use crate::vagga::masking::{self, MaskedProjectDirs};
 use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox;
 
@@ -41,7 +41,7 @@ const EXIT_NOT_STARTED: i32 = 127;
 /// exit before init receives the signal itself.
 const INTERRUPT_EXIT_CODES: [i32; 4] = [129, 130, 131, 143];
 
-/// System calls that `GuestCommand::skip_sync` turns into successful no-ops.
+/// System calls that `InContainerBuildCommand::skip_sync` turns into successful no-ops.
 const SYNC_CALLS: [i64; 5] = [
     libc::SYS_fsync,
     libc::SYS_fdatasync,
@@ -51,8 +51,8 @@ const SYNC_CALLS: [i64; 5] = [
 ];
 
 /// A build command together with the environment and mounts needed to start it.
-pub(super) struct GuestCommandLauncher<'a> {
-    pub command: &'a GuestCommand,
+pub(super) struct BuildCommandLauncher<'a> {
+    pub command: &'a InContainerBuildCommand,
     /// Path of the program inside the container.
     pub program: PathBuf,
     /// The command's complete set of environment variables.
@@ -68,19 +68,19 @@ pub(super) struct GuestCommandLauncher<'a> {
 }
 
 /// The exit code of a build command, and its stdout if that was captured.
-pub(super) struct GuestCommandOutput {
+pub(super) struct BuildCommandOutput {
     pub code: u8,
     pub output: Vec<u8>,
 }
 
-impl GuestCommandLauncher<'_> {
+impl BuildCommandLauncher<'_> {
     /// Runs the command to completion. Collects its stdout if `capture` is set, and passes all other output
     /// to `progress`.
     pub(super) fn run(
         &self,
         capture: bool,
         progress: &mut BuildProgressReporter,
-    ) -> Result<GuestCommandOutput, VaggaError> {
+    ) -> Result<BuildCommandOutput, VaggaError> {
         let (errors, error_end) = process::pipe()?;
         let pipe_if = |enabled: bool| match enabled {
             true => process::pipe().map(|(r, w)| (Some(r), Some(w))),
@@ -90,7 +90,7 @@ impl GuestCommandLauncher<'_> {
         let (log_pipe, log_pipe_end) = pipe_if(!progress.is_verbose())?;
         match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)? {
             ForkOutcome::Child => {
-                let streams = GuestOutputStreams {
+                let streams = BuildCommandOutputStreams {
                     output: output_end.as_ref().map(AsFd::as_fd),
                     errors: log_pipe_end.as_ref().map(AsFd::as_fd),
                 };
@@ -103,19 +103,19 @@ impl GuestCommandLauncher<'_> {
                 let output = read_output_pipes(output, log_pipe, progress)?;
                 let mut reason = Vec::new();
                 File::from(errors).read_to_end(&mut reason)?;
-                let wait_result = process::wait(Some(child.pid), WaitOptions::default())?;
+                let wait_result = process::wait(Some(child.pid), ChildWaitOptions::default())?;
                 if !reason.is_empty() {
                     return Err(VaggaError::new(String::from_utf8_lossy(&reason).into_owned()));
                 }
                 let code = wait_result.map_or(0, |(_, status)| status.exit_code());
-                Ok(GuestCommandOutput { code, output })
+                Ok(BuildCommandOutput { code, output })
             }
         }
     }
 
     /// Runs as PID 1. Enters the root filesystem, starts the command and exits with the command's exit code.
     /// Returns only on failure, with the error message.
-    fn init(&self, streams: GuestOutputStreams, errors: &OwnedFd) -> String {
+    fn init(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> String {
         match self.enter_and_start(streams, errors) {
             Ok(command) => {
                 // Close the file descriptors, because they give access to the host. From here on, the init
@@ -131,7 +131,7 @@ impl GuestCommandLauncher<'_> {
         }
     }
 
-    fn enter_and_start(&self, streams: GuestOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
+    fn enter_and_start(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
             "cannot make the build command exit together with vagga (PR_SET_PDEATHSIG)",
@@ -175,15 +175,15 @@ impl GuestCommandLauncher<'_> {
     }
 
     /// Returns the mount operations that hide protected parts of the project from the command.
-    fn masking_ops(&self) -> Vec<MountOp> {
+    fn masking_ops(&self) -> Vec<MountOperation> {
         let (command, work) = (self.command, Path::new("/work"));
         let allow_reading = command.argv.iter().any(|word| masking::mentions_vagga_dir(word))
             || command.work_dir.starts_with("/work/.vagga");
-        MaskedDirs::for_project(self.project).mount_ops(&self.project.root, work, allow_reading)
+        MaskedProjectDirs::for_project(self.project).mount_ops(&self.project.root, work, allow_reading)
     }
 
     /// Sets up the command's process and calls `exec`. Returns only on failure, with the error message.
-    fn exec(&self, streams: GuestOutputStreams) -> String {
+    fn exec(&self, streams: BuildCommandOutputStreams) -> String {
         if let Err(reason) = self.prepare_process(streams) {
             return reason;
         }
@@ -191,7 +191,7 @@ impl GuestCommandLauncher<'_> {
         format!("cannot run {:?}: {error}", self.program)
     }
 
-    fn prepare_process(&self, streams: GuestOutputStreams) -> Result<(), String> {
+    fn prepare_process(&self, streams: BuildCommandOutputStreams) -> Result<(), String> {
         let c = self.command;
         if c.skip_sync {
             seccomp::deny_syscalls(&SYNC_CALLS, 0).map_err(|e| {
@@ -238,7 +238,7 @@ fn has_terminal() -> bool {
 /// n.
 fn wait_for(command: i32) -> i32 {
     loop {
-        match process::wait(None, WaitOptions::default()) {
+        match process::wait(None, ChildWaitOptions::default()) {
             Ok(Some((pid, ChildWaitStatus::Exited(_) | ChildWaitStatus::Signaled(_)))) if pid != command => {}
             Ok(Some((_, status))) => return status.exit_code().into(),
             Ok(None) => {}
@@ -251,9 +251,9 @@ fn wait_for(command: i32) -> i32 {
 /// children, which may still need to remove a lock or finish writing a cache file.
 fn wait_for_remaining_processes() {
     let deadline = Instant::now() + sandbox::DEFAULT_GRACE_PERIOD;
-    let nohang = || WaitOptions {
+    let nohang = || ChildWaitOptions {
         nohang: true,
-        ..WaitOptions::default()
+        ..ChildWaitOptions::default()
     };
     while Instant::now() < deadline {
         match process::wait(None, nohang()) {
@@ -267,7 +267,7 @@ fn wait_for_remaining_processes() {
 /// The stdout and stderr of a build command. `None` means that the stream is not redirected to a pipe of its
 /// own.
 #[derive(Clone, Copy)]
-struct GuestOutputStreams<'a> {
+struct BuildCommandOutputStreams<'a> {
     output: Option<BorrowedFd<'a>>,
     errors: Option<BorrowedFd<'a>>,
 }
@@ -313,13 +313,13 @@ fn read_output_pipes(
 /// `/proc` and `/sys`.
 pub(super) fn plan(root: &Path) -> MountPlan {
     let mut ops = dev::minimal();
-    ops.push(MountOp::Proc {
+    ops.push(MountOperation::Proc {
         target: "/proc".into(),
         guard: true,
     });
-    ops.push(MountOp::read_only("/sys", "/sys"));
+    ops.push(MountOperation::read_only("/sys", "/sys"));
     MountPlan {
-        base: RootfsBase::Bind {
+        base: RootfsBaseFilesystem::Bind {
             source: MountOpSource::Host(root.to_path_buf()),
             write: true,
         },
@@ -343,7 +343,7 @@ pub(super) fn make_blocking() {
 /// Finds a program in `root` like execvp(3) does. A name with a slash is used as is, and any other name is
 /// looked up in `search_path`.
 pub(super) fn find_program(
-    root: &crate::sys::path::ConfinedRoot,
+    root: &crate::sys::path::ConfinedRootDir,
     name: &Path,
     search_path: &str,
 ) -> Result<PathBuf, VaggaError> {

@@ -6,7 +6,7 @@ use std::io;
 
 use super::builder::ImageBuilder;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::host_integration;
@@ -23,7 +23,7 @@ impl ImageBuilder<'_> {
 
 /// Writes the host's `resolv.conf` and `hosts` into `root`. Skips a path that is not a regular file or
 /// already has the same contents.
-pub(super) fn write_resolver(root: &ConfinedRoot, warn: &mut dyn FnMut(&str)) -> io::Result<()> {
+pub(super) fn write_resolver(root: &ConfinedRootDir, warn: &mut dyn FnMut(&str)) -> io::Result<()> {
     for (path, data) in hosts::files() {
         match root.lstat(path) {
             Ok(stat) if stat.kind() != FileKind::File => {
@@ -44,7 +44,7 @@ pub(super) fn write_resolver(root: &ConfinedRoot, warn: &mut dyn FnMut(&str)) ->
     Ok(())
 }
 
-fn has_content(root: &ConfinedRoot, path: &str, data: &[u8]) -> bool {
+fn has_content(root: &ConfinedRootDir, path: &str, data: &[u8]) -> bool {
     let mut current = Vec::new();
     root.open_read(path)
         .and_then(|mut file| io::Read::read_to_end(&mut file, &mut current))

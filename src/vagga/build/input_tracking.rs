@@ -10,10 +10,10 @@ use std::os::fd::OwnedFd;
 
 use super::builder::ImageBuilder;
 use super::job::ContainerBuildJob;
-use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
-use crate::vagga::config::Step;
+use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use crate::vagga::config::SetupStep;
 use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::version::{self, ContainerVersion, VersionHasher};
+use crate::vagga::version::{self, ContainerVersionHash, ContainerVersionHasher};
 
 /// Describes which state of the project's input files a build actually read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) enum BuildInputState {
     AsAfterBuild,
     /// The input files changed more than once. The variant holds the version of the files that the steps
     /// read, which differs from the versions before and after the build.
-    Intermediate(ContainerVersion),
+    Intermediate(ContainerVersionHash),
     /// The files changed while a step was reading them.
     ChangedDuringRead,
     /// The builder process cannot determine which state of the files was read.
@@ -39,9 +39,9 @@ impl BuildInputState {
     /// Returns `None` if no version describes the image.
     pub fn version(
         self,
-        before: Option<ContainerVersion>,
-        after: Option<ContainerVersion>,
-    ) -> Option<ContainerVersion> {
+        before: Option<ContainerVersionHash>,
+        after: Option<ContainerVersionHash>,
+    ) -> Option<ContainerVersionHash> {
         match self {
             BuildInputState::AsBeforeBuild => before.or(after),
             BuildInputState::AsAfterBuild => after.or(before),
@@ -78,7 +78,7 @@ impl BuildInputState {
             Some((b'+', _)) => BuildInputState::AsAfterBuild,
             Some((b'!', _)) => BuildInputState::ChangedDuringRead,
             Some((b'-', digest)) => digest.try_into().map_or(BuildInputState::Unknown, |digest| {
-                BuildInputState::Intermediate(ContainerVersion(digest))
+                BuildInputState::Intermediate(ContainerVersionHash(digest))
             }),
             _ => BuildInputState::Unknown,
         }
@@ -89,7 +89,7 @@ impl ImageBuilder<'_> {
     /// Recomputes the container's version digest up to step `n` from the current project files, and updates
     /// the cache key of the step's layer. Later layer keys depend on this digest. Called before each step,
     /// and also after a step that generates its own inputs.
-    pub(super) fn update_step_digest(&mut self, n: usize, step: &Step) {
+    pub(super) fn update_step_digest(&mut self, n: usize, step: &SetupStep) {
         let Some(after) = self.version_after(n, step) else {
             return;
         };
@@ -111,7 +111,7 @@ impl ImageBuilder<'_> {
     }
 
     /// Returns whether the inputs of step `n` still match the digest computed before the step ran.
-    pub(super) fn step_inputs_unchanged(&mut self, n: usize, step: &Step) -> bool {
+    pub(super) fn step_inputs_unchanged(&mut self, n: usize, step: &SetupStep) -> bool {
         if self.step_digests.len() <= n + 1 {
             self.update_step_digest(n, step);
             return self.step_digests.len() > n + 1;
@@ -135,7 +135,7 @@ impl ImageBuilder<'_> {
     /// Returns the container's version digest after step `n`, computed from the current project files.
     /// Returns `None` if the digest cannot be computed, or if it is already uncertain which files the build
     /// has read.
-    fn version_after(&self, n: usize, step: &Step) -> Option<VersionHasher> {
+    fn version_after(&self, n: usize, step: &SetupStep) -> Option<ContainerVersionHasher> {
         let before = self.step_digests.get(n)?;
         match self.input_state {
             BuildInputState::ChangedDuringRead | BuildInputState::Unknown => None,
@@ -168,14 +168,14 @@ impl ImageBuilder<'_> {
     }
 }
 
-fn is_same(a: &VersionHasher, b: &VersionHasher) -> bool {
+fn is_same(a: &ContainerVersionHasher, b: &ContainerVersionHasher) -> bool {
     a.hashes() == b.hashes()
 }
 
 /// Returns identity ID maps. Inside the container's user namespace, file owners already appear as container
 /// IDs.
 fn identity_id_maps() -> ContainerIdMaps {
-    let map = IdMap(vec![IdMapping {
+    let map = UserNamespaceIdMap(vec![UidGidMapRange {
         inside: 0,
         outside: 0,
         count: u32::MAX,
@@ -183,7 +183,7 @@ fn identity_id_maps() -> ContainerIdMaps {
     ContainerIdMaps {
         uid: map.clone(),
         gid: map,
-        method: IdMapMethod::Direct,
+        method: IdMapWriteMethod::Direct,
     }
 }
 
@@ -192,9 +192,9 @@ mod tests {
     use super::*;
     use crate::sys::process;
 
-    const A: ContainerVersion = ContainerVersion([1; 64]);
-    const B: ContainerVersion = ContainerVersion([2; 64]);
-    const C: ContainerVersion = ContainerVersion([3; 64]);
+    const A: ContainerVersionHash = ContainerVersionHash([1; 64]);
+    const B: ContainerVersionHash = ContainerVersionHash([2; 64]);
+    const C: ContainerVersionHash = ContainerVersionHash([3; 64]);
 
     #[test]
     fn image_version_reflects_files_actually_read() {

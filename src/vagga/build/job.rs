@@ -13,15 +13,15 @@ use super::builder::ImageBuilder;
 use super::finish;
 use super::input_tracking::BuildInputState;
 use super::timings::BuildTimingLog;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
-use crate::vagga::config::{ContainerConfig, VaggaProject};
-use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::image;
 use crate::vagga::sandbox;
 use crate::vagga::storage::{metadata, ContainerImage, ProjectStorage};
-use crate::vagga::version::VersionHasher;
+use crate::vagga::version::ContainerVersionHasher;
 
 /// Exit code of the builder process if a step fails.
 const EXIT_BUILD_FAILED: u8 = 1;
@@ -32,14 +32,14 @@ pub(super) struct ContainerBuildJob<'a> {
     pub storage: &'a ProjectStorage,
     pub ids: &'a ContainerIdMaps,
     pub name: &'a str,
-    pub config: &'a ContainerConfig,
+    pub config: &'a VaggaContainerConfig,
     /// The build directory, `.roots/.tmp.NAME`.
     pub dir: &'a Path,
     /// Images of the containers that this container is built from, by container name.
     pub images: BTreeMap<String, ContainerImage>,
     /// The intermediate digests of the container's version: one before each step and one after the last step.
     /// If the full version is not known yet, the list covers only the first steps.
-    pub step_digests: Vec<VersionHasher>,
+    pub step_digests: Vec<ContainerVersionHasher>,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
 }
@@ -177,7 +177,7 @@ impl ContainerBuildJob<'_> {
         }
         crate::tell!("Indexing container...");
         let root = self.dir.join("root");
-        let root = ConfinedRoot::open(&root).with_path("open", &root)?;
+        let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         image::write_index(&root, self.dir).with_path("index", root.path())?;
         timings.mark("Indexing");
         Ok(())

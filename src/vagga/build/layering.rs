@@ -4,14 +4,14 @@
 use std::path::Path;
 
 use super::builder::ImageBuilder;
-use super::distro::BaseSystemFeature;
+use super::distro::BaseDistroFeature;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
-use super::stack::{BuildLayerStack, OpenLowerLayers};
+use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::Step;
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::layers::{image_layers, LayerKey};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::SetupStep;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::layers::{image_layers, BuildLayerCacheKey};
 use crate::vagga::masking;
 use crate::vagga::storage::ContainerImage;
 
@@ -22,7 +22,12 @@ impl ImageBuilder<'_> {
     }
 
     /// Commits the changes of step `n` as a layer, on top of which the next step runs.
-    pub(super) fn commit_step_layer(&mut self, n: usize, step: &Step, title: &str) -> Result<(), VaggaError> {
+    pub(super) fn commit_step_layer(
+        &mut self,
+        n: usize,
+        step: &SetupStep,
+        title: &str,
+    ) -> Result<(), VaggaError> {
         let inputs_unchanged = self.step_inputs_unchanged(n, step);
         if !self.stack.as_ref().is_some_and(|stack| stack.cacheable) {
             return Ok(());
@@ -65,13 +70,13 @@ impl ImageBuilder<'_> {
 
     /// Installs the base system `features` (tools and libraries) that a step needs. Call this before the step
     /// does anything else. See the `tools` module.
-    pub(super) fn install_features(&mut self, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
+    pub(super) fn install_features(&mut self, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
         tools::provide(self, features)
     }
 
     /// Defers the installation of `features` until a step runs a program that could need them. See the
     /// `tools` module.
-    pub(super) fn defer_features(&mut self, features: &[BaseSystemFeature]) -> Result<(), VaggaError> {
+    pub(super) fn defer_features(&mut self, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
         tools::announce(self, features)
     }
 
@@ -84,7 +89,7 @@ impl ImageBuilder<'_> {
     /// below the layer with the step's own changes.
     pub(super) fn commit_tools_layer(
         &mut self,
-        key: &LayerKey,
+        key: &BuildLayerCacheKey,
         title: &str,
         state: serde_json::Value,
     ) -> Result<(), VaggaError> {
@@ -103,7 +108,7 @@ impl ImageBuilder<'_> {
     }
 
     /// Switches the root filesystem to the given lower layers, preserving the current mounts.
-    pub(super) fn switch_layers(&mut self, layers: OpenLowerLayers) -> Result<(), VaggaError> {
+    pub(super) fn switch_layers(&mut self, layers: OverlayLowerLayerFds) -> Result<(), VaggaError> {
         self.with_unmounted_stack(|stack| {
             stack.set_lower_layers(layers);
             Ok(())
@@ -113,7 +118,7 @@ impl ImageBuilder<'_> {
     /// Sets a checkpoint for `undo`. This works only if nothing has changed since the last layer was
     /// committed.
     pub(super) fn set_checkpoint(&mut self) {
-        let clean = |stack: &BuildLayerStack| stack.cacheable && stack.is_untouched().unwrap_or(false);
+        let clean = |stack: &BuildOverlayLayerStack| stack.cacheable && stack.is_untouched().unwrap_or(false);
         let clean = self.stack.as_ref().is_some_and(clean);
         self.checkpoint_mounts = clean.then(|| self.mounted.clone());
     }
@@ -135,7 +140,7 @@ impl ImageBuilder<'_> {
     }
 
     /// Drops the layers that contain only build-time packages, at the end of the build. Changes made since
-    /// the last step are discarded. See `BuildLayerStack::drop_tool_layers`.
+    /// the last step are discarded. See `BuildOverlayLayerStack::drop_tool_layers`.
     pub(super) fn drop_tool_layers(
         &mut self,
         database: &str,
@@ -170,7 +175,7 @@ impl ImageBuilder<'_> {
     /// Unmounts the root filesystem, calls `change` on the layer stack, and mounts the root filesystem again.
     fn with_unmounted_stack(
         &mut self,
-        change: impl FnOnce(&mut BuildLayerStack) -> Result<(), VaggaError>,
+        change: impl FnOnce(&mut BuildOverlayLayerStack) -> Result<(), VaggaError>,
     ) -> Result<(), VaggaError> {
         let Some(mut stack) = self.stack.take() else {
             return Ok(());
@@ -184,21 +189,21 @@ impl ImageBuilder<'_> {
     }
 
     /// Unmounts the root filesystem and all mounts inside it.
-    fn unmount_root_and_submounts(&mut self, stack: &BuildLayerStack) -> Result<(), VaggaError> {
+    fn unmount_root_and_submounts(&mut self, stack: &BuildOverlayLayerStack) -> Result<(), VaggaError> {
         mounts::detach(&self.root, &self.mounted)?;
         self.unmount_root(stack)
     }
 
     /// Unmounts the root filesystem, which must have no submounts left.
-    fn unmount_root(&mut self, stack: &BuildLayerStack) -> Result<(), VaggaError> {
+    fn unmount_root(&mut self, stack: &BuildOverlayLayerStack) -> Result<(), VaggaError> {
         // Close the root's file descriptor, which would keep the overlay alive.
-        self.root = ConfinedRoot::open("/").with_path("open", "/")?;
+        self.root = ConfinedRootDir::open("/").with_path("open", "/")?;
         stack
             .unmount()
             .with_path("unmount", "the build's root file system")
     }
 
-    fn remount_root(&mut self, stack: &mut BuildLayerStack) -> Result<(), VaggaError> {
+    fn remount_root(&mut self, stack: &mut BuildOverlayLayerStack) -> Result<(), VaggaError> {
         self.root = stack.mount().with_path("mount", "the build's layers")?;
         mounts::attach_staged(&self.root, &stack.stage()?)?;
         for mounted in &self.mounted {
@@ -232,7 +237,7 @@ impl ImageBuilder<'_> {
             }
             BuildMountSource::Image { container, source } => {
                 let image = self.image_root(container)?;
-                let from = ConfinedRoot::open(&image).with_path("open", &image)?;
+                let from = ConfinedRootDir::open(&image).with_path("open", &image)?;
                 mounts::bind_image(&self.root, &from, source, &mounted.mount_point)
             }
         }
@@ -255,7 +260,7 @@ impl ImageBuilder<'_> {
                 .with_path("save the layer", key.as_str())?;
         }
         let root = dir.join("root");
-        ConfinedRoot::open(&root)
+        ConfinedRootDir::open(&root)
             .and_then(|root| {
                 stack.apply(&root)?;
                 // The timestamps of committed layers are already clamped.
@@ -280,7 +285,7 @@ impl ImageBuilder<'_> {
         };
         let root = dir.join("root");
         let saved = self.unmount_root_and_submounts(&stack).and_then(|()| {
-            ConfinedRoot::open(&root)
+            ConfinedRootDir::open(&root)
                 .and_then(|root| stack.apply(&root))
                 .with_path("write the files to", &root)
         });

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch;
 use crate::vagga::host_integration;
 
@@ -48,7 +48,7 @@ pub enum BuildMountSource {
 }
 
 /// Mounts `/work` and `/run` in `root`.
-pub(super) fn attach(root: &ConfinedRoot, project: &Path) -> Result<(), VaggaError> {
+pub(super) fn attach(root: &ConfinedRootDir, project: &Path) -> Result<(), VaggaError> {
     mount::make_private().with_path("make the mounts private below", "/")?;
     bind(root, project, Path::new("/work"), false)?;
     mount_run_dir(root, "/run")
@@ -58,14 +58,14 @@ pub(super) fn attach(root: &ConfinedRoot, project: &Path) -> Result<(), VaggaErr
 /// for a build whose root filesystem is remounted between steps.
 ///
 /// The staging directory must not be visible in the project before this call.
-pub(super) fn stage(stage: &ConfinedRoot, project: &Path) -> Result<(), VaggaError> {
+pub(super) fn stage(stage: &ConfinedRootDir, project: &Path) -> Result<(), VaggaError> {
     mount::make_private().with_path("make the mounts private below", "/")?;
     bind(stage, project, Path::new("work"), false)?;
     mount_run_dir(stage, "run")
 }
 
 /// Bind-mounts `work` and `run` from the staging directory into `root`.
-pub(super) fn attach_staged(root: &ConfinedRoot, stage: &ConfinedRoot) -> Result<(), VaggaError> {
+pub(super) fn attach_staged(root: &ConfinedRootDir, stage: &ConfinedRootDir) -> Result<(), VaggaError> {
     for name in ["work", "run"] {
         let source = stage.open_dir(name).with_path("open", name)?;
         mount::bind(source.as_fd(), root, name, true, MountFlags::empty()).with_path("mount", name)?;
@@ -73,7 +73,7 @@ pub(super) fn attach_staged(root: &ConfinedRoot, stage: &ConfinedRoot) -> Result
     Ok(())
 }
 
-fn mount_run_dir(root: &ConfinedRoot, mount_point: &str) -> Result<(), VaggaError> {
+fn mount_run_dir(root: &ConfinedRootDir, mount_point: &str) -> Result<(), VaggaError> {
     mount::tmpfs(root, mount_point, None, 0o755, None, None).with_path("mount a tmpfs at", mount_point)?;
     let shm = Path::new(mount_point).join("shm");
     root.mkdir(&shm, 0o1777)
@@ -84,7 +84,7 @@ fn mount_run_dir(root: &ConfinedRoot, mount_point: &str) -> Result<(), VaggaErro
 /// Copies the host's CA certificates to the build's `/run`, and returns their path. The certificates never
 /// become part of the image. They are not stored under `/dev`, because that is mounted only for commands, and
 /// other steps need to read them too.
-pub(super) fn add_certificates(root: &ConfinedRoot) -> Result<Option<&'static str>, VaggaError> {
+pub(super) fn add_certificates(root: &ConfinedRootDir) -> Result<Option<&'static str>, VaggaError> {
     let Some(bundle) = fetch::ca_bundle() else {
         return Ok(None);
     };
@@ -112,7 +112,7 @@ pub(super) fn certificate_environ_without_run(
 
 /// Recursively bind-mounts a host directory at `mount_point` in `root`.
 pub(super) fn bind(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     host: &Path,
     mount_point: &Path,
     read_only: bool,
@@ -128,19 +128,19 @@ pub(super) fn bind(
 }
 
 /// Hides a directory in `root` by mounting an empty tmpfs over it.
-pub(super) fn hide(root: &ConfinedRoot, mount_point: &Path) -> Result<(), VaggaError> {
+pub(super) fn hide(root: &ConfinedRootDir, mount_point: &Path) -> Result<(), VaggaError> {
     mount::tmpfs(root, mount_point, None, 0o755, None, None).with_path("mount a tmpfs at", mount_point)
 }
 
 /// Unmounts the tmpfs that `hide` mounted.
-pub(super) fn unhide(root: &ConfinedRoot, mount_point: &Path) -> Result<(), VaggaError> {
+pub(super) fn unhide(root: &ConfinedRootDir, mount_point: &Path) -> Result<(), VaggaError> {
     mount::umount(root, mount_point).with_path("unmount", mount_point)
 }
 
 /// Bind-mounts a directory of `image` read-only at `mount_point` in `root`.
 pub(super) fn bind_image(
-    root: &ConfinedRoot,
-    image: &ConfinedRoot,
+    root: &ConfinedRootDir,
+    image: &ConfinedRootDir,
     source: &Path,
     mount_point: &Path,
 ) -> Result<(), VaggaError> {
@@ -150,7 +150,7 @@ pub(super) fn bind_image(
 }
 
 /// Unmounts the recorded mounts in reverse order, followed by `/work` and `/run`.
-pub(super) fn detach(root: &ConfinedRoot, mounted: &[BuildTimeMount]) -> Result<(), VaggaError> {
+pub(super) fn detach(root: &ConfinedRootDir, mounted: &[BuildTimeMount]) -> Result<(), VaggaError> {
     let standard = ["/work", "/run"].map(Path::new);
     for mount_point in mounted
         .iter()

@@ -6,8 +6,8 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
 use crate::sys::loopback;
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Creates the network namespace and returns a file descriptor that keeps it alive.
 ///
@@ -47,7 +47,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
                 ))),
             };
             drop(release_writer);
-            process::wait(Some(child.pid), WaitOptions::default())?;
+            process::wait(Some(child.pid), ChildWaitOptions::default())?;
             opened
         }
     }

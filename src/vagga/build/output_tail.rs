@@ -9,7 +9,7 @@ const MAX_LINE_BYTES: usize = 2000;
 
 /// The last lines of output from a build step's commands.
 #[derive(Debug, Default)]
-pub(super) struct StepOutputTail {
+pub(super) struct BuildStepOutputTail {
     /// Recent complete lines of output. Lines are removed once they have been displayed as the context of an
     /// input prompt.
     lines: Vec<String>,
@@ -21,7 +21,7 @@ pub(super) struct StepOutputTail {
     prompt_shown: bool,
 }
 
-impl StepOutputTail {
+impl BuildStepOutputTail {
     /// Appends a chunk of command output.
     pub fn push(&mut self, output: &[u8]) {
         self.last_output_at = Some(Instant::now());
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn last_line_skips_blank_lines_and_escapes() {
-        let mut tail = StepOutputTail::default();
+        let mut tail = BuildStepOutputTail::default();
         assert_eq!(tail.last_line(), "");
         tail.push(b"one\ntwo\n\n");
         assert_eq!(
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn prompt_is_returned_once_with_context() {
-        let mut tail = StepOutputTail::default();
+        let mut tail = BuildStepOutputTail::default();
         tail.push(b"1) red\n2) blue\n#? ");
         let (before, prompt) = tail.take_prompt().unwrap();
         assert_eq!(

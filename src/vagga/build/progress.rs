@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::output_tail::StepOutputTail;
+use super::output_tail::BuildStepOutputTail;
 use crate::cli::output::{print_stderr_colored, replace_line};
 use crate::cli::units::{duration, seconds, size};
 use crate::config::problem::sanitize_for_terminal;
@@ -45,7 +45,7 @@ pub struct BuildProgressReporter {
     last_draw: Option<Instant>,
     last_heartbeat: Instant,
     log: Option<BuildLogFile>,
-    recent_output: StepOutputTail,
+    recent_output: BuildStepOutputTail,
     warnings: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ impl BuildProgressReporter {
             last_draw: None,
             last_heartbeat: Instant::now(),
             log: log.ok(),
-            recent_output: StepOutputTail::default(),
+            recent_output: BuildStepOutputTail::default(),
             warnings: Vec::new(),
         }
     }
@@ -93,7 +93,7 @@ impl BuildProgressReporter {
         self.step_start = Instant::now();
         self.last_heartbeat = self.step_start;
         self.last_draw = None;
-        self.recent_output = StepOutputTail::default();
+        self.recent_output = BuildStepOutputTail::default();
         if let Some(log) = &mut self.log {
             let _ = writeln!(log.file, "# {title}");
             log.step_offset = log.file.stream_position().unwrap_or_default();

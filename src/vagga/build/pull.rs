@@ -14,18 +14,18 @@ use super::job::ContainerBuildJob;
 use super::progress::BuildProgressReporter;
 use super::reproducibility;
 use crate::config::document::symlink_escape_message;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, UnpackOptions, UnpackOwnership,
+    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions, UnpackedFileOwnership,
 };
 use crate::vagga::config::settings::UnsignedImagePolicy;
-use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::{self, digest};
 use crate::vagga::image::manifest::{self, PackedImageManifest};
 use crate::vagga::sandbox;
-use crate::vagga::version::ContainerVersion;
+use crate::vagga::version::ContainerVersionHash;
 
 /// Substitutes the container name and short version hash into an `image-cache-url` template.
 pub(super) fn expand_url_template(template: &str, container: &str, short_hash: &str) -> String {
@@ -51,14 +51,14 @@ impl PrebuiltImageVerification {
     /// Selects the verification method for the archive at `url`. Fails if the configuration does not allow
     /// using the archive.
     fn for_url(
-        config: &ContainerConfig,
+        config: &VaggaContainerConfig,
         settings: &VaggaSettings,
         project: &Path,
         url: &str,
     ) -> Result<PrebuiltImageVerification, String> {
         if let Some(path) = &config.image_cache_keyring {
-            let keyring =
-                ConfinedRoot::open(project).and_then(|project_root| project_root.canonicalize_inside(path));
+            let keyring = ConfinedRootDir::open(project)
+                .and_then(|project_root| project_root.canonicalize_inside(path));
             return keyring.map(PrebuiltImageVerification::SignedManifest).map_err(
                 |e| match is_escape_error(&e) {
                     true => symlink_escape_message(path, project),
@@ -97,7 +97,7 @@ impl PrebuiltImageVerification {
 impl ContainerBuildJob<'_> {
     /// Downloads and unpacks the image into the build directory. On failure, prints the error and returns
     /// `false` so that the container is built locally.
-    pub(super) fn pull(&self, url: &str, version: &ContainerVersion) -> Result<bool, VaggaError> {
+    pub(super) fn pull(&self, url: &str, version: &ContainerVersionHash) -> Result<bool, VaggaError> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
@@ -142,8 +142,9 @@ impl ContainerBuildJob<'_> {
         progress: &mut BuildProgressReporter,
     ) -> Result<File, VaggaError> {
         let project = self.project;
-        let client =
-            fetch::DownloadClient::new(&fetch::ProxyMode::from_setting(project.settings.proxy_env_vars));
+        let client = fetch::DownloadClient::new(&fetch::ProxySettingsSource::from_setting(
+            project.settings.proxy_env_vars,
+        ));
         let source = PrebuiltImageFetcher {
             // Without a checksum or signature, only the server's identity protects the archive, so redirects
             // must also use HTTPS.
@@ -181,15 +182,15 @@ impl ContainerBuildJob<'_> {
 
     fn unpack(&self, archive: File) -> Result<(), VaggaError> {
         let path = self.dir.join("root");
-        let root = ConfinedRoot::open(&path).with_path("open", &path)?;
-        let options = UnpackOptions {
+        let root = ConfinedRootDir::open(&path).with_path("open", &path)?;
+        let options = ArchiveUnpackOptions {
             owners: match self.ids.is_single_id() {
-                true => UnpackOwnership::KeepWherePossible,
-                false => UnpackOwnership::Keep,
+                true => UnpackedFileOwnership::KeepWherePossible,
+                false => UnpackedFileOwnership::Keep,
             },
             apply_root_metadata: true,
             max_bytes: self.project.settings.max_unpacked_size,
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
         ArchiveEntryWriter::new(&root, Path::new("/"), &options)
             .and_then(|writer| unpack_tar(decompress_ahead(archive)?, writer))
@@ -198,7 +199,7 @@ impl ContainerBuildJob<'_> {
             crate::sys::fs::remove_tree(&self.dir.join(name)).with_path("remove", name)?;
         }
         let mut steps = self.config.setup.iter();
-        if steps.any(|step| matches!(step, Step::Copy(copy) if copy.preserve_times)) {
+        if steps.any(|step| matches!(step, SetupStep::Copy(copy) if copy.preserve_times)) {
             return Ok(());
         }
         reproducibility::clamp(&root, self.project.settings.source_date_epoch)
@@ -223,7 +224,7 @@ impl PrebuiltImageFetcher<'_> {
         progress: fetch::DownloadProgressCallback,
     ) -> Result<PathBuf, VaggaError> {
         let project = self.job.project;
-        let to_failure = |e: fetch::FetchError| VaggaError::new(e.to_string());
+        let to_failure = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
         if let Some(path) = fetch::local_path(url, &project.root, &project.settings.external_volumes) {
             let path = path.map_err(to_failure)?;
             return match path.is_file() {
@@ -281,7 +282,7 @@ mod tests {
         let project = LockedTempDir::new(&std::env::temp_dir(), "vagga-pull").unwrap();
         let mut config = crate::vagga::config::samples::container();
         let mut settings = VaggaSettings::default();
-        let method_for = |config: &ContainerConfig, settings: &VaggaSettings, url: &str| {
+        let method_for = |config: &VaggaContainerConfig, settings: &VaggaSettings, url: &str| {
             PrebuiltImageVerification::for_url(config, settings, project.path(), url).map_err(|e| {
                 assert!(e.contains("image-cache-"), "{e}");
             })

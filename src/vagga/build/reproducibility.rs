@@ -16,9 +16,9 @@ use blake2::{Blake2b512, Digest as _};
 use nix::fcntl::OFlag;
 
 use crate::sys::at;
-use crate::sys::fs::{walk, FileKind, FileTimestamp, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::fs::{walk, DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::digest::hex;
 
 /// Files with host-specific or time-dependent content that programs recreate when needed: apk's log,
@@ -37,7 +37,7 @@ const MACHINE_ID_FILE_BYTES: usize = 33;
 
 /// Removes non-reproducible files from `root`. If a package generated a machine ID, replaces it with an ID
 /// derived from the container name.
-pub fn remove_volatile_data(root: &ConfinedRoot, container: &str) -> Result<(), VaggaError> {
+pub fn remove_volatile_data(root: &ConfinedRootDir, container: &str) -> Result<(), VaggaError> {
     for path in VOLATILE_FILES {
         root.remove_all(path).with_path("remove", path)?;
     }
@@ -65,14 +65,14 @@ fn machine_id(container: &str) -> String {
 
 /// Clamps all modification times in `root`, including that of the directory itself, to `epoch` (Unix
 /// seconds).
-pub fn clamp(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
+pub fn clamp(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     clamp_after(root, epoch, 0)
 }
 
 /// Clamps the modification times in `root` to `epoch`, but leaves times up to `newest_preserved` unchanged
 /// (both in Unix seconds). This keeps the times of files copied with `preserve-times`. Files written by the
 /// build are newer than those, so they are still clamped.
-pub fn clamp_after(root: &ConfinedRoot, epoch: i64, newest_preserved: i64) -> io::Result<()> {
+pub fn clamp_after(root: &ConfinedRootDir, epoch: i64, newest_preserved: i64) -> io::Result<()> {
     let limit = FileTimestamp { sec: epoch, nsec: 0 };
     let is_preserved = |time: FileTimestamp| newest_preserved > epoch && time.sec <= newest_preserved;
     change_times(root, &|_, time| {
@@ -82,20 +82,21 @@ pub fn clamp_after(root: &ConfinedRoot, epoch: i64, newest_preserved: i64) -> io
 
 /// A callback that maps a file and its current modification time to a new time, or to `None` to keep the
 /// current one.
-pub type MtimeRewriteFn<'a> = &'a dyn Fn(&WalkEntry<'_>, FileTimestamp) -> io::Result<Option<FileTimestamp>>;
+pub type MtimeRewriteFn<'a> =
+    &'a dyn Fn(&DirWalkEntry<'_>, FileTimestamp) -> io::Result<Option<FileTimestamp>>;
 
 /// Updates the modification time of every file in `root`, including the directory itself. Files on read-only
 /// mounts are skipped.
-pub fn change_times(root: &ConfinedRoot, new_time: MtimeRewriteFn<'_>) -> io::Result<()> {
+pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io::Result<()> {
     let mut sources = HashMap::new();
     walk(root, &mut |visit| {
         let mut time = match visit.event {
-            WalkEvent::EnterDir => None,
-            WalkEvent::NonDir => new_time(visit, visit.stat.mtime)?,
+            DirWalkEvent::EnterDir => None,
+            DirWalkEvent::NonDir => new_time(visit, visit.stat.mtime)?,
             // The directory's time may have changed since the walk entered it.
-            WalkEvent::LeaveDir => new_time(visit, at::stat(visit.dir, visit.name)?.mtime)?,
+            DirWalkEvent::LeaveDir => new_time(visit, at::stat(visit.dir, visit.name)?.mtime)?,
         };
-        if visit.event == WalkEvent::NonDir {
+        if visit.event == DirWalkEvent::NonDir {
             match (visit.path.extension().map(OsStr::as_bytes), time) {
                 (Some(b"py"), Some(time)) => {
                     sources.insert(visit.path.to_path_buf(), (visit.stat.mtime.sec, time.sec));
@@ -125,7 +126,10 @@ pub fn change_times(root: &ConfinedRoot, new_time: MtimeRewriteFn<'_>) -> io::Re
 ///
 /// Python discards bytecode whose recorded timestamp differs from the source's. The header has four
 /// little-endian 32-bit fields: magic number, flags, time and size (PEP 3147, PEP 552).
-fn update_pyc_timestamp(visit: &WalkEntry<'_>, sources: &HashMap<PathBuf, (i64, i64)>) -> io::Result<bool> {
+fn update_pyc_timestamp(
+    visit: &DirWalkEntry<'_>,
+    sources: &HashMap<PathBuf, (i64, i64)>,
+) -> io::Result<bool> {
     // Skip hard-linked files, because the change would also affect their other paths.
     if visit.stat.kind() != FileKind::File || visit.stat.nlink != 1 {
         return Ok(false);
@@ -190,7 +194,7 @@ mod tests {
         std::os::unix::fs::symlink("/nowhere", p("d/link")).unwrap();
         set_time(&p("d/old/f"), 5);
         set_time(&p("d/old"), 6);
-        clamp(&ConfinedRoot::open(&t.0).unwrap(), EPOCH).unwrap();
+        clamp(&ConfinedRootDir::open(&t.0).unwrap(), EPOCH).unwrap();
         for (name, expected) in [
             ("d/old/f", 5),
             ("d/old", 6),
@@ -224,7 +228,7 @@ mod tests {
             )
             .unwrap();
         }
-        clamp(&ConfinedRoot::open(&t.0).unwrap(), EPOCH).unwrap();
+        clamp(&ConfinedRootDir::open(&t.0).unwrap(), EPOCH).unwrap();
         let read_pyc = |name: &str| fs::read(p(&format!("__pycache__/{name}.x.pyc"))).unwrap();
         assert_eq!(read_pyc("a"), header(0, EPOCH as u32));
         assert_eq!(
@@ -239,7 +243,7 @@ mod tests {
     fn replaces_machine_id_with_container_specific_id() {
         let t = StorageTestDir::new("settle");
         fs::create_dir_all(t.0.join("etc")).unwrap();
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         remove_volatile_data(&root, "c").unwrap();
         assert!(!t.0.join("etc/machine-id").exists());
         fs::write(t.0.join("etc/machine-id"), format!("{}\n", "0".repeat(32))).unwrap();

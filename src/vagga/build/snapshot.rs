@@ -11,11 +11,11 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use super::distro::{self, BaseSystemFeature};
+use super::distro::{self, BaseDistroFeature};
 use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::state::{DockerfileBuildState, SharedBuildState, UsedPackageManagers};
-use super::step::python::pip::PipInstallation;
-use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
+use super::step::python::pip::DetectedPipTool;
+use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ImageStartupConfig;
 
@@ -27,7 +27,7 @@ pub(super) struct BuildStateSnapshot {
     mounted: Vec<BuildTimeMount>,
     #[serde(rename = "made")]
     created_mount_points: Vec<PathBuf>,
-    distribution: Option<distro::SavedDistributionState>,
+    distribution: Option<distro::SavedDistroPackageState>,
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
@@ -42,18 +42,18 @@ pub(super) struct BuildStateSnapshot {
     #[serde(default)]
     newest_preserved_time: i64,
     docker: Option<DockerfileBuildState>,
-    pip: Option<PipConfig>,
-    pips: Vec<PipInstallation>,
-    npm: Option<NpmConfig>,
-    gem: Option<GemConfig>,
-    composer: Option<ComposerConfig>,
+    pip: Option<PipConfigStep>,
+    pips: Vec<DetectedPipTool>,
+    npm: Option<NpmConfigStep>,
+    gem: Option<GemConfigStep>,
+    composer: Option<ComposerConfigStep>,
     used: UsedPackageManagers,
     #[serde(default)]
     tools: BTreeSet<String>,
     /// The base system features that steps need, each either installed (`true`) or deferred (`false`).
     /// Snapshots from older vagga versions lack this field.
     #[serde(default)]
-    features: BTreeMap<BaseSystemFeature, bool>,
+    features: BTreeMap<BaseDistroFeature, bool>,
 }
 
 /// Serializes the builder's state as JSON. Returns `None` if part of it cannot be saved, in which case no

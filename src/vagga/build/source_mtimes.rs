@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::builder::ImageBuilder;
-use super::command::GuestCommand;
+use super::command::InContainerBuildCommand;
 use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::reproducibility;
 use super::step::files::copy::FIXED_TIME;
-use crate::sys::fs::{walk, FileKind, FileTimestamp, WalkEvent};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Top-level directories that are mounted from outside the image and must not be modified.
 const HOST_MOUNT_DIRS: [&str; 2] = ["work", "run"];
@@ -38,7 +38,7 @@ const PACKAGE_CACHE_NAMES: [&str; 6] = [
 
 /// Runs a build command that the project specifies. If a cache that may hold build outputs is mounted, source
 /// files get the current modification time while the command runs.
-pub fn run(b: &mut ImageBuilder, command: &GuestCommand) -> Result<(), VaggaError> {
+pub fn run(b: &mut ImageBuilder, command: &InContainerBuildCommand) -> Result<(), VaggaError> {
     match b.mounted.iter().any(is_build_output_cache) {
         true => with_fresh_source_mtimes(b, |b| b.run(command)),
         false => b.run(command),
@@ -49,7 +49,7 @@ pub fn run(b: &mut ImageBuilder, command: &GuestCommand) -> Result<(), VaggaErro
 pub fn run_with_sources(
     b: &mut ImageBuilder,
     sources: &Path,
-    command: &GuestCommand,
+    command: &InContainerBuildCommand,
 ) -> Result<(), VaggaError> {
     b.state.sources.insert(sources.to_path_buf());
     let result = run(b, command);
@@ -74,7 +74,7 @@ pub fn with_fresh_source_mtimes(
 /// Sets the modification time of the files under `sources` to `now`, and returns their previous times. Python
 /// files are skipped, because Python invalidates its bytecode on any change of the timestamp.
 fn touch_sources(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     sources: &BTreeSet<PathBuf>,
     now: FileTimestamp,
 ) -> io::Result<Vec<(PathBuf, FileTimestamp)>> {
@@ -87,7 +87,7 @@ fn touch_sources(
                     .path
                     .extension()
                     .is_some_and(|extension| extension == "py" || extension == "pyc");
-                if visit.event == WalkEvent::NonDir && visit.stat.kind() == FileKind::File && !python {
+                if visit.event == DirWalkEvent::NonDir && visit.stat.kind() == FileKind::File && !python {
                     old.push((top.join(visit.path), visit.stat.mtime));
                 }
                 Ok(())
@@ -102,7 +102,7 @@ fn touch_sources(
 }
 
 /// Restores the times saved by `touch_sources`, except on files that were modified in the meantime.
-fn restore(root: &ConfinedRoot, old: &[(PathBuf, FileTimestamp)], now: FileTimestamp) -> io::Result<()> {
+fn restore(root: &ConfinedRootDir, old: &[(PathBuf, FileTimestamp)], now: FileTimestamp) -> io::Result<()> {
     for (path, time) in old {
         if root.lstat(path).is_ok_and(|stat| stat.mtime == now) {
             root.set_times(path, *time, *time)?;
@@ -122,7 +122,7 @@ fn is_build_output_cache(mounted: &BuildTimeMount) -> bool {
 }
 
 /// Changes the modification time of every file in `root` that has the time `from` to the time `to`.
-fn replace_mtime(root: &ConfinedRoot, from: FileTimestamp, to: FileTimestamp) -> io::Result<()> {
+fn replace_mtime(root: &ConfinedRootDir, from: FileTimestamp, to: FileTimestamp) -> io::Result<()> {
     let new = |time: FileTimestamp| (time == from).then_some(to);
     for entry in root.read_dir("/")? {
         let name = &entry.name;
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn refreshes_and_restores_source_mtimes() {
         let t = StorageTestDir::new("keeping");
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         let other = FileTimestamp { sec: 5, nsec: 0 };
         for (path, time) in [
             ("top", FIXED_TIME),

@@ -16,18 +16,18 @@ use super::job::ContainerBuildJob;
 use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::step::repositories::tracked::is_tracked;
-use crate::sys::fs::FileStatus;
+use crate::sys::fs::FileStatMetadata;
 use crate::sys::mount;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::layers::{
-    self, image_layers, LayerFingerprint, LayerId, LayerKey, LayerKeyChain, LayerKeyContext, LayerMarker,
-    LayerStagingDir, LayerStore, DIFF_DIR,
+    self, image_layers, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId,
+    BuildLayerMetadata, BuildLayerStagingDir, LayerCacheKeyChain, LayerCacheKeyInputs, DIFF_DIR,
 };
 use crate::vagga::storage::{metadata, ContainerImage};
-use crate::vagga::version::VersionHasher;
+use crate::vagga::version::ContainerVersionHasher;
 
 /// Maximum number of layers in one overlay, above which they are merged into one. The kernel allows 500, but
 /// the mount options must fit in a page.
@@ -37,28 +37,28 @@ const MAX_LAYERS: usize = 64;
 const SKELETON_LAYER_TITLE: &str = "empty root";
 
 /// The open lower layers of an overlay, from bottom to top.
-pub(super) type OpenLowerLayers = Vec<(LayerId, ConfinedRoot)>;
+pub(super) type OverlayLowerLayerFds = Vec<(BuildLayerId, ConfinedRootDir)>;
 
 /// The overlay layers that form the root filesystem of a build.
 #[derive(Debug)]
-pub(super) struct BuildLayerStack {
-    store: LayerStore,
-    draft: LayerStagingDir,
-    chain: LayerKeyChain,
+pub(super) struct BuildOverlayLayerStack {
+    store: BuildLayerCache,
+    draft: BuildLayerStagingDir,
+    chain: LayerCacheKeyChain,
     /// The name and build identifier of each image that the steps refer to.
     images: Vec<(String, String)>,
     container: String,
     /// Whether existing layers are replaced instead of reused.
     replace_existing: bool,
     /// The layers below the upper directory, from bottom to top.
-    lower_layers: Vec<(LayerId, ConfinedRoot)>,
+    lower_layers: Vec<(BuildLayerId, ConfinedRootDir)>,
     /// Keys of the layers that the build used but that are not part of the image.
     dropped_keys: Vec<String>,
     /// Sequence number of the current upper directory.
     upper_number: u32,
     /// Metadata of the upper directory when it was created, or `None` if there is no uncommitted upper
     /// directory.
-    upper: Option<FileStatus>,
+    upper: Option<FileStatMetadata>,
     /// Number of completed steps. The lower layers hold the result of these steps.
     pub steps_done: usize,
     /// The time, in Unix seconds, to which file modification times are clamped.
@@ -70,32 +70,32 @@ pub(super) struct BuildLayerStack {
     pub cacheable: bool,
 }
 
-impl BuildLayerStack {
+impl BuildOverlayLayerStack {
     /// Creates the stack from the last step that has a cached layer, or from an empty root filesystem. Does
     /// not mount anything.
     ///
     /// Fails if the layer cache cannot be used.
     pub fn begin(
         job: &ContainerBuildJob,
-    ) -> Result<(BuildLayerStack, Option<BuildStateSnapshot>), VaggaError> {
+    ) -> Result<(BuildOverlayLayerStack, Option<BuildStateSnapshot>), VaggaError> {
         let dir = job.storage.layers();
         job.storage
             .create_dir(&dir)
             .map_err(|e| VaggaError::new(e.message))?;
-        let store = LayerStore::open(&dir).with_path("open the layer cache in", &dir)?;
+        let store = BuildLayerCache::open(&dir).with_path("open the layer cache in", &dir)?;
         let draft = store
             .create_staging_dir()
             .with_path("create a directory in", &dir)?;
         let images = dependency_build_ids(job);
-        let context = LayerKeyContext {
+        let context = LayerCacheKeyInputs {
             ids: job.ids,
             settings: &job.project.settings,
             images: &images,
         };
         // Do not trust layers that were checked out from a git repository.
         let replace_existing = job.force || is_tracked(&dir);
-        let mut stack = BuildLayerStack {
-            chain: LayerKeyChain::new(context, job.name, job.config, &job.step_digests),
+        let mut stack = BuildOverlayLayerStack {
+            chain: LayerCacheKeyChain::new(context, job.name, job.config, &job.step_digests),
             images: images.clone(),
             store,
             draft,
@@ -147,7 +147,7 @@ impl BuildLayerStack {
     }
 
     /// Opens the layers `ids`. Returns `None` if any of them is missing or modified.
-    fn open(&self, ids: &[LayerId]) -> Option<Vec<(LayerId, ConfinedRoot)>> {
+    fn open(&self, ids: &[BuildLayerId]) -> Option<Vec<(BuildLayerId, ConfinedRootDir)>> {
         let opened = ids
             .iter()
             .map(|id| Some((id.clone(), self.store.open_verified(id)?)));
@@ -173,7 +173,7 @@ impl BuildLayerStack {
     /// Looks up the cached layer of build-time packages for `key`. Returns the build state saved with that
     /// layer and the full layer stack up to it. Returns `None` if this build must replace existing layers
     /// instead of reusing them.
-    pub fn find_tools(&self, key: &LayerKey) -> Option<(serde_json::Value, OpenLowerLayers)> {
+    pub fn find_tools(&self, key: &BuildLayerCacheKey) -> Option<(serde_json::Value, OverlayLowerLayerFds)> {
         let marker = self.store.load(key.as_str()).filter(|_| !self.replace_existing)?;
         let lower_layers = self.open(&marker.stack())?;
         Some((marker.state?, lower_layers))
@@ -201,12 +201,12 @@ impl BuildLayerStack {
     }
 
     /// Replaces all lower layers. The overlay must be unmounted.
-    pub fn set_lower_layers(&mut self, lower_layers: OpenLowerLayers) {
+    pub fn set_lower_layers(&mut self, lower_layers: OverlayLowerLayerFds) {
         self.lower_layers = lower_layers;
     }
 
     /// Mounts the overlay with a new, empty upper directory.
-    pub fn mount(&mut self) -> io::Result<ConfinedRoot> {
+    pub fn mount(&mut self) -> io::Result<ConfinedRootDir> {
         let part = self.create_upper_dir()?;
         let upper = part.subroot(DIFF_DIR)?;
         if let Some((_, top)) = self.lower_layers.last() {
@@ -247,7 +247,7 @@ impl BuildLayerStack {
     }
 
     /// Opens the staging directory, in which `work` and `run` stay mounted for the whole build.
-    pub fn stage(&self) -> Result<ConfinedRoot, VaggaError> {
+    pub fn stage(&self) -> Result<ConfinedRootDir, VaggaError> {
         self.draft
             .root
             .subroot("stage")
@@ -255,7 +255,7 @@ impl BuildLayerStack {
     }
 
     /// Opens the upper directory, which contains the changes since the last layer.
-    pub fn changes(&self) -> io::Result<ConfinedRoot> {
+    pub fn changes(&self) -> io::Result<ConfinedRootDir> {
         self.draft.root.subroot(self.upper_dir_name().join(DIFF_DIR))
     }
 
@@ -263,7 +263,7 @@ impl BuildLayerStack {
     pub fn is_untouched(&self) -> io::Result<bool> {
         let upper = self.changes()?;
         let now = upper.stat("/")?;
-        let same = |old: &FileStatus| (old.mode, old.uid, old.gid) == (now.mode, now.uid, now.gid);
+        let same = |old: &FileStatMetadata| (old.mode, old.uid, old.gid) == (now.mode, now.uid, now.gid);
         Ok(self.upper.as_ref().is_some_and(same) && upper.read_dir("/")?.is_empty())
     }
 
@@ -271,7 +271,7 @@ impl BuildLayerStack {
     pub fn is_bare(&self) -> io::Result<bool> {
         let only_skeleton = self.lower_layers.len() == 1
             && self.lower_layers.first().map(|(id, _)| id.key.as_str())
-                == self.chain.steps.first().map(LayerKey::as_str);
+                == self.chain.steps.first().map(BuildLayerCacheKey::as_str);
         Ok(only_skeleton && self.is_untouched()?)
     }
 
@@ -292,12 +292,12 @@ impl BuildLayerStack {
     pub fn update_step_key(
         &mut self,
         (ids, settings): (&ContainerIdMaps, &VaggaSettings),
-        container: &ContainerConfig,
-        (n, step): (usize, &Step),
-        after: &VersionHasher,
+        container: &VaggaContainerConfig,
+        (n, step): (usize, &SetupStep),
+        after: &ContainerVersionHasher,
     ) {
         self.chain.steps.truncate(n + 1);
-        let context = LayerKeyContext {
+        let context = LayerCacheKeyInputs {
             ids,
             settings,
             images: &self.images,
@@ -307,14 +307,14 @@ impl BuildLayerStack {
     }
 
     /// Returns the key of the layer after `done` steps.
-    pub fn key(&self, done: usize) -> Option<LayerKey> {
+    pub fn key(&self, done: usize) -> Option<BuildLayerCacheKey> {
         self.chain.steps.get(done).cloned()
     }
 
     /// Records in the layer cache that a step changed no files.
     pub fn record_empty_step(
         &mut self,
-        key: &LayerKey,
+        key: &BuildLayerCacheKey,
         title: &str,
         state: Option<serde_json::Value>,
     ) -> io::Result<()> {
@@ -329,7 +329,7 @@ impl BuildLayerStack {
     /// Commits the upper directory as a new top layer. The overlay must be unmounted.
     pub fn commit(
         &mut self,
-        key: &LayerKey,
+        key: &BuildLayerCacheKey,
         title: &str,
         state: Option<serde_json::Value>,
     ) -> io::Result<()> {
@@ -342,7 +342,7 @@ impl BuildLayerStack {
 
     fn store_layer(
         &mut self,
-        key: &LayerKey,
+        key: &BuildLayerCacheKey,
         title: &str,
         state: Option<serde_json::Value>,
         replace_existing: bool,
@@ -350,7 +350,7 @@ impl BuildLayerStack {
         let part = self.draft.root.subroot(self.upper_dir_name())?;
         part.remove_all("work")?;
         reproducibility::clamp_after(&part.subroot(DIFF_DIR)?, self.epoch, self.newest_preserved_time)?;
-        let content = LayerFingerprint::compute(&part.subroot(DIFF_DIR)?)?;
+        let content = BuildLayerFingerprint::compute(&part.subroot(DIFF_DIR)?)?;
         let marker = self.marker(key, title, Some(content), state);
         let stored = self.store.commit(
             &self.draft,
@@ -374,7 +374,7 @@ impl BuildLayerStack {
     }
 
     /// Switches to the layers `ids`. Layers that are already open are reused without being verified again.
-    fn switch_to_layers(&mut self, ids: &[LayerId]) -> io::Result<()> {
+    fn switch_to_layers(&mut self, ids: &[BuildLayerId]) -> io::Result<()> {
         let mut before = std::mem::take(&mut self.lower_layers);
         for id in ids {
             let root = match before.iter().position(|(open_id, _)| open_id == id) {
@@ -412,7 +412,7 @@ impl BuildLayerStack {
 
     /// Applies all layers, and the uncommitted upper directory if there is one, to `target`. `target` must be
     /// on the same filesystem.
-    pub fn apply(&self, target: &ConfinedRoot) -> io::Result<()> {
+    pub fn apply(&self, target: &ConfinedRootDir) -> io::Result<()> {
         let method = layers::copy_method(target);
         for (n, (_, root)) in self.lower_layers.iter().enumerate() {
             layers::apply(root, target, n == 0, method)?;
@@ -427,7 +427,7 @@ impl BuildLayerStack {
     }
 
     /// Returns the IDs of the layers, from bottom to top.
-    pub fn ids(&self) -> Vec<LayerId> {
+    pub fn ids(&self) -> Vec<BuildLayerId> {
         self.lower_layers.iter().map(|(id, _)| id.clone()).collect()
     }
 
@@ -440,7 +440,7 @@ impl BuildLayerStack {
     }
 
     /// Returns the layer key of the finished image.
-    pub fn final_key(&self) -> LayerKey {
+    pub fn final_key(&self) -> BuildLayerCacheKey {
         self.chain.finished.clone()
     }
 
@@ -462,14 +462,14 @@ impl BuildLayerStack {
 
     fn marker(
         &self,
-        key: &LayerKey,
+        key: &BuildLayerCacheKey,
         title: &str,
-        content: Option<LayerFingerprint>,
+        content: Option<BuildLayerFingerprint>,
         state: Option<serde_json::Value>,
-    ) -> LayerMarker {
-        LayerMarker {
+    ) -> BuildLayerMetadata {
+        BuildLayerMetadata {
             key: key.to_string(),
-            build_id: LayerMarker::new_build_id(),
+            build_id: BuildLayerMetadata::new_build_id(),
             container: self.container.clone(),
             step: title.to_string(),
             below: self.ids(),
@@ -482,7 +482,7 @@ impl BuildLayerStack {
         PathBuf::from(self.upper_number.to_string())
     }
 
-    fn create_upper_dir(&mut self) -> io::Result<ConfinedRoot> {
+    fn create_upper_dir(&mut self) -> io::Result<ConfinedRootDir> {
         self.upper_number += 1;
         let (draft, name) = (&self.draft.root, self.upper_dir_name());
         draft.mkdir(&name, 0o755)?;
@@ -513,7 +513,7 @@ fn dependency_build_ids(job: &ContainerBuildJob) -> Vec<(String, String)> {
 }
 
 /// Creates the standard directories in the empty directory `root`.
-pub(super) fn create_standard_directories(root: &ConfinedRoot) -> io::Result<()> {
+pub(super) fn create_standard_directories(root: &ConfinedRootDir) -> io::Result<()> {
     for dir in STANDARD_DIRS {
         root.mkdir(dir, 0o755)?;
     }
@@ -522,7 +522,7 @@ pub(super) fn create_standard_directories(root: &ConfinedRoot) -> io::Result<()>
 }
 
 /// Creates any standard directories that are missing from a base container's image.
-fn create_missing_directories(root: &ConfinedRoot) -> io::Result<()> {
+fn create_missing_directories(root: &ConfinedRootDir) -> io::Result<()> {
     for dir in STANDARD_DIRS.into_iter().chain(["/etc"]) {
         if root.exists(dir) {
             continue;
@@ -537,7 +537,7 @@ fn create_missing_directories(root: &ConfinedRoot) -> io::Result<()> {
 
 /// Copies the mode and owner from `template` to `dir`, so that the root directory keeps the attributes of the
 /// top layer.
-fn copy_mode_and_owner(dir: &ConfinedRoot, template: &FileStatus) -> io::Result<()> {
+fn copy_mode_and_owner(dir: &ConfinedRootDir, template: &FileStatMetadata) -> io::Result<()> {
     let now = dir.stat("/")?;
     if (now.uid, now.gid) != (template.uid, template.gid) {
         dir.chown("/", template.uid, template.gid)?;

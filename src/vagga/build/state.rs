@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::distro::{BaseDistribution, BaseSystemFeature};
-use super::step::node::npm::NpmInstallation;
-use super::step::python::pip::PipInstallation;
-use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
+use super::distro::{BaseDistroFeature, DistroPackageManager};
+use super::step::node::npm::DetectedNpmTool;
+use super::step::python::pip::DetectedPipTool;
+use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ImageStartupConfig;
 
@@ -17,7 +17,7 @@ use crate::vagga::storage::ImageStartupConfig;
 #[derive(Default)]
 pub struct SharedBuildState {
     /// The active base system, if one has been installed.
-    pub distribution: Option<Box<dyn BaseDistribution>>,
+    pub distribution: Option<Box<dyn DistroPackageManager>>,
     /// Paths to delete at the end of the build (`!Remove`).
     pub remove: BTreeSet<PathBuf>,
     /// Directories to empty at the end of the build (`!EmptyDir`), in addition to `/tmp` and `/var/tmp`.
@@ -37,29 +37,29 @@ pub struct SharedBuildState {
     /// State shared between Dockerfile instructions, or `None` if the build has none.
     pub docker: Option<DockerfileBuildState>,
     /// Settings from the most recent `!PipConfig` step.
-    pub pip: Option<PipConfig>,
+    pub pip: Option<PipConfigStep>,
     /// The pip installations that steps have used, one for each Python interpreter.
-    pub pips: Vec<PipInstallation>,
+    pub pips: Vec<DetectedPipTool>,
     /// Settings from the most recent `!NpmConfig` step.
-    pub npm: Option<NpmConfig>,
+    pub npm: Option<NpmConfigStep>,
     /// Settings from the most recent `!GemConfig` step.
-    pub gem: Option<GemConfig>,
+    pub gem: Option<GemConfigStep>,
     /// Settings from the most recent `!ComposerConfig` step.
-    pub composer: Option<ComposerConfig>,
+    pub composer: Option<ComposerConfigStep>,
     /// The package managers whose installed packages are listed at the end of the build.
     pub used: UsedPackageManagers,
     /// Keys of the layers that contain only build-time packages.
     pub tools: BTreeSet<String>,
     /// The base system features that language steps require. The value is `true` if the feature is installed,
     /// and `false` if it is deferred until a program could use it. See `tools.rs`.
-    pub features: BTreeMap<BaseSystemFeature, bool>,
+    pub features: BTreeMap<BaseDistroFeature, bool>,
 }
 
 /// The language package managers that build steps have used.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsedPackageManagers {
     /// The npm installation that was used.
-    pub npm: Option<NpmInstallation>,
+    pub npm: Option<DetectedNpmTool>,
     /// The `gem` command that was used.
     pub gem: Option<String>,
     /// Directories with a `composer.json` whose packages Composer has installed.
@@ -80,7 +80,7 @@ pub struct DockerfileBuildState {
 
 impl SharedBuildState {
     /// Sets the active base system. Fails if the container already has one.
-    pub fn set_distribution(&mut self, new: Box<dyn BaseDistribution>) -> Result<(), VaggaError> {
+    pub fn set_distribution(&mut self, new: Box<dyn DistroPackageManager>) -> Result<(), VaggaError> {
         if let Some(old) = &self.distribution {
             return Err(VaggaError::new(format!(
                 "cannot install {}: this container is already based on {}; use only one base system step",

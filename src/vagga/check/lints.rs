@@ -7,9 +7,13 @@ use std::path::Path;
 use super::{networks, paths};
 use crate::vagga::build::dockerfile;
 use crate::vagga::config::references::{
-    build_references, processes, source_container, volumes, ConfigFinding, ConfigKeyPath, FindingSeverity,
+    build_references, processes, source_container, volumes, ConfigFinding, ConfigFindingSeverity,
+    ConfigKeyPath,
 };
-use crate::vagga::config::{CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, Step};
+use crate::vagga::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, SetupStep,
+    VaggaContainerConfig,
+};
 use crate::vagga::docopt::DocoptSpec;
 use crate::vagga::program::CMDLINE_PLACEHOLDER;
 
@@ -40,7 +44,7 @@ pub fn run_lints(config: &ProjectConfig, root: &Path, is_complete: bool) -> Vec<
 fn lint_command(
     config: &ProjectConfig,
     name: &str,
-    command: &MainCommand,
+    command: &ProjectCommandConfig,
     findings: &mut Vec<ConfigFinding>,
 ) {
     let trail = ConfigKeyPath::new("commands", name);
@@ -48,7 +52,7 @@ fn lint_command(
         findings.push(
             trail
                 .join("options")
-                .finding(FindingSeverity::FailsOnUse, failure.message),
+                .finding(ConfigFindingSeverity::FailsOnUse, failure.message),
         );
     }
     for (n, alias) in command.common().aliases.iter().enumerate() {
@@ -59,20 +63,24 @@ fn lint_command(
                 trail
                     .join("aliases")
                     .join(n)
-                    .finding(FindingSeverity::Suspicious, text),
+                    .finding(ConfigFindingSeverity::Suspicious, text),
             );
         }
     }
-    if let MainCommand::Command(info) = command {
+    if let ProjectCommandConfig::Command(info) = command {
         lint_process(config, &trail, &format!("command {name:?}"), info, findings);
     }
-    if let MainCommand::CapsuleCommand(info) = command {
+    if let ProjectCommandConfig::CapsuleCommand(info) = command {
         lint_unexpanded_variables(&trail, &info.environ, findings);
     }
-    if let MainCommand::Supervise(group) = command {
+    if let ProjectCommandConfig::Supervise(group) = command {
         if group.children.is_empty() {
             let text = format!("command {name:?} has no services in `children`");
-            findings.push(trail.join("children").finding(FindingSeverity::FailsOnUse, text));
+            findings.push(
+                trail
+                    .join("children")
+                    .finding(ConfigFindingSeverity::FailsOnUse, text),
+            );
         }
         for (child, info) in &group.children {
             let trail = trail.join("children").join(child);
@@ -87,7 +95,7 @@ fn lint_command(
 fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigFinding>) {
     for (name, container) in &config.containers {
         for (n, step) in container.setup.iter().enumerate() {
-            let Step::Dockerfile(step) = step else {
+            let SetupStep::Dockerfile(step) = step else {
                 continue;
             };
             let not_first_error =
@@ -96,7 +104,7 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
                 || dockerfile::find_error(step, root).filter(|_| root.join(&step.path).exists());
             if let Some(text) = not_first_error.or_else(expansion_error) {
                 let trail = ConfigKeyPath::new("containers", name).join("setup").join(n);
-                findings.push(trail.finding(FindingSeverity::FailsOnUse, text));
+                findings.push(trail.finding(ConfigFindingSeverity::FailsOnUse, text));
             }
         }
     }
@@ -104,7 +112,8 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
 
 /// Reports containers that run shell scripts but whose `default-shell` lacks the `$cmdline` placeholder.
 fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
-    let runs_shell_script = |info: &&CommandInfo| matches!(info.run, RunSpec::Shell(_));
+    let runs_shell_script =
+        |info: &&ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Shell(_));
     let script_containers: BTreeSet<&str> = processes(config)
         .filter(runs_shell_script)
         .map(|i| i.container.as_str())
@@ -121,7 +130,7 @@ fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>)
                  `run` is ignored"
             );
             let key_path = ConfigKeyPath::new("containers", name).join("default_shell");
-            findings.push(key_path.finding(FindingSeverity::FailsOnUse, text));
+            findings.push(key_path.finding(ConfigFindingSeverity::FailsOnUse, text));
         }
     }
 }
@@ -131,24 +140,28 @@ fn lint_process(
     config: &ProjectConfig,
     trail: &ConfigKeyPath,
     subject: &str,
-    info: &CommandInfo,
+    info: &ContainerCommandConfig,
     findings: &mut Vec<ConfigFinding>,
 ) {
     lint_unexpanded_variables(trail, &info.environ, findings);
     let container = config.containers.get(&info.container);
-    if container.is_some_and(ContainerConfig::is_data_container) {
+    if container.is_some_and(VaggaContainerConfig::is_data_container) {
         let text = format!(
             "container {:?} of {subject} sets `data-dirs`, so it cannot run commands",
             info.container
         );
-        findings.push(trail.join("container").finding(FindingSeverity::FailsOnUse, text));
+        findings.push(
+            trail
+                .join("container")
+                .finding(ConfigFindingSeverity::FailsOnUse, text),
+        );
     }
     if info.common.options.is_some() && info.accepts_arguments == Some(true) {
         let text = format!("`accepts-arguments` of {subject} has no effect together with `options`");
         findings.push(
             trail
                 .join("accepts_arguments")
-                .finding(FindingSeverity::Suspicious, text),
+                .finding(ConfigFindingSeverity::Suspicious, text),
         );
     }
     let port = |text: &str| text.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
@@ -158,7 +171,11 @@ fn lint_process(
             "the `ready` check of {subject} always passes, because `pass-tcp-socket` makes vagga itself \
              listen on the port"
         );
-        findings.push(trail.join("ready").finding(FindingSeverity::Suspicious, text));
+        findings.push(
+            trail
+                .join("ready")
+                .finding(ConfigFindingSeverity::Suspicious, text),
+        );
     }
 }
 
@@ -183,7 +200,7 @@ fn lint_unexpanded_variables(
             trail
                 .join("environ")
                 .join(name)
-                .finding(FindingSeverity::Suspicious, text),
+                .finding(ConfigFindingSeverity::Suspicious, text),
         );
     }
 }
@@ -194,7 +211,7 @@ fn lint_unexpanded_variables(
 fn lint_service_keys(
     trail: &ConfigKeyPath,
     subject: &str,
-    info: &CommandInfo,
+    info: &ContainerCommandConfig,
     findings: &mut Vec<ConfigFinding>,
 ) {
     let set = [
@@ -208,12 +225,12 @@ fn lint_service_keys(
             "`{}` of {subject} has no effect; set it on the service group instead",
             key.replace('_', "-")
         );
-        findings.push(trail.join(key).finding(FindingSeverity::Suspicious, text));
+        findings.push(trail.join(key).finding(ConfigFindingSeverity::Suspicious, text));
     }
 }
 
 fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
-    let is_capsule = |c: &MainCommand| matches!(c, MainCommand::CapsuleCommand(_));
+    let is_capsule = |c: &ProjectCommandConfig| matches!(c, ProjectCommandConfig::CapsuleCommand(_));
     let mut used: BTreeSet<&str> = processes(config).map(|info| info.container.as_str()).collect();
     used.extend(volumes(config).filter_map(source_container).map(String::as_str));
     used.extend(config.containers.values().flat_map(build_references));
@@ -225,7 +242,9 @@ fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigFindi
             .filter(|name| !used.contains(name.as_str()))
         {
             let text = format!("container {name:?} is not used by any command, volume or container");
-            findings.push(ConfigKeyPath::new("containers", name).finding(FindingSeverity::Suspicious, text));
+            findings.push(
+                ConfigKeyPath::new("containers", name).finding(ConfigFindingSeverity::Suspicious, text),
+            );
         }
     }
 }

@@ -12,10 +12,10 @@ use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::config::load::{self, InvalidConfigFile, LoadedConfig};
+use super::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use super::config::lookup::{self, ProjectConfigFiles};
-use super::config::references::{self, ConfigFinding, FindingSeverity};
-use super::config::{settings_files, DefinitionOrigins};
+use super::config::references::{self, ConfigFinding, ConfigFindingSeverity};
+use super::config::{settings_files, ConfigEntrySourceFiles};
 use super::failure::VaggaError;
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
@@ -104,11 +104,11 @@ fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> Project
 
 /// Groups load errors and findings by the file in which they occur.
 fn problems_by_file(
-    loaded: LoadedConfig,
+    loaded: LoadedProjectConfig,
     findings: Vec<ConfigFinding>,
     project_files: &ProjectConfigFiles,
 ) -> BTreeMap<PathBuf, ConfigDiagnosticList> {
-    let LoadedConfig {
+    let LoadedProjectConfig {
         origins,
         invalid_files: unread,
         rejected_mixins: refused,
@@ -144,7 +144,7 @@ fn problems_by_file(
 }
 
 /// Returns the file that defines the command or container that `finding` refers to.
-fn defining_file<'a>(finding: &ConfigFinding, origins: &'a DefinitionOrigins) -> Option<&'a PathBuf> {
+fn defining_file<'a>(finding: &ConfigFinding, origins: &'a ConfigEntrySourceFiles) -> Option<&'a PathBuf> {
     let name = finding.path.get(1)?;
     match finding.path.first().map(String::as_str) {
         Some("commands") => origins.commands.get(name),
@@ -155,7 +155,7 @@ fn defining_file<'a>(finding: &ConfigFinding, origins: &'a DefinitionOrigins) ->
 
 fn locate_finding(finding: &ConfigFinding, document: &YamlDocument) -> ConfigDiagnostic {
     let stage = ConfigErrorStage::Consistency {
-        error: finding.severity != FindingSeverity::Suspicious,
+        error: finding.severity != ConfigFindingSeverity::Suspicious,
     };
     let position = document.location_of(&finding.path).unwrap_or(FILE_START);
     ConfigDiagnostic::new(stage, position, finding.text.clone())

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::vagga::config::references::{ConfigFinding, ConfigKeyPath, FindingSeverity};
-use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::config::references::{ConfigFinding, ConfigFindingSeverity, ConfigKeyPath};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 use crate::vagga::run::supervision::background::can_run_in_background;
 
 /// Adds one finding for each command whose prerequisites are not all in the same network.
@@ -28,18 +28,20 @@ pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) 
                  command can join only one"
             );
             let key_path = ConfigKeyPath::new("commands", name).join("prerequisites");
-            findings.push(key_path.finding(FindingSeverity::FailsOnUse, text));
+            findings.push(key_path.finding(ConfigFindingSeverity::FailsOnUse, text));
         }
     }
 }
 
 /// Returns the names of the direct and transitive prerequisites of `command`.
-fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a MainCommand) -> BTreeSet<&'a str> {
+fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a ProjectCommandConfig) -> BTreeSet<&'a str> {
     let mut visited = BTreeSet::new();
     let mut pending = vec![command];
     while let Some(command) = pending.pop() {
         let children = match command {
-            MainCommand::Supervise(group) => group.children.values().map(|c| &c.info().common).collect(),
+            ProjectCommandConfig::Supervise(group) => {
+                group.children.values().map(|c| &c.info().common).collect()
+            }
             _ => Vec::new(),
         };
         let names = children

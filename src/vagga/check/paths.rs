@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use crate::config::document::symlink_escape_message;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
-use crate::vagga::config::references::{ConfigFinding, ConfigKeyPath, FindingSeverity};
-use crate::vagga::config::{MainCommand, ProjectConfig, VolumeConfig};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::config::references::{ConfigFinding, ConfigFindingSeverity, ConfigKeyPath};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
 
 pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigFinding>) {
-    let Ok(project_root) = ConfinedRoot::open(root) else {
+    let Ok(project_root) = ConfinedRootDir::open(root) else {
         return;
     };
     let mut add =
@@ -30,20 +30,20 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
             if is_outside(&project_root, &path, step.accepts_symlinks()) {
                 add(
                     key_path,
-                    FindingSeverity::FailsOnUse,
+                    ConfigFindingSeverity::FailsOnUse,
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if !path.starts_with(".vagga") && is_outside(&project_root, &path, false) {
                 // The step reads the symlink itself, but the user probably means the file that it points to.
                 add(
                     key_path,
-                    FindingSeverity::Suspicious,
+                    ConfigFindingSeverity::Suspicious,
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if is_plain_relative && !project_root.exists(&path) {
                 add(
                     key_path,
-                    FindingSeverity::Suspicious,
+                    ConfigFindingSeverity::Suspicious,
                     format!("{subject}: {path:?} does not exist"),
                 );
             }
@@ -56,7 +56,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 );
                 add(
                     trail.join("image_cache_keyring"),
-                    FindingSeverity::FailsOnUse,
+                    ConfigFindingSeverity::FailsOnUse,
                     text,
                 );
             }
@@ -64,7 +64,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
     }
     for (trail, volumes) in volumes(config) {
         for (target, volume) in volumes {
-            let (VolumeConfig::BindRW(source) | VolumeConfig::BindRO(source)) = volume else {
+            let (VaggaVolumeConfig::BindRW(source) | VaggaVolumeConfig::BindRO(source)) = volume else {
                 continue;
             };
             let relative = source.strip_prefix("/work");
@@ -72,7 +72,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 let key_path = trail.join("volumes").join(target.display());
                 add(
                     key_path,
-                    FindingSeverity::FailsOnUse,
+                    ConfigFindingSeverity::FailsOnUse,
                     format!("volume {target:?}: {}", symlink_escape_message(source, root)),
                 );
             }
@@ -82,7 +82,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
 
 /// Returns true if symlinks lead from the project path `path` to a location outside the project. With
 /// `no_follow`, a symlink in the last component is not followed.
-fn is_outside(project_root: &ConfinedRoot, path: &Path, no_follow: bool) -> bool {
+fn is_outside(project_root: &ConfinedRootDir, path: &Path, no_follow: bool) -> bool {
     let path = match (no_follow, path.parent()) {
         (true, Some(parent)) => parent,
         _ => path,
@@ -97,7 +97,7 @@ fn is_outside(project_root: &ConfinedRoot, path: &Path, no_follow: bool) -> bool
 
 /// Returns the volumes of all containers, commands and services. Each map of volumes comes with the
 /// configuration key path of the item that defines it.
-fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VolumeConfig>)> {
+fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VaggaVolumeConfig>)> {
     let containers = config.containers.iter();
     let mut all: Vec<_> = containers
         .map(|(name, c)| (ConfigKeyPath::new("containers", name), &c.volumes))
@@ -105,13 +105,13 @@ fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, Vol
     for (name, command) in &config.commands {
         let trail = ConfigKeyPath::new("commands", name);
         match command {
-            MainCommand::Command(info) => all.push((trail, &info.volumes)),
-            MainCommand::Supervise(group) => {
+            ProjectCommandConfig::Command(info) => all.push((trail, &info.volumes)),
+            ProjectCommandConfig::Supervise(group) => {
                 let trail = trail.join("children");
                 let children = group.children.iter();
                 all.extend(children.map(|(child, c)| (trail.join(child), &c.info().volumes)));
             }
-            MainCommand::CapsuleCommand(_) => {}
+            ProjectCommandConfig::CapsuleCommand(_) => {}
         }
     }
     all

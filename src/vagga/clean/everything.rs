@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
-use super::select::{self, entries, RemovalCandidate};
+use super::select::{self, entries, PathRemovalCandidate};
 use super::{io_failure, list_entries, other_project_storage, usage, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::sys::fs::FileLock;
 use crate::vagga::storage::{is_project_dir, ProjectStorage};
@@ -113,7 +113,7 @@ fn try_lock_all(storage: &ProjectStorage) -> Result<Result<Vec<FileLock>, PathBu
 }
 
 /// Returns every build directory, image and volume that can be locked.
-fn lockable_candidates(storage: &ProjectStorage) -> Result<Vec<RemovalCandidate>, VaggaError> {
+fn lockable_candidates(storage: &ProjectStorage) -> Result<Vec<PathRemovalCandidate>, VaggaError> {
     let roots = list_entries(&storage.roots())?;
     let volumes = storage.base.join(".volumes");
     let volumes = entries(&volumes).map_err(|e| io_failure(&volumes, &e))?;

@@ -8,12 +8,12 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::remove::StorageCleaner;
-use super::select::RemovalCandidate;
+use super::select::PathRemovalCandidate;
 use super::usage::linked_images;
 use super::{io_failure, list_entries, VaggaError};
 use crate::cli::units::size;
 use crate::sys::fs::lock;
-use crate::vagga::layers::{inventory, select_for_pruning, LayerPrunePolicy, MARKER_FILE};
+use crate::vagga::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE};
 use crate::vagga::storage::ProjectStorage;
 
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another
@@ -23,7 +23,7 @@ const LAYER_RETENTION: Duration = Duration::from_secs(7 * 86400);
 /// Removes the layers that `rule` selects. The images in `excluded_images` are treated as already removed.
 pub fn remove(
     storage: &ProjectStorage,
-    rule: LayerPrunePolicy,
+    rule: LayerCachePrunePolicy,
     excluded_images: &BTreeSet<String>,
     remover: &StorageCleaner,
 ) -> Result<(), VaggaError> {
@@ -79,9 +79,9 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
         (!is_active).then(|| name.to_string_lossy().into_owned())
     });
     let all = inventory(storage, &unused.collect()).map_err(to_failure)?;
-    let rule = LayerPrunePolicy {
+    let rule = LayerCachePrunePolicy {
         min_idle: Some(LAYER_RETENTION),
-        ..LayerPrunePolicy::default()
+        ..LayerCachePrunePolicy::default()
     };
     let selected = select_for_pruning(&all, rule);
     if selected.is_empty() {
@@ -117,8 +117,8 @@ pub fn remove_temporary(storage: &ProjectStorage, remover: &StorageCleaner) -> R
     })
 }
 
-fn candidate(path: &Path) -> RemovalCandidate {
-    RemovalCandidate {
+fn candidate(path: &Path) -> PathRemovalCandidate {
+    PathRemovalCandidate {
         path: path.to_path_buf(),
         locks: Vec::new(),
         has_usage_lock: false,

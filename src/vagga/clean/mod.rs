@@ -26,14 +26,14 @@ use std::time::{Duration, SystemTime};
 
 use super::config::VaggaProject;
 use super::failure::{exit, VaggaError};
-use super::layers::LayerPrunePolicy;
+use super::layers::LayerCachePrunePolicy;
 use super::storage::{foreign_owner, shared_cache, ProjectStorage};
 
 pub use crate::config::duration::parse as parse_age;
 pub use layers::remove_idle as remove_idle_layers;
 pub use remove::remove_trees;
 use remove::StorageCleaner;
-use select::{entries, RemovalCandidate};
+use select::{entries, PathRemovalCandidate};
 
 /// Exit code when `--global` cannot be used.
 const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
@@ -42,7 +42,7 @@ const EXIT_REMOVAL_FAILED: u8 = 3;
 
 /// A category of files that `vagga _clean` can remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CleanAction {
+pub enum StorageCleanupCategory {
     /// `--tmp`: temporary files left by failed builds.
     Tmp,
     /// `--old`: images that no symlink in `.vagga` points to.
@@ -67,9 +67,9 @@ pub enum CleanAction {
 
 /// The parsed command line of `vagga _clean`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CleanOptions {
+pub struct StorageCleanupOptions {
     /// The actions to run, in order. The first failure stops the remaining actions.
-    pub actions: Vec<CleanAction>,
+    pub actions: Vec<StorageCleanupCategory>,
     /// Minimum time since the last use (`--at-least`). Applies to `--unused`, `--layers` and `--cache`.
     pub at_least: Option<Duration>,
     /// Size limit in bytes (`--max-size`). Applies to `--layers`.
@@ -80,7 +80,7 @@ pub struct CleanOptions {
     pub dry_run: bool,
 }
 
-impl CleanOptions {
+impl StorageCleanupOptions {
     /// Rejects invalid combinations of options.
     fn validate(&self) -> Result<(), VaggaError> {
         let usage = |text: &str| Err(VaggaError::new(format!("_clean: {text}")).with_exit(exit::USAGE));
@@ -90,21 +90,23 @@ impl CleanOptions {
                  --cache, --everything is required",
             );
         }
-        let accepts_age = |action: &CleanAction| {
+        let accepts_age = |action: &StorageCleanupCategory| {
             matches!(
                 action,
-                CleanAction::Unused | CleanAction::Layers | CleanAction::Cache
+                StorageCleanupCategory::Unused
+                    | StorageCleanupCategory::Layers
+                    | StorageCleanupCategory::Cache
             )
         };
         if self.at_least.is_some() && !self.actions.iter().any(accepts_age) {
             return usage("--at-least works only with --unused, --layers and --cache");
         }
-        if self.max_size.is_some() && !self.actions.contains(&CleanAction::Layers) {
+        if self.max_size.is_some() && !self.actions.contains(&StorageCleanupCategory::Layers) {
             return usage("--max-size works only with --layers");
         }
-        let supported = |action: &CleanAction| match action {
-            CleanAction::Everything => true,
-            CleanAction::Unused => self.at_least.is_some(),
+        let supported = |action: &StorageCleanupCategory| match action {
+            StorageCleanupCategory::Everything => true,
+            StorageCleanupCategory::Unused => self.at_least.is_some(),
             _ => false,
         };
         if self.global && !self.actions.iter().all(supported) {
@@ -118,8 +120,8 @@ impl CleanOptions {
     }
 
     /// Returns the rule that selects layers for `--layers`.
-    fn layer_rule(&self) -> LayerPrunePolicy {
-        LayerPrunePolicy {
+    fn layer_rule(&self) -> LayerCachePrunePolicy {
+        LayerCachePrunePolicy {
             include_in_use: self.at_least.is_some() || self.max_size.is_some(),
             min_idle: self.at_least,
             max_size: self.max_size,
@@ -128,7 +130,7 @@ impl CleanOptions {
 }
 
 /// Runs the requested clean actions. The module documentation lists the exit codes of the errors.
-pub fn clean(project: &VaggaProject, options: &CleanOptions) -> Result<(), VaggaError> {
+pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<(), VaggaError> {
     options.validate()?;
     let remover = StorageCleaner {
         dry_run: options.dry_run,
@@ -140,7 +142,7 @@ pub fn clean(project: &VaggaProject, options: &CleanOptions) -> Result<(), Vagga
     let storage = find_storage(project)?;
     for action in &options.actions {
         match (action, &storage) {
-            (CleanAction::Cache, _) => {
+            (StorageCleanupCategory::Cache, _) => {
                 let project_cache = project.settings.cache_dir.clone();
                 let project_cache = project_cache.or_else(|| storage.as_ref().map(|s| s.cache.clone()));
                 let shared =
@@ -154,7 +156,7 @@ pub fn clean(project: &VaggaProject, options: &CleanOptions) -> Result<(), Vagga
                 }
             }
             (_, Some(storage)) => clean_project(project, storage, *action, options, &remover)?,
-            (CleanAction::Everything, None) => {
+            (StorageCleanupCategory::Everything, None) => {
                 everything::remove_vagga_dir(&project.root.join(".vagga"), &remover)?;
             }
             (_, None) => {}
@@ -192,41 +194,41 @@ fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaE
 fn clean_project(
     project: &VaggaProject,
     storage: &ProjectStorage,
-    action: CleanAction,
-    options: &CleanOptions,
+    action: StorageCleanupCategory,
+    options: &StorageCleanupOptions,
     remover: &StorageCleaner,
 ) -> Result<(), VaggaError> {
     let at_least = options.at_least;
     let roots = storage.roots();
     let volumes = storage.base.join(".volumes");
     let chosen = match action {
-        CleanAction::Everything => return everything::remove_project(storage, remover),
+        StorageCleanupCategory::Everything => return everything::remove_project(storage, remover),
         // The cache does not belong to a project, so the caller handles it.
-        CleanAction::Cache => return Ok(()),
-        CleanAction::Layers => {
+        StorageCleanupCategory::Cache => return Ok(()),
+        StorageCleanupCategory::Layers => {
             return layers::remove(storage, options.layer_rule(), &BTreeSet::new(), remover)
         }
-        CleanAction::Tmp => {
+        StorageCleanupCategory::Tmp => {
             layers::remove_temporary(storage, remover)?;
             select::temporary(&list_entries(&roots)?)
         }
-        CleanAction::Old => {
+        StorageCleanupCategory::Old => {
             let linked = usage::linked_images(storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
             select::old(&list_entries(&roots)?, &linked)
         }
-        CleanAction::Unused => match at_least {
+        StorageCleanupCategory::Unused => match at_least {
             Some(age) => idle_images(&roots, age)?,
             None => match list_entries(&roots)? {
                 images if images.is_empty() => Vec::new(),
                 images => select::unused(&images, &usage::current_versions(project, storage)),
             },
         },
-        CleanAction::Transient => select::transient(
+        StorageCleanupCategory::Transient => select::transient(
             &list_entries(&storage.base.join(".transient"))?,
             &usage::is_running,
         ),
-        CleanAction::Volumes => select::volumes(&list_entries(&volumes)?, &|_| false),
-        CleanAction::UnusedVolumes => {
+        StorageCleanupCategory::Volumes => select::volumes(&list_entries(&volumes)?, &|_| false),
+        StorageCleanupCategory::UnusedVolumes => {
             let mentioned = usage::referenced_volumes(&project.config);
             let owners = usage::image_volume_owners(&project.config);
             let is_used =
@@ -235,7 +237,7 @@ fn clean_project(
         }
     };
     match action {
-        CleanAction::Unused => {
+        StorageCleanupCategory::Unused => {
             remove_unused(storage, chosen, at_least, remover)?;
             remover.remove(storage, orphaned_home_caches(project, storage)?)
         }
@@ -247,7 +249,7 @@ fn clean_project(
 fn orphaned_home_caches(
     project: &VaggaProject,
     storage: &ProjectStorage,
-) -> Result<Vec<RemovalCandidate>, VaggaError> {
+) -> Result<Vec<PathRemovalCandidate>, VaggaError> {
     let is_configured = |name: &str| {
         let container = name.rsplit_once('.').map(|(container, _user)| container);
         container.is_some_and(|name| project.config.containers.contains_key(name))
@@ -261,7 +263,7 @@ fn orphaned_home_caches(
 /// Removes `images`, followed by the layers that no remaining image uses.
 fn remove_unused(
     storage: &ProjectStorage,
-    images: Vec<RemovalCandidate>,
+    images: Vec<PathRemovalCandidate>,
     at_least: Option<Duration>,
     remover: &StorageCleaner,
 ) -> Result<(), VaggaError> {
@@ -275,15 +277,15 @@ fn remove_unused(
         false => BTreeSet::new(),
     };
     remover.remove(storage, images)?;
-    let rule = LayerPrunePolicy {
+    let rule = LayerCachePrunePolicy {
         min_idle: at_least,
-        ..LayerPrunePolicy::default()
+        ..LayerCachePrunePolicy::default()
     };
     layers::remove(storage, rule, &excluded_images, remover)
 }
 
 /// Returns the images in `roots` that have not been used for at least `age`.
-fn idle_images(roots: &Path, age: Duration) -> Result<Vec<RemovalCandidate>, VaggaError> {
+fn idle_images(roots: &Path, age: Duration) -> Result<Vec<PathRemovalCandidate>, VaggaError> {
     let now = SystemTime::now();
     let idle_time = |dir: &Path| usage::time_since_last_use(dir, now);
     Ok(select::idle(&list_entries(roots)?, age, &idle_time))
@@ -291,7 +293,7 @@ fn idle_images(roots: &Path, age: Duration) -> Result<Vec<RemovalCandidate>, Vag
 
 fn clean_all_projects(
     project: &VaggaProject,
-    options: &CleanOptions,
+    options: &StorageCleanupOptions,
     remover: &StorageCleaner,
 ) -> Result<(), VaggaError> {
     let Some(storage_dir) = &project.settings.storage_dir else {
@@ -306,7 +308,7 @@ fn clean_all_projects(
     };
     for action in &options.actions {
         match (action, options.at_least) {
-            (CleanAction::Everything, _) => {
+            (StorageCleanupCategory::Everything, _) => {
                 everything::remove_all_projects(storage_dir, project.settings.cache_dir.as_deref(), remover)?;
             }
             (_, Some(age)) => {

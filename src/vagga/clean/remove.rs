@@ -9,11 +9,13 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::select::RemovalCandidate;
+use super::select::PathRemovalCandidate;
 use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::cli::output::{print, replace_line};
 use crate::sys::fs::{lock, remove_tree, FileLock};
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::tty;
 use crate::vagga::ids::{self, ContainerIdMaps};
 use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
@@ -40,7 +42,7 @@ impl StorageCleaner {
     pub fn remove(
         &self,
         storage: &ProjectStorage,
-        candidates: Vec<RemovalCandidate>,
+        candidates: Vec<PathRemovalCandidate>,
     ) -> Result<(), VaggaError> {
         let mut renamed = Vec::new();
         let mut held = Vec::new();
@@ -124,7 +126,7 @@ fn would_remove(path: &Path) {
 /// lock file.
 pub fn try_lock_candidate(
     storage: &ProjectStorage,
-    candidate: &RemovalCandidate,
+    candidate: &PathRemovalCandidate,
 ) -> io::Result<Option<Vec<FileLock>>> {
     let mut out = Vec::new();
     for path in &candidate.locks {
@@ -239,7 +241,7 @@ fn supervise_removal(
     drop(go);
     let mut text = String::new();
     report.read_to_string(&mut text).map_err(io)?;
-    let status = process::wait(Some(child.pid), WaitOptions::default()).map_err(io)?;
+    let status = process::wait(Some(child.pid), ChildWaitOptions::default()).map_err(io)?;
     written?;
     match status {
         Some((_, ChildWaitStatus::Exited(0))) => Ok(()),

@@ -29,7 +29,7 @@ impl StorageDirEntry {
 
 /// A path to remove, with the locks that protect it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RemovalCandidate {
+pub struct PathRemovalCandidate {
     pub path: PathBuf,
     /// Lock files that no process may hold during the removal. They are removed too, if they exist.
     pub locks: Vec<PathBuf>,
@@ -67,7 +67,7 @@ pub fn entries(dir: &Path) -> io::Result<Vec<StorageDirEntry>> {
 }
 
 /// Selects `.tmp.NAME` and `.tmp.NAME.old` directories, and orphaned temporary lock files.
-pub fn temporary(entries: &[StorageDirEntry]) -> Vec<RemovalCandidate> {
+pub fn temporary(entries: &[StorageDirEntry]) -> Vec<PathRemovalCandidate> {
     let is_lock = |e: &StorageDirEntry| !e.is_dir && e.name().ends_with(".lock");
     let dirs: BTreeSet<&Path> = entries
         .iter()
@@ -79,7 +79,7 @@ pub fn temporary(entries: &[StorageDirEntry]) -> Vec<RemovalCandidate> {
         .iter()
         .filter(|e| e.name().starts_with(".tmp") && !(is_lock(e) && has_directory(e)))
         .map(|e| match is_lock(e) {
-            true => RemovalCandidate {
+            true => PathRemovalCandidate {
                 path: e.path.clone(),
                 locks: vec![e.path.clone()],
                 has_usage_lock: false,
@@ -91,12 +91,12 @@ pub fn temporary(entries: &[StorageDirEntry]) -> Vec<RemovalCandidate> {
 
 /// Returns a removal candidate for `entry` that is protected by the lock file `NAME.lock` next to it. A
 /// `.old` directory is also protected by the lock of the build that replaces it.
-fn with_lock_files(entry: &StorageDirEntry, name: &str) -> RemovalCandidate {
+fn with_lock_files(entry: &StorageDirEntry, name: &str) -> PathRemovalCandidate {
     let mut locks = vec![entry.path.with_file_name(format!("{name}.lock"))];
     if let Some(building) = name.strip_suffix(".old") {
         locks.push(entry.path.with_file_name(format!("{building}.lock")));
     }
-    RemovalCandidate {
+    PathRemovalCandidate {
         path: entry.path.clone(),
         locks,
         has_usage_lock: false,
@@ -113,15 +113,15 @@ fn images(entries: &[StorageDirEntry]) -> impl Iterator<Item = (&StorageDirEntry
 }
 
 /// Returns a candidate for a directory that running commands lock while they use it.
-fn with_usage_lock(entry: &StorageDirEntry) -> RemovalCandidate {
-    RemovalCandidate {
+fn with_usage_lock(entry: &StorageDirEntry) -> PathRemovalCandidate {
+    PathRemovalCandidate {
         has_usage_lock: true,
         ..with_lock_files(entry, entry.name())
     }
 }
 
 /// Selects the images that no symlink points to.
-pub fn old(entries: &[StorageDirEntry], linked: &BTreeSet<OsString>) -> Vec<RemovalCandidate> {
+pub fn old(entries: &[StorageDirEntry], linked: &BTreeSet<OsString>) -> Vec<PathRemovalCandidate> {
     images(entries)
         .filter(|(e, _, _)| !e.path.file_name().is_some_and(|name| linked.contains(name)))
         .map(|(e, _, _)| with_usage_lock(e))
@@ -141,7 +141,7 @@ pub enum CurrentContainerVersion {
 pub fn unused(
     entries: &[StorageDirEntry],
     current_versions: &BTreeMap<String, CurrentContainerVersion>,
-) -> Vec<RemovalCandidate> {
+) -> Vec<PathRemovalCandidate> {
     images(entries)
         .filter(|(_, name, short)| match current_versions.get(*name) {
             Some(CurrentContainerVersion::Unknown) => false,
@@ -158,7 +158,7 @@ pub fn idle(
     entries: &[StorageDirEntry],
     age: Duration,
     idle_time: &dyn Fn(&Path) -> Option<Duration>,
-) -> Vec<RemovalCandidate> {
+) -> Vec<PathRemovalCandidate> {
     images(entries)
         .filter(|(e, _, _)| idle_time(&e.path).is_some_and(|idle| idle >= age))
         .map(|(e, _, _)| with_usage_lock(e))
@@ -167,7 +167,7 @@ pub fn idle(
 
 /// Selects the temporary writable image copies (`NAME.HASH.PID`) whose process has exited. Entries without a
 /// PID in their name are not selected.
-pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) -> Vec<RemovalCandidate> {
+pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
         .filter(|e| {
@@ -180,7 +180,7 @@ pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) 
 
 /// Selects the volumes for which `keep` returns false. Also selects the files left by interrupted
 /// initializations of those volumes.
-pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<RemovalCandidate> {
+pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
         .filter(|e| e.is_dir && !keep(e.name().strip_prefix(".tmp.").unwrap_or(e.name())))

@@ -21,17 +21,17 @@ fn dirs(names: &[&str]) -> Vec<StorageDirEntry> {
         .collect()
 }
 
-fn names(candidates: &[RemovalCandidate]) -> Vec<&str> {
+fn names(candidates: &[PathRemovalCandidate]) -> Vec<&str> {
     candidates
         .iter()
         .filter_map(|c| c.path.file_name().and_then(|n| n.to_str()))
         .collect()
 }
 
-fn single_action(action: CleanAction) -> CleanOptions {
-    CleanOptions {
+fn single_action(action: StorageCleanupCategory) -> StorageCleanupOptions {
+    StorageCleanupOptions {
         actions: vec![action],
-        ..CleanOptions::default()
+        ..StorageCleanupOptions::default()
     }
 }
 
@@ -111,7 +111,7 @@ fn removes_home_caches_of_deleted_containers() {
     for name in ["py.3.0", "py.3.1000", "gone.0"] {
         fs::create_dir_all(caches.join(name)).unwrap();
     }
-    clean(&p, &single_action(CleanAction::Unused)).unwrap();
+    clean(&p, &single_action(StorageCleanupCategory::Unused)).unwrap();
     assert!(caches.join("py.3.0").exists() && caches.join("py.3.1000").exists());
     assert!(!caches.join("gone.0").exists());
 }
@@ -120,12 +120,16 @@ fn removes_home_caches_of_deleted_containers() {
 fn rejects_invalid_option_combinations() {
     let t = StorageTestDir::new("clean");
     let p = project(&t, VaggaSettings::default());
-    let code = |actions: &CleanOptions| clean(&p, actions).unwrap_err().exit;
-    assert_eq!(code(&CleanOptions::default()), exit::USAGE);
-    let mut invalid = single_action(CleanAction::Tmp);
+    let code = |actions: &StorageCleanupOptions| clean(&p, actions).unwrap_err().exit;
+    assert_eq!(code(&StorageCleanupOptions::default()), exit::USAGE);
+    let mut invalid = single_action(StorageCleanupCategory::Tmp);
     invalid.at_least = Some(Duration::ZERO);
     assert_eq!(code(&invalid), exit::USAGE);
-    for action in [CleanAction::Tmp, CleanAction::Unused, CleanAction::Everything] {
+    for action in [
+        StorageCleanupCategory::Tmp,
+        StorageCleanupCategory::Unused,
+        StorageCleanupCategory::Everything,
+    ] {
         let mut global = single_action(action);
         global.global = true;
         assert_eq!(code(&global), 2, "{action:?}");
@@ -137,14 +141,14 @@ fn leaves_unbuilt_project_unchanged() {
     let t = StorageTestDir::new("clean");
     let p = project(&t, VaggaSettings::default());
     for action in [
-        CleanAction::Tmp,
-        CleanAction::Old,
-        CleanAction::Unused,
-        CleanAction::Transient,
-        CleanAction::Volumes,
-        CleanAction::UnusedVolumes,
-        CleanAction::Cache,
-        CleanAction::Everything,
+        StorageCleanupCategory::Tmp,
+        StorageCleanupCategory::Old,
+        StorageCleanupCategory::Unused,
+        StorageCleanupCategory::Transient,
+        StorageCleanupCategory::Volumes,
+        StorageCleanupCategory::UnusedVolumes,
+        StorageCleanupCategory::Cache,
+        StorageCleanupCategory::Everything,
     ] {
         clean(&p, &single_action(action)).unwrap();
     }
@@ -169,10 +173,10 @@ fn dry_run_removes_nothing_at_all() {
     let t = StorageTestDir::new("clean");
     let (p, s) = built_project(&t, VaggaSettings::default());
     for action in [
-        CleanAction::Tmp,
-        CleanAction::Old,
-        CleanAction::Volumes,
-        CleanAction::Everything,
+        StorageCleanupCategory::Tmp,
+        StorageCleanupCategory::Old,
+        StorageCleanupCategory::Volumes,
+        StorageCleanupCategory::Everything,
     ] {
         let mut actions = single_action(action);
         actions.dry_run = true;
@@ -190,8 +194,8 @@ fn removes_old_images_and_failed_builds() {
     fs::write(outside.join("file"), "").unwrap();
     symlink(&outside, s.roots().join("a.00000001/root/link")).unwrap();
     symlink(&outside, s.roots().join(".tmp.evil")).unwrap();
-    let mut actions = single_action(CleanAction::Old);
-    actions.actions.push(CleanAction::Tmp);
+    let mut actions = single_action(StorageCleanupCategory::Old);
+    actions.actions.push(StorageCleanupCategory::Tmp);
     clean(&p, &actions).unwrap();
     let remaining: Vec<_> = fs::read_dir(s.roots())
         .unwrap()
@@ -211,17 +215,17 @@ fn keeps_images_and_builds_that_are_in_use() {
     };
     let used = s.use_image(&image);
     let building = lock(&s.roots().join(".tmp.a.lock"), true, false).unwrap();
-    for action in [CleanAction::Old, CleanAction::Tmp] {
+    for action in [StorageCleanupCategory::Old, StorageCleanupCategory::Tmp] {
         clean(&p, &single_action(action)).unwrap();
     }
-    let e = clean(&p, &single_action(CleanAction::Everything)).unwrap_err();
+    let e = clean(&p, &single_action(StorageCleanupCategory::Everything)).unwrap_err();
     assert!(
         e.exit == EXIT_REMOVAL_FAILED && e.message.contains("in use"),
         "{e}"
     );
     assert!(image.dir.exists() && s.roots().join(".tmp.a").exists());
     drop((used, building));
-    clean(&p, &single_action(CleanAction::Everything)).unwrap();
+    clean(&p, &single_action(StorageCleanupCategory::Everything)).unwrap();
     assert!(!p.root.join(".vagga").exists());
 }
 
@@ -230,7 +234,7 @@ fn everything_keeps_user_written_files() {
     let t = StorageTestDir::new("clean");
     let (p, _) = built_project(&t, VaggaSettings::default());
     fs::write(p.root.join(".vagga/settings.yaml"), "{}").unwrap();
-    clean(&p, &single_action(CleanAction::Everything)).unwrap();
+    clean(&p, &single_action(StorageCleanupCategory::Everything)).unwrap();
     let remaining: Vec<_> = fs::read_dir(p.root.join(".vagga"))
         .unwrap()
         .map(|e| e.unwrap().file_name())
@@ -245,7 +249,7 @@ fn age_is_measured_from_the_last_use() {
     let hours = |n: u64| SystemTime::now() - Duration::from_secs(n * 3600);
     let file = fs::File::create(s.roots().join("a.00000001/last_use")).unwrap();
     file.set_modified(hours(2)).unwrap();
-    let mut actions = single_action(CleanAction::Unused);
+    let mut actions = single_action(StorageCleanupCategory::Unused);
     actions.at_least = Some(Duration::from_secs(3 * 3600));
     clean(&p, &actions).unwrap();
     assert!(s.roots().join("a.00000001").exists());
@@ -271,7 +275,7 @@ fn global_removes_only_project_directories() {
         ..VaggaSettings::default()
     };
     let (p, s) = built_project(&t, settings);
-    let mut actions = single_action(CleanAction::Unused);
+    let mut actions = single_action(StorageCleanupCategory::Unused);
     actions.global = true;
     actions.at_least = Some(Duration::from_secs(3600));
     clean(&p, &actions).unwrap();
@@ -279,7 +283,7 @@ fn global_removes_only_project_directories() {
     actions.at_least = Some(Duration::ZERO);
     clean(&p, &actions).unwrap();
     assert!(!s.roots().join("a.00000001").exists());
-    let mut actions = single_action(CleanAction::Everything);
+    let mut actions = single_action(StorageCleanupCategory::Everything);
     actions.global = true;
     clean(&p, &actions).unwrap();
     assert!(!s.base.exists() && storage.join("letters").exists());
@@ -298,11 +302,11 @@ fn removes_images_with_outdated_version_hash() {
     let dir = s.image_dir("a", &current);
     fs::create_dir_all(dir.join("root")).unwrap();
     fs::create_dir_all(s.image_dir("gone", "00000001").join("root")).unwrap();
-    let mut dry = single_action(CleanAction::Unused);
+    let mut dry = single_action(StorageCleanupCategory::Unused);
     dry.dry_run = true;
     clean(&p, &dry).unwrap();
     assert!(s.roots().join("a.00000001").exists());
-    clean(&p, &single_action(CleanAction::Unused)).unwrap();
+    clean(&p, &single_action(StorageCleanupCategory::Unused)).unwrap();
     let mut remaining: Vec<_> = fs::read_dir(s.roots())
         .unwrap()
         .map(|e| e.unwrap().file_name())

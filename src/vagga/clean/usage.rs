@@ -11,11 +11,12 @@ use std::time::{Duration, SystemTime};
 use super::select::CurrentContainerVersion;
 use crate::sys::process;
 use crate::vagga::config::{
-    CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, VaggaProject, VolumeConfig,
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
+    VaggaProject, VaggaVolumeConfig,
 };
 use crate::vagga::ids;
 use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
-use crate::vagga::version::{VersionCache, VersionHashError};
+use crate::vagga::version::{VersionHashCache, VersionHashError};
 
 /// Returns the directory names of the images that symlinks in `.vagga` point to.
 pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {
@@ -34,7 +35,7 @@ pub fn current_versions(
     project: &VaggaProject,
     storage: &ProjectStorage,
 ) -> BTreeMap<String, CurrentContainerVersion> {
-    let memory = VersionCache::default();
+    let memory = VersionHashCache::default();
     project
         .config
         .containers
@@ -52,11 +53,11 @@ pub fn current_versions(
 }
 
 fn short_version(
-    memory: &VersionCache,
+    memory: &VersionHashCache,
     project: &VaggaProject,
     storage: &ProjectStorage,
     name: &str,
-    container: &ContainerConfig,
+    container: &VaggaContainerConfig,
 ) -> Result<CurrentContainerVersion, String> {
     let maps = ids::maps_for(&container.uids, &container.gids).map_err(|e| e.message)?;
     match memory.version(project, storage, &maps, name) {
@@ -75,15 +76,15 @@ pub fn is_running(pid: i32) -> bool {
 pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
     let container_volumes = config.containers.values().map(|c| &c.volumes);
     let command_volumes = config.commands.values().flat_map(|command| match command {
-        MainCommand::Command(c) => vec![&c.volumes],
-        MainCommand::Supervise(s) => s.children.values().map(|c| &c.info().volumes).collect(),
-        MainCommand::CapsuleCommand(_) => Vec::new(),
+        ProjectCommandConfig::Command(c) => vec![&c.volumes],
+        ProjectCommandConfig::Supervise(s) => s.children.values().map(|c| &c.info().volumes).collect(),
+        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
     });
     container_volumes
         .chain(command_volumes)
         .flat_map(BTreeMap::values)
         .filter_map(|volume| match volume {
-            VolumeConfig::Persistent(p) => Some(p.name.clone()),
+            VaggaVolumeConfig::Persistent(p) => Some(p.name.clone()),
             _ => None,
         })
         .collect()
@@ -92,14 +93,14 @@ pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
 /// Returns the commands and services that get persistent volumes for the `VOLUME` paths of their images. Uses
 /// only the configuration, because the images may have been removed.
 pub fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
-    let runs_image = |info: &CommandInfo| matches!(info.run, RunSpec::Image(_));
+    let runs_image = |info: &ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Image(_));
     let mut owners = Vec::new();
     for (name, command) in &config.commands {
         match command {
-            MainCommand::Command(info) if runs_image(info) => {
+            ProjectCommandConfig::Command(info) if runs_image(info) => {
                 owners.push(AnonymousVolumeOwner::command(name))
             }
-            MainCommand::Supervise(group) => {
+            ProjectCommandConfig::Supervise(group) => {
                 let services = group
                     .children
                     .iter()

@@ -1,12 +1,12 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
-use super::parser::{VaggaGrammar, VaggaParseOutcome};
-use super::table::{VaggaFlag, EXCLUDE, ONLY, SUPERVISE};
+use super::parser::{VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::table::{VaggaCliOptionSpec, EXCLUDE, ONLY, SUPERVISE};
 use super::{compose_hints, globals};
-use crate::vagga::config::{MainCommand, RunSpec};
-use crate::vagga::docopt::{DocoptOutcome, DocoptSpec};
+use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig};
+use crate::vagga::docopt::{DocoptParseOutcome, DocoptSpec};
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::options::BuildMode;
+use crate::vagga::options::ContainerBuildMode;
 use crate::vagga::run::UserCommandArguments;
 
 /// The action that the arguments of a project command request.
@@ -15,7 +15,7 @@ pub enum ProjectCommandRequest {
     /// Print this help text and exit with code 0.
     Help(String),
     /// Run the command. The options of a service group may override the build mode.
-    Run(UserCommandArguments, Option<BuildMode>),
+    Run(UserCommandArguments, Option<ContainerBuildMode>),
 }
 
 /// Parses the arguments of the command `name`.
@@ -24,14 +24,14 @@ pub enum ProjectCommandRequest {
 /// errors.
 pub fn parse_arguments(
     name: &str,
-    command: &MainCommand,
+    command: &ProjectCommandConfig,
     args: &[String],
 ) -> Result<ProjectCommandRequest, VaggaError> {
     if let Some(document) = DocoptSpec::for_command(name, command)? {
         return parse_with_docopt(&document, name, args);
     }
-    let forward_or_parse = |run: &RunSpec, accepts: Option<bool>| {
-        if accepts.unwrap_or(!matches!(run, RunSpec::Shell(_))) {
+    let forward_or_parse = |run: &CommandScriptOrArgv, accepts: Option<bool>| {
+        if accepts.unwrap_or(!matches!(run, CommandScriptOrArgv::Shell(_))) {
             let words = args.to_vec();
             let arguments = UserCommandArguments {
                 positional: words,
@@ -43,19 +43,21 @@ pub fn parse_arguments(
         }
     };
     match command {
-        MainCommand::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
-        MainCommand::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
-        MainCommand::Supervise(_) => parse_with_flags(name, command, SUPERVISE, args).map_err(|failure| {
-            match args.iter().any(|arg| arg == "-d" || arg == "--detach") {
-                true => failure.with_hint(compose_hints::DETACH),
-                false => failure,
-            }
-        }),
+        ProjectCommandConfig::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
+        ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
+        ProjectCommandConfig::Supervise(_) => {
+            parse_with_flags(name, command, SUPERVISE, args).map_err(|failure| {
+                match args.iter().any(|arg| arg == "-d" || arg == "--detach") {
+                    true => failure.with_hint(compose_hints::DETACH),
+                    false => failure,
+                }
+            })
+        }
     }
 }
 
 /// Returns the help text that `vagga _help NAME` prints.
-pub fn help(name: &str, command: &MainCommand) -> Result<String, VaggaError> {
+pub fn help(name: &str, command: &ProjectCommandConfig) -> Result<String, VaggaError> {
     if let Some(document) = DocoptSpec::for_command(name, command)? {
         return Ok(document.help().to_string());
     }
@@ -72,8 +74,8 @@ fn parse_with_docopt(
     args: &[String],
 ) -> Result<ProjectCommandRequest, VaggaError> {
     match document.parse_args(name, args) {
-        Ok(DocoptOutcome::Help(text)) => Ok(ProjectCommandRequest::Help(text)),
-        Ok(DocoptOutcome::Values(values)) => {
+        Ok(DocoptParseOutcome::Help(text)) => Ok(ProjectCommandRequest::Help(text)),
+        Ok(DocoptParseOutcome::Values(values)) => {
             let arguments = UserCommandArguments {
                 positional: Vec::new(),
                 variables: values.variables,
@@ -93,12 +95,12 @@ fn parse_with_docopt(
 /// accepted.
 fn parse_with_flags(
     name: &str,
-    command: &MainCommand,
-    flags: &[VaggaFlag],
+    command: &ProjectCommandConfig,
+    flags: &[VaggaCliOptionSpec],
     args: &[String],
 ) -> Result<ProjectCommandRequest, VaggaError> {
     let program = format!("vagga {name}");
-    let grammar = VaggaGrammar {
+    let grammar = VaggaCommandLineGrammar {
         program: &program,
         about: command.common().description.as_deref().unwrap_or_default(),
         flags,
@@ -107,9 +109,9 @@ fn parse_with_flags(
         keep_double_dash: false,
     };
     match grammar.parse(args) {
-        VaggaParseOutcome::Help(text) => Ok(ProjectCommandRequest::Help(text)),
-        VaggaParseOutcome::UsageError(text) => Err(usage_error(text)),
-        VaggaParseOutcome::Success(parsed) => {
+        VaggaArgParseOutcome::Help(text) => Ok(ProjectCommandRequest::Help(text)),
+        VaggaArgParseOutcome::UsageError(text) => Err(usage_error(text)),
+        VaggaArgParseOutcome::Success(parsed) => {
             let arguments = UserCommandArguments {
                 only: parsed.values(ONLY.key),
                 exclude: parsed.values(EXCLUDE.key),
@@ -132,20 +134,20 @@ pub fn usage_error(text: String) -> VaggaError {
 mod tests {
     use super::*;
     use crate::vagga::config::samples::{command, group};
-    use crate::vagga::config::CommandInfo;
+    use crate::vagga::config::ContainerCommandConfig;
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(String::from).collect()
     }
 
-    fn shell() -> CommandInfo {
-        CommandInfo {
-            run: RunSpec::Shell("true".into()),
+    fn shell() -> ContainerCommandConfig {
+        ContainerCommandConfig {
+            run: CommandScriptOrArgv::Shell("true".into()),
             ..command()
         }
     }
 
-    fn run(c: &MainCommand, line: &str) -> UserCommandArguments {
+    fn run(c: &ProjectCommandConfig, line: &str) -> UserCommandArguments {
         match parse_arguments("cmd", c, &words(line)) {
             Ok(ProjectCommandRequest::Run(arguments, _)) => arguments,
             other => panic!("{line}: {other:?}"),
@@ -154,14 +156,18 @@ mod tests {
 
     #[test]
     fn argv_commands_receive_arguments_verbatim() {
-        let c = MainCommand::Command(command());
+        let c = ProjectCommandConfig::Command(command());
         assert_eq!(run(&c, "--help -x -- y").positional, ["--help", "-x", "--", "y"]);
         let mut without_arguments = command();
         without_arguments.accepts_arguments = Some(false);
         assert_eq!(
-            parse_arguments("cmd", &MainCommand::Command(without_arguments), &words("x"))
-                .unwrap_err()
-                .exit,
+            parse_arguments(
+                "cmd",
+                &ProjectCommandConfig::Command(without_arguments),
+                &words("x")
+            )
+            .unwrap_err()
+            .exit,
             122
         );
     }
@@ -170,7 +176,7 @@ mod tests {
     fn shell_commands_accept_only_help_by_default() {
         let mut info = shell();
         info.common.description = Some("Does it".into());
-        let c = MainCommand::Command(info);
+        let c = ProjectCommandConfig::Command(info);
         let e = parse_arguments("cmd", &c, &words("x")).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
@@ -185,14 +191,14 @@ mod tests {
         let mut with_arguments = shell();
         with_arguments.accepts_arguments = Some(true);
         assert_eq!(
-            run(&MainCommand::Command(with_arguments), "a b").positional,
+            run(&ProjectCommandConfig::Command(with_arguments), "a b").positional,
             ["a", "b"]
         );
     }
 
     #[test]
     fn service_groups_accept_selections_and_build_modes() {
-        let c = MainCommand::Supervise(group([("a", command()), ("b", command())]));
+        let c = ProjectCommandConfig::Supervise(group([("a", command()), ("b", command())]));
         let Ok(ProjectCommandRequest::Run(arguments, mode)) =
             parse_arguments("g", &c, &words("--only a b --no-build --exclude c"))
         else {
@@ -200,7 +206,7 @@ mod tests {
         };
         assert_eq!(arguments.only, ["a", "b"]);
         assert_eq!(arguments.exclude, ["c"]);
-        assert_eq!(mode, Some(BuildMode::NoBuild));
+        assert_eq!(mode, Some(ContainerBuildMode::NoBuild));
         assert_eq!(parse_arguments("g", &c, &words("x")).unwrap_err().exit, 122);
     }
 
@@ -208,7 +214,7 @@ mod tests {
     fn options_become_environment_variables() {
         let mut info = command();
         info.common.options = Some("Usage: vagga cmd [options] [<x>]".into());
-        let c = MainCommand::Command(info);
+        let c = ProjectCommandConfig::Command(info);
         let arguments = run(&c, "1");
         assert!(arguments.positional.is_empty());
         assert!(arguments.variables.contains(&("VAGGAOPT_X".into(), "1".into())));
@@ -227,7 +233,7 @@ mod tests {
     fn invalid_options_text_fails_the_command() {
         let mut info = command();
         info.common.options = Some("Usage: vagga cmd [<x>".into());
-        let e = parse_arguments("cmd", &MainCommand::Command(info), &[]).unwrap_err();
+        let e = parse_arguments("cmd", &ProjectCommandConfig::Command(info), &[]).unwrap_err();
         assert_eq!(e.exit, 121);
         assert!(
             e.message.starts_with("invalid `options` in command \"cmd\": "),
@@ -239,12 +245,12 @@ mod tests {
     fn help_shows_description_and_usage() {
         let mut info = command();
         assert_eq!(
-            help("cmd", &MainCommand::Command(info.clone())).unwrap(),
+            help("cmd", &ProjectCommandConfig::Command(info.clone())).unwrap(),
             "Usage:\n  vagga cmd <OPTIONS>\n"
         );
         info.common.description = Some("One\nTwo\n".into());
         assert_eq!(
-            help("cmd", &MainCommand::Command(info)).unwrap(),
+            help("cmd", &ProjectCommandConfig::Command(info)).unwrap(),
             "One\nTwo\n\nUsage:\n  vagga cmd <OPTIONS>\n"
         );
     }

@@ -4,16 +4,16 @@ use super::arguments::usage_error;
 use super::commands;
 use super::dispatch;
 use super::output;
-use super::parser::{ParsedVaggaArgs, VaggaGrammar, VaggaParseOutcome};
-use super::table::{VaggaFlag, VaggaFlagKey};
-use crate::cli::{CliCommand, PositionalArg};
+use super::parser::{ParsedVaggaArgs, VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
+use crate::cli::{CliSubcommandSpec, PositionalArg};
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
 
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
-pub enum BuiltinHandler {
+pub enum BuiltinCommandHandler {
     /// Requires a project. Configuration errors are reported before command-line errors.
     Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// Does not require a project.
@@ -29,11 +29,11 @@ pub struct BuiltinCommand {
     pub name: &'static str,
     /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
-    pub handler: BuiltinHandler,
+    pub handler: BuiltinCommandHandler,
     /// Example command lines, shown at the end of the help.
     pub examples: &'static [&'static str],
     /// The command's options, apart from `--help`.
-    pub flags: &'static [VaggaFlag],
+    pub flags: &'static [VaggaCliOptionSpec],
     /// The positional arguments, in order.
     pub positionals: &'static [PositionalArg],
     /// Whether option parsing stops at the first positional argument.
@@ -49,7 +49,11 @@ pub struct BuiltinCommand {
 
 impl BuiltinCommand {
     /// Creates a built-in command without options or positional arguments.
-    pub const fn new(name: &'static str, about: &'static str, handler: BuiltinHandler) -> BuiltinCommand {
+    pub const fn new(
+        name: &'static str,
+        about: &'static str,
+        handler: BuiltinCommandHandler,
+    ) -> BuiltinCommand {
         BuiltinCommand {
             name,
             about,
@@ -79,7 +83,7 @@ impl BuiltinCommand {
     }
 
     /// Sets the command's options.
-    pub const fn flags(self, flags: &'static [VaggaFlag]) -> BuiltinCommand {
+    pub const fn flags(self, flags: &'static [VaggaCliOptionSpec]) -> BuiltinCommand {
         BuiltinCommand { flags, ..self }
     }
 
@@ -118,8 +122,8 @@ impl BuiltinCommand {
     }
 
     /// Converts this definition to the generic command description that the shared CLI code uses.
-    pub const fn command(&self) -> CliCommand<VaggaFlagKey> {
-        CliCommand {
+    pub const fn command(&self) -> CliSubcommandSpec<VaggaCliOptionId> {
+        CliSubcommandSpec {
             name: self.name,
             about: self.about,
             flags: self.flags,
@@ -130,29 +134,33 @@ impl BuiltinCommand {
     /// Parses `args`, runs the command and returns its exit code.
     pub fn run(&self, globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
         match (self.handler, self.parse(args)) {
-            (BuiltinHandler::RawArgs(handler), _) => handler(globals, args),
-            (_, VaggaParseOutcome::Help(text)) => output::out(&text),
-            (BuiltinHandler::Standalone(handler), VaggaParseOutcome::Success(parsed)) => handler(&parsed),
-            (BuiltinHandler::Standalone(_), VaggaParseOutcome::UsageError(text)) => Err(usage_error(text)),
-            (BuiltinHandler::Project(handler), VaggaParseOutcome::Success(parsed)) => {
+            (BuiltinCommandHandler::RawArgs(handler), _) => handler(globals, args),
+            (_, VaggaArgParseOutcome::Help(text)) => output::out(&text),
+            (BuiltinCommandHandler::Standalone(handler), VaggaArgParseOutcome::Success(parsed)) => {
+                handler(&parsed)
+            }
+            (BuiltinCommandHandler::Standalone(_), VaggaArgParseOutcome::UsageError(text)) => {
+                Err(usage_error(text))
+            }
+            (BuiltinCommandHandler::Project(handler), VaggaArgParseOutcome::Success(parsed)) => {
                 handler(&dispatch::checked_project(globals)?, globals, &parsed)
             }
-            (BuiltinHandler::Project(_), VaggaParseOutcome::UsageError(text)) => {
+            (BuiltinCommandHandler::Project(_), VaggaArgParseOutcome::UsageError(text)) => {
                 dispatch::checked_project(globals).and(Err(usage_error(text)))
             }
         }
     }
 
     /// Parses the command's arguments.
-    pub fn parse(&self, args: &[String]) -> VaggaParseOutcome {
+    pub fn parse(&self, args: &[String]) -> VaggaArgParseOutcome {
         if commands::is_help_request(args) {
-            return VaggaParseOutcome::Help(self.help());
+            return VaggaArgParseOutcome::Help(self.help());
         }
         if self.ignores_arguments {
-            return VaggaParseOutcome::Success(ParsedVaggaArgs::default());
+            return VaggaArgParseOutcome::Success(ParsedVaggaArgs::default());
         }
         match self.with_grammar(|grammar| grammar.parse(args)) {
-            VaggaParseOutcome::Help(_) => VaggaParseOutcome::Help(self.help()),
+            VaggaArgParseOutcome::Help(_) => VaggaArgParseOutcome::Help(self.help()),
             outcome => outcome,
         }
     }
@@ -168,8 +176,8 @@ impl BuiltinCommand {
         usage_error(self.with_grammar(|grammar| grammar.usage_error(message)))
     }
 
-    fn with_grammar<T>(&self, f: impl FnOnce(&VaggaGrammar<'_>) -> T) -> T {
-        f(&VaggaGrammar {
+    fn with_grammar<T>(&self, f: impl FnOnce(&VaggaCommandLineGrammar<'_>) -> T) -> T {
+        f(&VaggaCommandLineGrammar {
             program: &format!("vagga {}", self.name),
             about: self.about,
             flags: self.flags,

@@ -1,6 +1,6 @@
 //! Hints for users who type Docker Compose commands.
 
-use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 
 /// The hint shown when `-d` follows the name of a service group.
 pub const DETACH: &str =
@@ -24,7 +24,7 @@ fn for_up(config: &ProjectConfig) -> String {
     let groups = config
         .commands
         .iter()
-        .filter(|(_, command)| matches!(command, MainCommand::Supervise(_)));
+        .filter(|(_, command)| matches!(command, ProjectCommandConfig::Supervise(_)));
     let commands: Vec<String> = groups.map(|(name, _)| format!("`vagga {name}`")).collect();
     match commands.is_empty() {
         true => "to start services together, define a !Supervise command in vagga.yaml; `vagga` lists the commands".into(),

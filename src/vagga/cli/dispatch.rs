@@ -14,8 +14,8 @@ use super::import;
 use super::invocation;
 use super::listing;
 use super::output;
-use super::parser::{ParsedVaggaArgs, VaggaGrammar, VaggaParseOutcome};
-use super::run::{self, RequestedCommand};
+use super::parser::{ParsedVaggaArgs, VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
 use crate::vagga::config::{load_orphaned_project, load_project, owner, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
@@ -76,35 +76,35 @@ fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
                 project.root
             )));
     };
-    let requested = RequestedCommand {
+    let requested = RequestedProjectCommand {
         name_or_alias: command.clone(),
         args: invocation::utf8_args(args.into_iter())?,
     };
     run::run_commands(&project, VaggaGlobalOptions::default(), vec![requested])
 }
 
-fn symlink_name(command: &crate::vagga::config::MainCommand) -> Option<&str> {
+fn symlink_name(command: &crate::vagga::config::ProjectCommandConfig) -> Option<&str> {
     command.common().symlink_name.as_deref()
 }
 
 /// Handles a normal invocation as `vagga`.
 fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
     let outcome = match invocation::utf8_args(args.into_iter()) {
-        Ok(args) => VaggaGrammar::GLOBAL.parse(&args),
+        Ok(args) => VaggaCommandLineGrammar::GLOBAL.parse(&args),
         Err(failure) => return project().and(Err(failure)),
     };
     match outcome {
-        VaggaParseOutcome::Help(_) => output::out(&help()),
-        VaggaParseOutcome::UsageError(text) => project().and(Err(super::arguments::usage_error(text))),
-        VaggaParseOutcome::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
-        VaggaParseOutcome::Success(parsed) => run_parsed(&parsed),
+        VaggaArgParseOutcome::Help(_) => output::out(&help()),
+        VaggaArgParseOutcome::UsageError(text) => project().and(Err(super::arguments::usage_error(text))),
+        VaggaArgParseOutcome::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
+        VaggaArgParseOutcome::Success(parsed) => run_parsed(&parsed),
     }
 }
 
 /// Returns the text of `--help`. The built-in commands are listed before the options because more readers
 /// look for them.
 fn help() -> String {
-    let text = VaggaGrammar::GLOBAL.help();
+    let text = VaggaCommandLineGrammar::GLOBAL.help();
     let (introduction, options) = text.split_at(text.find("\nPositional arguments:").unwrap_or(text.len()));
     [
         introduction,
@@ -132,7 +132,8 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         };
     };
     if !multi_commands.is_empty() {
-        let text = VaggaGrammar::GLOBAL.usage_error(&format!("Unexpected argument {command_name}"));
+        let text =
+            VaggaCommandLineGrammar::GLOBAL.usage_error(&format!("Unexpected argument {command_name}"));
         return project().and(Err(super::arguments::usage_error(text)));
     }
     let is_not_overridden = |builtin: &&BuiltinCommand| {
@@ -144,7 +145,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         Some(builtin) => builtin.run(&globals, args),
         None => {
             let project = checked_project(&globals)?;
-            let requested = RequestedCommand {
+            let requested = RequestedProjectCommand {
                 name_or_alias: command_name.clone(),
                 args: args.to_vec(),
             };
@@ -192,7 +193,7 @@ fn run_multi(
             return Err(VaggaError::new(message));
         }
     }
-    let to_request = |command_name| RequestedCommand {
+    let to_request = |command_name| RequestedProjectCommand {
         name_or_alias: command_name,
         args: Vec::new(),
     };

@@ -6,14 +6,14 @@ use std::path::Path;
 use super::dispatch;
 use super::output;
 use super::parser::ParsedVaggaArgs;
-use super::table::{flag, VaggaFlag};
+use super::table::{flag, VaggaCliOptionSpec};
 use crate::vagga::config::{load_project, lookup};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::import::{self, GeneratedVaggaConfig, ImportSourceFile};
 use crate::vagga::oci::HostRegistryConfig;
 
 /// The flag that prints the generated file instead of writing it.
-pub const STDOUT: VaggaFlag = flag(&["--stdout"], "Print the file instead of writing it");
+pub const STDOUT: VaggaCliOptionSpec = flag(&["--stdout"], "Print the file instead of writing it");
 
 /// Writes the generated `vagga.yaml` and prints notes and next steps. With `--stdout`, only prints the file.
 pub fn write_or_print(

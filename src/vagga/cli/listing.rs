@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::commands;
 use super::names;
 use crate::config::problem;
-use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 
 /// Heading for commands that have no `group`.
 const UNGROUPED_HEADING: &str = "Available commands";
@@ -50,7 +50,7 @@ pub fn overview(config: &ProjectConfig) -> String {
     problem::sanitize_for_terminal(&rendered.join("\n"))
 }
 
-fn overview_entry(config: &ProjectConfig, name: &str, command: &MainCommand) -> String {
+fn overview_entry(config: &ProjectConfig, name: &str, command: &ProjectCommandConfig) -> String {
     let mut text = format!("    {name}");
     let mut lines = description_lines(command);
     if let Some(first) = lines.next() {
@@ -74,7 +74,7 @@ fn next_line(indent: usize) -> String {
     format!("\n{}", " ".repeat(indent))
 }
 
-fn description_lines(command: &MainCommand) -> std::str::Lines<'_> {
+fn description_lines(command: &ProjectCommandConfig) -> std::str::Lines<'_> {
     let text = command.common().description.as_deref().unwrap_or_default();
     text.trim_end().lines()
 }
@@ -144,12 +144,12 @@ mod tests {
     use super::*;
     use crate::vagga::config::samples::{command, config};
 
-    fn described(text: &str, aliases: &[&str], group: Option<&str>) -> MainCommand {
+    fn described(text: &str, aliases: &[&str], group: Option<&str>) -> ProjectCommandConfig {
         let mut c = command();
         c.common.description = (!text.is_empty()).then(|| text.to_string());
         c.common.aliases = aliases.iter().map(ToString::to_string).collect();
         c.common.group = group.map(String::from);
-        MainCommand::Command(c)
+        ProjectCommandConfig::Command(c)
     }
 
     fn sample() -> ProjectConfig {

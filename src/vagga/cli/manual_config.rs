@@ -7,10 +7,11 @@ use crate::cli::manual::escape;
 use crate::config::keys::HasConfigSchema;
 use crate::config::reference;
 use crate::config::schema::{
-    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint, YamlTagSchema,
 };
 use crate::vagga::config::schema::CONFIG;
-use crate::vagga::config::{ContainerConfig, MainCommand, Step, VolumeConfig};
+use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
 
 const INTRODUCTION: &str = r#".SH NAME
 vagga.yaml \- containers and commands of a project
@@ -26,12 +27,12 @@ pub fn page() -> String {
         ".TH VAGGA.YAML 5 \"\" \"vagga {}\" \"\"\n{INTRODUCTION}",
         env!("CARGO_PKG_VERSION")
     );
-    let sections: [(&str, &ValueSchema); 5] = [
+    let sections: [(&str, &ConfigValueSchema); 5] = [
         ("TOP LEVEL", &CONFIG),
-        ("CONTAINERS", &ContainerConfig::KIND),
-        ("BUILD STEPS", &Step::KIND),
-        ("COMMANDS", &MainCommand::KIND),
-        ("VOLUMES", &VolumeConfig::KIND),
+        ("CONTAINERS", &VaggaContainerConfig::KIND),
+        ("BUILD STEPS", &SetupStep::KIND),
+        ("COMMANDS", &ProjectCommandConfig::KIND),
+        ("VOLUMES", &VaggaVolumeConfig::KIND),
     ];
     for (title, kind) in sections {
         // Writing to a `String` cannot fail.
@@ -41,11 +42,11 @@ pub fn page() -> String {
     text
 }
 
-fn write_section(text: &mut String, kind: &ValueSchema) {
+fn write_section(text: &mut String, kind: &ConfigValueSchema) {
     match kind {
-        ValueSchema::Structure(structure) => write_keys(text, structure, 0),
-        ValueSchema::Map(_, value) => write_section(text, value),
-        ValueSchema::Tagged { variants, .. } => variants.iter().for_each(|v| write_tag(text, v)),
+        ConfigValueSchema::Structure(structure) => write_keys(text, structure, 0),
+        ConfigValueSchema::Map(_, value) => write_section(text, value),
+        ConfigValueSchema::Tagged { variants, .. } => variants.iter().for_each(|v| write_tag(text, v)),
         _ => {}
     }
 }
@@ -58,13 +59,13 @@ fn write_tag(text: &mut String, variant: &YamlTagSchema) {
         escape(&summary(&variant.kind)),
         escape(variant.doc)
     );
-    if let ValueSchema::Structure(structure) = &variant.kind {
+    if let ConfigValueSchema::Structure(structure) = &variant.kind {
         write_keys(text, structure, 0);
     }
 }
 
 /// Writes the keys of a structure, including nested structures that are not documented elsewhere.
-fn write_keys(text: &mut String, structure: &StructSchema, depth: u8) {
+fn write_keys(text: &mut String, structure: &ConfigStructSchema, depth: u8) {
     for key in structure.iter() {
         let name = escape(&key.name.replace('_', "-"));
         let _ = writeln!(
@@ -77,8 +78,8 @@ fn write_keys(text: &mut String, structure: &StructSchema, depth: u8) {
         if let (Some(inner), true) = (nested_kind(&key.kind), depth < 3) {
             text.push_str(".RS\n");
             match inner {
-                ValueSchema::Structure(structure) => write_keys(text, structure, depth + 1),
-                ValueSchema::Tagged { variants, .. } => {
+                ConfigValueSchema::Structure(structure) => write_keys(text, structure, depth + 1),
+                ConfigValueSchema::Tagged { variants, .. } => {
                     variants.iter().for_each(|v| write_nested_tag(text, v, depth))
                 }
                 _ => {}
@@ -97,7 +98,8 @@ fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
         escape(variant.doc)
     );
     // Services accept the keys of commands and some additional ones.
-    if let (ValueSchema::Structure(structure), true) = (&variant.kind, depth > 0 || variant.tag == "Command")
+    if let (ConfigValueSchema::Structure(structure), true) =
+        (&variant.kind, depth > 0 || variant.tag == "Command")
     {
         text.push_str(".RS\n");
         write_keys(text, structure, depth + 1);
@@ -107,48 +109,55 @@ fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
 
 /// Returns the structure or tagged type that the man page describes below a configuration key of type `kind`.
 /// Returns `None` if there is no such type or if it has its own section.
-fn nested_kind(kind: &'static ValueSchema) -> Option<&'static ValueSchema> {
-    let with_own_section = [&Step::KIND, &VolumeConfig::KIND, &MainCommand::KIND];
-    let same = |a: &ValueSchema, b: &ValueSchema| match (a, b) {
-        (ValueSchema::Tagged { variants: a, .. }, ValueSchema::Tagged { variants: b, .. }) => {
+fn nested_kind(kind: &'static ConfigValueSchema) -> Option<&'static ConfigValueSchema> {
+    let with_own_section = [
+        &SetupStep::KIND,
+        &VaggaVolumeConfig::KIND,
+        &ProjectCommandConfig::KIND,
+    ];
+    let same = |a: &ConfigValueSchema, b: &ConfigValueSchema| match (a, b) {
+        (ConfigValueSchema::Tagged { variants: a, .. }, ConfigValueSchema::Tagged { variants: b, .. }) => {
             a.iter().map(|v| v.tag).eq(b.iter().map(|v| v.tag))
         }
         _ => false,
     };
     match kind {
-        ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Absolute | PathConstraint::Home), _) => None,
-        ValueSchema::Nullable(kind)
-        | ValueSchema::List(kind)
-        | ValueSchema::NonEmptyList(kind)
-        | ValueSchema::Map(_, kind) => nested_kind(kind),
-        ValueSchema::Structure(_) if matches!(&ContainerConfig::KIND, ValueSchema::Structure(c) if same_structure(c, kind)) => {
+        ConfigValueSchema::Map(
+            YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute | ConfigPathConstraint::Home),
+            _,
+        ) => None,
+        ConfigValueSchema::Nullable(kind)
+        | ConfigValueSchema::List(kind)
+        | ConfigValueSchema::NonEmptyList(kind)
+        | ConfigValueSchema::Map(_, kind) => nested_kind(kind),
+        ConfigValueSchema::Structure(_) if matches!(&VaggaContainerConfig::KIND, ConfigValueSchema::Structure(c) if same_structure(c, kind)) => {
             None
         }
-        ValueSchema::Structure(_) => Some(kind),
-        ValueSchema::Tagged { .. } if with_own_section.iter().any(|o| same(o, kind)) => None,
-        ValueSchema::Tagged { .. } => Some(kind),
+        ConfigValueSchema::Structure(_) => Some(kind),
+        ConfigValueSchema::Tagged { .. } if with_own_section.iter().any(|o| same(o, kind)) => None,
+        ConfigValueSchema::Tagged { .. } => Some(kind),
         _ => None,
     }
 }
 
-fn same_structure(a: &StructSchema, b: &ValueSchema) -> bool {
-    matches!(b, ValueSchema::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
+fn same_structure(a: &ConfigStructSchema, b: &ConfigValueSchema) -> bool {
+    matches!(b, ConfigValueSchema::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
 }
 
 /// Returns the text that the man page prints after a key's type: the default value or ", required". Returns
 /// an empty string if the default is the usual one for the type.
-fn default_suffix(key: &KeySchema) -> String {
+fn default_suffix(key: &ConfigKeySchema) -> String {
     match (&key.default, reference::describe_default(key)) {
-        (KeyDefault::Required, _) => ", required".into(),
-        (KeyDefault::Bool(false), _) | (_, None) => String::new(),
+        (ConfigKeyDefault::Required, _) => ", required".into(),
+        (ConfigKeyDefault::Bool(false), _) | (_, None) => String::new(),
         (_, Some(text)) => format!(", default {text}"),
     }
 }
 
-fn summary(kind: &ValueSchema) -> String {
+fn summary(kind: &ConfigValueSchema) -> String {
     match kind {
-        ValueSchema::Nothing => String::new(),
-        ValueSchema::PathDefault(path) => format!("path, by default {path}"),
+        ConfigValueSchema::Nothing => String::new(),
+        ConfigValueSchema::PathDefault(path) => format!("path, by default {path}"),
         _ => reference::describe_type(kind),
     }
 }
@@ -160,11 +169,11 @@ mod tests {
     #[test]
     fn every_tag_and_key_is_on_the_page() {
         let page = page();
-        let tags = |kind: &ValueSchema| match kind {
-            ValueSchema::Tagged { variants, .. } => variants.iter().map(|v| v.tag).collect::<Vec<_>>(),
+        let tags = |kind: &ConfigValueSchema| match kind {
+            ConfigValueSchema::Tagged { variants, .. } => variants.iter().map(|v| v.tag).collect::<Vec<_>>(),
             _ => Vec::new(),
         };
-        let all = [tags(&Step::KIND), tags(&MainCommand::KIND)].concat();
+        let all = [tags(&SetupStep::KIND), tags(&ProjectCommandConfig::KIND)].concat();
         assert!(all.len() > 40);
         for tag in all {
             assert!(page.contains(&format!(".SS !{}", escape(tag))), "{tag}");

@@ -2,12 +2,16 @@
 
 use super::{commands, compose_hints};
 use crate::config::suggest;
-use crate::vagga::config::{MainCommand, ProjectConfig};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 use crate::vagga::failure::VaggaError;
 
 /// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
 /// command.
-pub fn visible_aliases<'a>(config: &'a ProjectConfig, name: &str, command: &'a MainCommand) -> Vec<&'a str> {
+pub fn visible_aliases<'a>(
+    config: &'a ProjectConfig,
+    name: &str,
+    command: &'a ProjectCommandConfig,
+) -> Vec<&'a str> {
     let mut visible: Vec<&str> = Vec::new();
     for alias in &command.common().aliases {
         let resolves_here = config.command(alias).is_some_and(|(n, _)| n == name) && alias != name;
@@ -28,7 +32,7 @@ pub fn is_hidden(name: &str) -> bool {
 pub fn find<'a>(
     config: &'a ProjectConfig,
     name_or_alias: &str,
-) -> Result<(&'a str, &'a MainCommand), VaggaError> {
+) -> Result<(&'a str, &'a ProjectCommandConfig), VaggaError> {
     config.command(name_or_alias).ok_or_else(|| {
         let failure = VaggaError::new(format!("unknown command {name_or_alias:?}"));
         with_suggestion(failure, name_or_alias, config)
@@ -67,10 +71,10 @@ mod tests {
     use super::*;
     use crate::vagga::config::samples::{command, config};
 
-    fn with_aliases(aliases: &[&str]) -> MainCommand {
+    fn with_aliases(aliases: &[&str]) -> ProjectCommandConfig {
         let mut c = command();
         c.common.aliases = aliases.iter().map(ToString::to_string).collect();
-        MainCommand::Command(c)
+        ProjectCommandConfig::Command(c)
     }
 
     #[test]

@@ -1,17 +1,17 @@
 //! Specializes the shared command-line parser for vagga's options.
 
-use super::table::{VaggaFlagKey, GLOBAL, GLOBAL_POSITIONALS};
+use super::table::{VaggaCliOptionId, GLOBAL, GLOBAL_POSITIONALS};
 
 /// The grammar of a vagga command line.
-pub type VaggaGrammar<'a> = crate::cli::CommandLineGrammar<'a, VaggaFlagKey>;
+pub type VaggaCommandLineGrammar<'a> = crate::cli::CommandLineGrammar<'a, VaggaCliOptionId>;
 /// The options and positional arguments of a parsed vagga command line.
-pub type ParsedVaggaArgs = crate::cli::ParsedArgs<VaggaFlagKey>;
+pub type ParsedVaggaArgs = crate::cli::ParsedArgs<VaggaCliOptionId>;
 /// The result of parsing a vagga command line.
-pub type VaggaParseOutcome = crate::cli::ArgParseOutcome<VaggaFlagKey>;
+pub type VaggaArgParseOutcome = crate::cli::ArgParseOutcome<VaggaCliOptionId>;
 
-impl VaggaGrammar<'static> {
+impl VaggaCommandLineGrammar<'static> {
     /// The grammar of the top-level `vagga` command line.
-    pub const GLOBAL: VaggaGrammar<'static> = VaggaGrammar {
+    pub const GLOBAL: VaggaCommandLineGrammar<'static> = VaggaCommandLineGrammar {
         program: "vagga",
         about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",
         flags: GLOBAL,
@@ -35,20 +35,20 @@ mod tests {
     }
 
     fn global(line: &str) -> ParsedVaggaArgs {
-        match VaggaGrammar::GLOBAL.parse(&words(line)) {
-            VaggaParseOutcome::Success(parsed) => parsed,
+        match VaggaCommandLineGrammar::GLOBAL.parse(&words(line)) {
+            VaggaArgParseOutcome::Success(parsed) => parsed,
             other => panic!("{line}: {other:?}"),
         }
     }
 
-    fn parse_error(grammar: &VaggaGrammar<'_>, line: &str) -> String {
+    fn parse_error(grammar: &VaggaCommandLineGrammar<'_>, line: &str) -> String {
         match grammar.parse(&words(line)) {
-            VaggaParseOutcome::UsageError(text) => text,
+            VaggaArgParseOutcome::UsageError(text) => text,
             other => panic!("{line}: {other:?}"),
         }
     }
 
-    fn builtin(name: &str, line: &str) -> VaggaParseOutcome {
+    fn builtin(name: &str, line: &str) -> VaggaArgParseOutcome {
         BuiltinCommand::find(name).unwrap().parse(&words(line))
     }
 
@@ -76,7 +76,9 @@ mod tests {
         assert!(p.has(ISOLATE_NETWORK.key) && p.positionals.is_empty());
         assert_eq!(global("-m").options, []);
         assert_eq!(global("-m a -- b").positionals, ["--", "b"]);
-        assert!(parse_error(&VaggaGrammar::GLOBAL, "-m --no-build").contains("requires an argument"));
+        assert!(
+            parse_error(&VaggaCommandLineGrammar::GLOBAL, "-m --no-build").contains("requires an argument")
+        );
     }
 
     #[test]
@@ -94,21 +96,21 @@ mod tests {
             ),
             ("--no-biuld", "hint: Did you mean --no-build?\n"),
         ] {
-            let text = parse_error(&VaggaGrammar::GLOBAL, line);
+            let text = parse_error(&VaggaCommandLineGrammar::GLOBAL, line);
             assert!(
                 text.starts_with("Usage:\n  vagga [OPTIONS] [COMMAND] [ARGS ...]\n"),
                 "{text}"
             );
             assert!(text.contains(part), "{text}");
         }
-        let VaggaParseOutcome::UsageError(text) = builtin("_build", "a b") else {
+        let VaggaArgParseOutcome::UsageError(text) = builtin("_build", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
             "Usage:\n  vagga _build [OPTIONS] [CONTAINER]\nvagga _build: Unexpected argument b\n"
         );
-        let VaggaParseOutcome::UsageError(text) = builtin("_version_hash", "") else {
+        let VaggaArgParseOutcome::UsageError(text) = builtin("_version_hash", "") else {
             panic!()
         };
         assert!(
@@ -119,13 +121,14 @@ mod tests {
 
     #[test]
     fn help_lists_every_option() {
-        let VaggaParseOutcome::Help(text) = VaggaGrammar::GLOBAL.parse(&words("--no-build -h")) else {
+        let VaggaArgParseOutcome::Help(text) = VaggaCommandLineGrammar::GLOBAL.parse(&words("--no-build -h"))
+        else {
             panic!()
         };
         for name in GLOBAL.iter().flat_map(|f| f.names) {
             assert!(text.contains(name), "{name}");
         }
-        assert_eq!(text, VaggaGrammar::GLOBAL.help());
+        assert_eq!(text, VaggaCommandLineGrammar::GLOBAL.help());
         assert!(
             text.contains("\nPositional arguments:\n  command               A project command or"),
             "{text}"
@@ -139,21 +142,24 @@ mod tests {
 
     #[test]
     fn run_passes_everything_after_the_container() {
-        let VaggaParseOutcome::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
+        let VaggaArgParseOutcome::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
             panic!()
         };
         assert!(p.options.len() == 2 && p.has(NO_BUILD.key));
         assert_eq!(p.positionals, ["bb", "sh", "-c", "--", "x"]);
         assert!(matches!(
             builtin("_run", "--writeable bb true"),
-            VaggaParseOutcome::Success(_)
+            VaggaArgParseOutcome::Success(_)
         ));
-        assert!(matches!(builtin("_run", "bb"), VaggaParseOutcome::UsageError(_)));
+        assert!(matches!(
+            builtin("_run", "bb"),
+            VaggaArgParseOutcome::UsageError(_)
+        ));
     }
 
     #[test]
     fn only_and_exclude_accept_multiple_values() {
-        let grammar = VaggaGrammar {
+        let grammar = VaggaCommandLineGrammar {
             program: "vagga s",
             about: "",
             flags: SUPERVISE,
@@ -161,7 +167,7 @@ mod tests {
             stop_at_first_positional: false,
             keep_double_dash: false,
         };
-        let VaggaParseOutcome::Success(p) =
+        let VaggaArgParseOutcome::Success(p) =
             grammar.parse(&words("--only a b --no-build --exclude c --only d"))
         else {
             panic!()
@@ -175,7 +181,7 @@ mod tests {
     proptest! {
         #[test]
         fn never_panics(args in proptest::collection::vec("(-{0,3}[a-zA-Zé=]{0,3}|--env(=.?)?|.{0,5})", 0..6)) {
-            let _ = VaggaGrammar::GLOBAL.parse(&args);
+            let _ = VaggaCommandLineGrammar::GLOBAL.parse(&args);
             for b in crate::vagga::cli::commands::ALL {
                 let _ = b.parse(&args);
             }

@@ -6,13 +6,15 @@ use std::path::PathBuf;
 
 use super::names;
 use crate::vagga::config::references;
-use crate::vagga::config::{CommandInfo, MainCommand, ProjectConfig, SuperviseInfo, VolumeConfig};
+use crate::vagga::config::{
+    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaVolumeConfig,
+};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::run::UserCommandArguments;
 
 /// A project command to run, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommandTask {
+pub struct ProjectCommandInvocation {
     /// The command's primary name, never an alias.
     pub name: String,
     pub arguments: UserCommandArguments,
@@ -26,9 +28,9 @@ pub struct CommandTask {
 /// Fails with exit code 121 for an unknown command name or an invalid init command.
 pub fn expand(
     config: &ProjectConfig,
-    requested: Vec<CommandTask>,
+    requested: Vec<ProjectCommandInvocation>,
     is_missing: &dyn Fn(&str) -> bool,
-) -> Result<Vec<CommandTask>, VaggaError> {
+) -> Result<Vec<ProjectCommandInvocation>, VaggaError> {
     let mut expander = PrerequisiteExpander {
         config,
         is_missing,
@@ -50,7 +52,7 @@ struct PrerequisiteExpander<'a> {
     is_missing: &'a dyn Fn(&str) -> bool,
     /// Commands that were requested or already added, and must not be added again.
     visited: BTreeSet<String>,
-    tasks: Vec<CommandTask>,
+    tasks: Vec<ProjectCommandInvocation>,
 }
 
 impl PrerequisiteExpander<'_> {
@@ -86,7 +88,7 @@ impl PrerequisiteExpander<'_> {
         }
         let arguments = default_arguments(self.config, name)?;
         self.add_prerequisites(name, &arguments, depth + 1)?;
-        self.tasks.push(CommandTask {
+        self.tasks.push(ProjectCommandInvocation {
             name: name.to_string(),
             arguments,
         });
@@ -97,7 +99,7 @@ impl PrerequisiteExpander<'_> {
     /// because only a command with exactly that name may mount the uninitialized volume.
     fn add_init(&mut self, name: &str, volume: &str, depth: usize) -> Result<(), VaggaError> {
         let problem = match self.config.commands.get(name) {
-            Some(MainCommand::Command(_)) => return self.add(name, depth),
+            Some(ProjectCommandConfig::Command(_)) => return self.add(name, depth),
             Some(_) => "is not a !Command",
             None => "not found",
         };
@@ -121,10 +123,10 @@ pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserComma
 /// Returns the services of `group` that `--only` and `--exclude` select by name or tag. `--only` takes
 /// precedence.
 pub fn selected_services<'a>(
-    group: &'a SuperviseInfo,
+    group: &'a ServiceGroupConfig,
     arguments: &UserCommandArguments,
-) -> Vec<(&'a str, &'a CommandInfo)> {
-    let matches = |name: &str, info: &CommandInfo, list: &[String]| {
+) -> Vec<(&'a str, &'a ContainerCommandConfig)> {
+    let matches = |name: &str, info: &ContainerCommandConfig, list: &[String]| {
         list.iter().any(|w| w == name || info.common.tags.contains(w))
     };
     let children = group.children.iter().map(|(n, c)| (n.as_str(), c.info()));
@@ -137,21 +139,24 @@ pub fn selected_services<'a>(
 }
 
 /// Returns the command itself, or the selected services if it is a service group.
-fn processes<'a>(command: &'a MainCommand, arguments: &UserCommandArguments) -> Vec<&'a CommandInfo> {
+fn processes<'a>(
+    command: &'a ProjectCommandConfig,
+    arguments: &UserCommandArguments,
+) -> Vec<&'a ContainerCommandConfig> {
     match command {
-        MainCommand::Command(info) => vec![info],
-        MainCommand::Supervise(group) => selected_services(group, arguments)
+        ProjectCommandConfig::Command(info) => vec![info],
+        ProjectCommandConfig::Supervise(group) => selected_services(group, arguments)
             .into_iter()
             .map(|(_, c)| c)
             .collect(),
-        MainCommand::CapsuleCommand(_) => Vec::new(),
+        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
     }
 }
 
-fn prerequisites<'a>(command: &'a MainCommand, arguments: &UserCommandArguments) -> Vec<&'a str> {
+fn prerequisites<'a>(command: &'a ProjectCommandConfig, arguments: &UserCommandArguments) -> Vec<&'a str> {
     let direct = command.common().prerequisites.iter();
     let children = match command {
-        MainCommand::Supervise(group) => selected_services(group, arguments),
+        ProjectCommandConfig::Supervise(group) => selected_services(group, arguments),
         _ => Vec::new(),
     };
     let from_services = children.into_iter().flat_map(|(_, c)| &c.common.prerequisites);
@@ -164,7 +169,7 @@ fn prerequisites<'a>(command: &'a MainCommand, arguments: &UserCommandArguments)
 /// test`.
 pub fn all_prerequisites<'a>(
     config: &'a ProjectConfig,
-    task: &'a CommandTask,
+    task: &'a ProjectCommandInvocation,
     requested: &'a [String],
 ) -> BTreeSet<&'a str> {
     let find = |name: &str| names::find(config, name).ok();
@@ -185,9 +190,12 @@ pub fn all_prerequisites<'a>(
 }
 
 /// Returns the volumes of a command or service. Its own volumes override its container's volumes.
-fn volumes<'a>(config: &'a ProjectConfig, info: &'a CommandInfo) -> BTreeMap<&'a PathBuf, &'a VolumeConfig> {
+fn volumes<'a>(
+    config: &'a ProjectConfig,
+    info: &'a ContainerCommandConfig,
+) -> BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig> {
     let container = config.containers.get(&info.container);
-    let mut all: BTreeMap<&PathBuf, &VolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
+    let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
     all.extend(&info.volumes);
     all
 }
@@ -195,14 +203,14 @@ fn volumes<'a>(config: &'a ProjectConfig, info: &'a CommandInfo) -> BTreeMap<&'a
 /// Returns each missing persistent volume together with the command that initializes it.
 fn init_commands<'a>(
     config: &'a ProjectConfig,
-    command: &'a MainCommand,
+    command: &'a ProjectCommandConfig,
     arguments: &UserCommandArguments,
     is_missing: &dyn Fn(&str) -> bool,
 ) -> Vec<(&'a str, &'a str)> {
     let mut missing: Vec<(&str, &str)> = Vec::new();
     for info in processes(command, arguments) {
         for volume in volumes(config, info).into_values() {
-            if let VolumeConfig::Persistent(p) = volume {
+            if let VaggaVolumeConfig::Persistent(p) = volume {
                 let declared = p.init_command.as_deref();
                 let init = declared.or_else(|| references::init_commands(config, &p.name).next());
                 if let Some(init) = init.filter(|_| is_missing(&p.name)) {
@@ -218,13 +226,16 @@ fn init_commands<'a>(
 /// the container that the command runs in.
 ///
 /// Fails with exit code 121 if a container is not defined.
-pub fn containers(config: &ProjectConfig, task: &CommandTask) -> Result<Vec<String>, VaggaError> {
+pub fn containers(
+    config: &ProjectConfig,
+    task: &ProjectCommandInvocation,
+) -> Result<Vec<String>, VaggaError> {
     let (_, command) = names::find(config, &task.name)?;
     let mut required: Vec<String> = Vec::new();
     for info in processes(command, &task.arguments) {
         let mounted = volumes(config, info).into_values().filter_map(|v| match v {
-            VolumeConfig::Container(name) => Some(name),
-            VolumeConfig::Snapshot(s) => s.container.as_ref(),
+            VaggaVolumeConfig::Container(name) => Some(name),
+            VaggaVolumeConfig::Snapshot(s) => s.container.as_ref(),
             _ => None,
         });
         for name in mounted.chain([&info.container]) {
@@ -245,8 +256,8 @@ pub fn containers_for_run(config: &ProjectConfig, container: &str) -> Result<Vec
     let mut required: Vec<String> = Vec::new();
     for volume in volumes.into_iter().flat_map(BTreeMap::values) {
         let name = match volume {
-            VolumeConfig::Container(name) => Some(name),
-            VolumeConfig::Snapshot(s) => s.container.as_ref(),
+            VaggaVolumeConfig::Container(name) => Some(name),
+            VaggaVolumeConfig::Snapshot(s) => s.container.as_ref(),
             _ => None,
         };
         if let Some(name) = name.filter(|n| *n != container && !required.contains(n)) {

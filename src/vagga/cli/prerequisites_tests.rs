@@ -4,11 +4,11 @@ use proptest::prelude::*;
 
 use super::prerequisites::*;
 use crate::vagga::config::samples::{command, config, container, group};
-use crate::vagga::config::volume::{PersistentVolume, SnapshotVolume};
-use crate::vagga::config::{CommandInfo, MainCommand, ProjectConfig, VolumeConfig};
+use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
+use crate::vagga::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
 use crate::vagga::run::UserCommandArguments;
 
-fn with_prerequisites(list: &[&str]) -> CommandInfo {
+fn with_prerequisites(list: &[&str]) -> ContainerCommandConfig {
     let mut c = command();
     c.common.prerequisites = list.iter().map(ToString::to_string).collect();
     c
@@ -17,20 +17,22 @@ fn with_prerequisites(list: &[&str]) -> CommandInfo {
 fn chain(commands: &[(&str, &[&str])]) -> ProjectConfig {
     let mut c = config([]);
     for (name, list) in commands {
-        c.commands
-            .insert(name.to_string(), MainCommand::Command(with_prerequisites(list)));
+        c.commands.insert(
+            name.to_string(),
+            ProjectCommandConfig::Command(with_prerequisites(list)),
+        );
     }
     c
 }
 
-fn task(name: &str) -> CommandTask {
-    CommandTask {
+fn task(name: &str) -> ProjectCommandInvocation {
+    ProjectCommandInvocation {
         name: name.into(),
         arguments: UserCommandArguments::default(),
     }
 }
 
-fn order_with(c: &ProjectConfig, requested: Vec<CommandTask>, missing: &[&str]) -> String {
+fn order_with(c: &ProjectConfig, requested: Vec<ProjectCommandInvocation>, missing: &[&str]) -> String {
     match expand(c, requested, &|volume| missing.contains(&volume)) {
         Ok(tasks) => tasks
             .iter()
@@ -75,7 +77,8 @@ fn resolves_aliases_and_rejects_unknown_names() {
     ]);
     let mut one = command();
     one.common.aliases = vec!["first".into()];
-    c.commands.insert("one".into(), MainCommand::Command(one));
+    c.commands
+        .insert("one".into(), ProjectCommandConfig::Command(one));
     assert_eq!(order(&c, "two"), "one two");
     assert_eq!(order(&c, "three"), "one three");
     let expected_error = "121 unknown command \"nosuch\" (a prerequisite of \"lost\")";
@@ -91,11 +94,13 @@ fn prerequisites_of_filtered_children_do_not_run() {
         ("b", with_prerequisites(&["q"])),
     ]);
     g.common.prerequisites = vec!["r".into()];
-    c.commands.insert("g".into(), MainCommand::Supervise(g));
-    c.commands
-        .insert("h".into(), MainCommand::Command(with_prerequisites(&["g"])));
+    c.commands.insert("g".into(), ProjectCommandConfig::Supervise(g));
+    c.commands.insert(
+        "h".into(),
+        ProjectCommandConfig::Command(with_prerequisites(&["g"])),
+    );
     assert_eq!(order(&c, "g"), "r p q g");
-    let only = |list: &str| CommandTask {
+    let only = |list: &str| ProjectCommandInvocation {
         name: "g".into(),
         arguments: UserCommandArguments {
             only: vec![list.into()],
@@ -131,8 +136,8 @@ fn selects_services_by_name_and_tag() {
     assert_eq!(names(&["nosuch"], &[]), "");
 }
 
-fn persistent(name: &str, init: Option<&str>) -> VolumeConfig {
-    VolumeConfig::Persistent(PersistentVolume {
+fn persistent(name: &str, init: Option<&str>) -> VaggaVolumeConfig {
+    VaggaVolumeConfig::Persistent(PersistentVolumeOptions {
         name: name.into(),
         owner_uid: 0,
         owner_gid: 0,
@@ -150,7 +155,7 @@ fn missing_volumes_are_initialized_first() {
     ];
     c.containers.insert(
         "c".into(),
-        crate::vagga::config::ContainerConfig {
+        crate::vagga::config::VaggaContainerConfig {
             volumes: volumes.into(),
             ..container()
         },
@@ -166,11 +171,12 @@ fn missing_volumes_are_initialized_first() {
 
 #[test]
 fn init_commands_must_exist_and_be_commands() {
-    let mut c = config([("g", MainCommand::Supervise(group([])))]);
+    let mut c = config([("g", ProjectCommandConfig::Supervise(group([])))]);
     for (name, init) in [("a", "g"), ("b", "nosuch")] {
         let mut info = command();
         info.volumes.insert("/v".into(), persistent("v", Some(init)));
-        c.commands.insert(name.into(), MainCommand::Command(info));
+        c.commands
+            .insert(name.into(), ProjectCommandConfig::Command(info));
     }
     assert!(order_with(&c, vec![task("a")], &["v"]).contains("is not a !Command"));
     assert!(order_with(&c, vec![task("b")], &["v"]).contains("(it is the init-command of volume \"v\")"));
@@ -185,31 +191,33 @@ fn mounted_containers_come_first() {
     }
     let mut main = container();
     main.volumes
-        .insert("/t".into(), VolumeConfig::Container("text".into()));
+        .insert("/t".into(), VaggaVolumeConfig::Container("text".into()));
     main.volumes
-        .insert("/h".into(), VolumeConfig::Container("hidden".into()));
+        .insert("/h".into(), VaggaVolumeConfig::Container("hidden".into()));
     c.containers.insert("c".into(), main);
     let mut info = command();
-    info.volumes.insert("/h".into(), VolumeConfig::Empty);
-    let snapshot = SnapshotVolume {
+    info.volumes.insert("/h".into(), VaggaVolumeConfig::Empty);
+    let snapshot = SnapshotVolumeOptions {
         size: 0,
         owner_uid: None,
         owner_gid: None,
         container: Some("snap".into()),
     };
-    info.volumes.insert("/s".into(), VolumeConfig::Snapshot(snapshot));
-    c.commands.insert("x".into(), MainCommand::Command(info.clone()));
+    info.volumes
+        .insert("/s".into(), VaggaVolumeConfig::Snapshot(snapshot));
+    c.commands
+        .insert("x".into(), ProjectCommandConfig::Command(info.clone()));
     assert_eq!(containers(&c, &task("x")).unwrap(), ["snap", "text", "c"]);
     assert_eq!(containers_for_run(&c, "c").unwrap(), ["hidden", "text", "c"]);
     let mut lost = info;
     lost.container = "lost".into();
     let g = group([("a", command()), ("b", lost)]);
-    c.commands.insert("g".into(), MainCommand::Supervise(g));
+    c.commands.insert("g".into(), ProjectCommandConfig::Supervise(g));
     assert_eq!(
         containers(&c, &task("g")).unwrap_err().message,
         "container \"lost\" not found"
     );
-    let only_a = CommandTask {
+    let only_a = ProjectCommandInvocation {
         name: "g".into(),
         arguments: UserCommandArguments {
             only: vec!["a".into()],
@@ -231,7 +239,7 @@ proptest! {
             let of_n = edges.iter().filter(|(from, to)| *from == n && (!acyclic || to < from));
             let mut info = command();
             info.common.prerequisites = of_n.map(|(_, to)| name(*to)).collect();
-            c.commands.insert(name(n), MainCommand::Command(info));
+            c.commands.insert(name(n), ProjectCommandConfig::Command(info));
         }
         let wanted: Vec<String> = requested.iter().map(|n| name(*n)).collect();
         let tasks = expand(&c, wanted.iter().map(|n| task(n)).collect(), &|_| false).unwrap();

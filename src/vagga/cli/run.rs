@@ -7,23 +7,23 @@ use std::collections::BTreeSet;
 use super::arguments::{self, ProjectCommandRequest};
 use super::names;
 use super::output;
-use super::prerequisites::{self, CommandTask};
+use super::prerequisites::{self, ProjectCommandInvocation};
 use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::build;
-use crate::vagga::config::{references, MainCommand, VaggaProject};
+use crate::vagga::config::{references, ProjectCommandConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::options::{BuildMode, VaggaGlobalOptions};
+use crate::vagga::options::{ContainerBuildMode, VaggaGlobalOptions};
 use crate::vagga::run;
 use crate::vagga::run::setup::persistent;
-use crate::vagga::run::setup::spawner::TargetNetwork;
+use crate::vagga::run::setup::spawner::NetworkToJoin;
 use crate::vagga::run::supervision::background::{
-    can_run_in_background, BackgroundServices, PrerequisiteServices, ServiceStartOutcome,
+    can_run_in_background, BackgroundServiceGroupHandle, PrerequisiteServices, ServiceStartOutcome,
 };
 use crate::vagga::storage::ProjectStorage;
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestedCommand {
+pub struct RequestedProjectCommand {
     /// The command's name or alias.
     pub name_or_alias: String,
     /// The arguments that follow the name.
@@ -38,17 +38,17 @@ pub struct RequestedCommand {
 pub fn run_commands(
     project: &VaggaProject,
     mut globals: VaggaGlobalOptions,
-    invocations: Vec<RequestedCommand>,
+    invocations: Vec<RequestedProjectCommand>,
 ) -> Result<u8, VaggaError> {
     let mut requested = Vec::new();
-    for RequestedCommand { name_or_alias, args } in invocations {
+    for RequestedProjectCommand { name_or_alias, args } in invocations {
         let (name, command) = names::find(&project.config, &name_or_alias)?;
         match arguments::parse_arguments(name, command, &args)? {
             ProjectCommandRequest::Help(text) => return output::out(&sanitize_for_terminal(&text)),
             ProjectCommandRequest::Run(arguments, mode) => {
                 globals.build_mode = mode.unwrap_or(globals.build_mode);
                 let name = name.to_string();
-                requested.push(CommandTask { name, arguments });
+                requested.push(ProjectCommandInvocation { name, arguments });
             }
         }
     }
@@ -82,7 +82,7 @@ pub fn run_commands(
     if globals.containers_only {
         return Ok(0);
     }
-    let sequence = CommandSequence {
+    let sequence = CommandSequenceRunner {
         project,
         storage: &storage,
         globals: &globals,
@@ -93,7 +93,7 @@ pub fn run_commands(
 }
 
 /// The shared state for running a list of commands one after another.
-struct CommandSequence<'a> {
+struct CommandSequenceRunner<'a> {
     project: &'a VaggaProject,
     storage: &'a ProjectStorage,
     globals: &'a VaggaGlobalOptions,
@@ -103,10 +103,10 @@ struct CommandSequence<'a> {
     missing_volumes: BTreeSet<String>,
 }
 
-impl CommandSequence<'_> {
+impl CommandSequenceRunner<'_> {
     /// Runs `tasks` in order. Service groups keep running in the background until the end, and are then
     /// stopped in reverse order.
-    fn run(&self, tasks: &[CommandTask]) -> Result<u8, VaggaError> {
+    fn run(&self, tasks: &[ProjectCommandInvocation]) -> Result<u8, VaggaError> {
         let mut running = Vec::new();
         let status = self.run_tasks(tasks, &mut running);
         while let Some(services) = running.pop() {
@@ -117,13 +117,13 @@ impl CommandSequence<'_> {
 
     fn run_tasks(
         &self,
-        tasks: &[CommandTask],
-        running: &mut Vec<BackgroundServices>,
+        tasks: &[ProjectCommandInvocation],
+        running: &mut Vec<BackgroundServiceGroupHandle>,
     ) -> Result<u8, VaggaError> {
         for (index, task) in tasks.iter().enumerate() {
             running
                 .iter_mut()
-                .try_for_each(BackgroundServices::check_running)?;
+                .try_for_each(BackgroundServiceGroupHandle::check_running)?;
             if self.is_obsolete_init(task)? {
                 continue;
             }
@@ -138,18 +138,21 @@ impl CommandSequence<'_> {
 
     fn run_task(
         &self,
-        task: &CommandTask,
+        task: &ProjectCommandInvocation,
         is_last: bool,
-        running: &mut Vec<BackgroundServices>,
+        running: &mut Vec<BackgroundServiceGroupHandle>,
     ) -> Result<u8, VaggaError> {
         let (project, globals) = (self.project, self.globals);
         let needed = prerequisites::all_prerequisites(&project.config, task, &self.requested_names);
-        let needed: Vec<&BackgroundServices> = running.iter().filter(|s| needed.contains(s.name())).collect();
+        let needed: Vec<&BackgroundServiceGroupHandle> =
+            running.iter().filter(|s| needed.contains(s.name())).collect();
         let background = PrerequisiteServices::new(&needed)
             .map_err(|f| f.with_context(format!("command {:?}", task.name)))?;
         let (name, arguments) = (task.name.as_str(), &task.arguments);
         let outcome = match project.config.commands.get(name) {
-            Some(command @ MainCommand::Supervise(group)) if !is_last && can_run_in_background(command) => {
+            Some(command @ ProjectCommandConfig::Supervise(group))
+                if !is_last && can_run_in_background(command) =>
+            {
                 run::start_or_join_services(project, globals, (name, group), arguments, &background)?
             }
             _ => {
@@ -167,7 +170,7 @@ impl CommandSequence<'_> {
 
     /// Returns true if `task` is no longer needed. That is the case if it was added to initialize volumes,
     /// and another process has initialized them in the meantime.
-    fn is_obsolete_init(&self, task: &CommandTask) -> Result<bool, VaggaError> {
+    fn is_obsolete_init(&self, task: &ProjectCommandInvocation) -> Result<bool, VaggaError> {
         if self.requested_names.contains(&task.name) {
             return Ok(false);
         }
@@ -193,7 +196,7 @@ pub fn in_container(
     container: &str,
     writable: bool,
     argv: &[String],
-    namespaces: Option<&TargetNetwork>,
+    namespaces: Option<&NetworkToJoin>,
 ) -> Result<u8, VaggaError> {
     check_use_env(globals)?;
     let containers = prerequisites::containers_for_run(&project.config, container)?;
@@ -217,10 +220,10 @@ fn ensure_containers(
     project: &VaggaProject,
     storage: &ProjectStorage,
     containers: &[String],
-    mode: BuildMode,
+    mode: ContainerBuildMode,
 ) -> Result<(), VaggaError> {
     let mode = match mode {
-        BuildMode::Normal if !project.settings.version_check => BuildMode::NoVersionCheck,
+        ContainerBuildMode::Normal if !project.settings.version_check => ContainerBuildMode::NoVersionCheck,
         mode => mode,
     };
     build::ensure_for_commands(project, storage, containers, mode)

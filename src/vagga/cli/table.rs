@@ -3,87 +3,89 @@
 
 use super::commands::ALL;
 use super::manual::MANUAL;
-use crate::cli::{CliCommand, CliDefinition, CompletionSource, PositionalArg, PositionalArity};
+use crate::cli::{
+    CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionSource,
+};
 
 /// Identifies an option by its first name. Only [`flag`] creates a key, so code can look up only options that
 /// exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct VaggaFlagKey(&'static str);
+pub struct VaggaCliOptionId(&'static str);
 
 /// Completes the name of any container.
-pub const CONTAINERS: CompletionSource = CompletionSource::Dynamic("container");
+pub const CONTAINERS: ShellCompletionSource = ShellCompletionSource::Dynamic("container");
 /// Completes the name of a container that can run programs.
-pub const RUNNABLE: CompletionSource = CompletionSource::Dynamic("container to run in");
+pub const RUNNABLE: ShellCompletionSource = ShellCompletionSource::Dynamic("container to run in");
 /// Completes the name of a command, service group or service.
-pub const RUNNING: CompletionSource = CompletionSource::Dynamic("group or child");
+pub const RUNNING: ShellCompletionSource = ShellCompletionSource::Dynamic("group or child");
 /// Completes the name of a project command or built-in command.
-pub const COMMANDS: CompletionSource = CompletionSource::Dynamic("command");
+pub const COMMANDS: ShellCompletionSource = ShellCompletionSource::Dynamic("command");
 
 /// A command-line option of vagga.
-pub type VaggaFlag = crate::cli::CliOption<VaggaFlagKey>;
+pub type VaggaCliOptionSpec = crate::cli::CliOption<VaggaCliOptionId>;
 
 /// Creates an option that takes no value.
-pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaFlag {
-    VaggaFlag::new(VaggaFlagKey(names[0]), names, help)
+pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaCliOptionSpec {
+    VaggaCliOptionSpec::new(VaggaCliOptionId(names[0]), names, help)
 }
 
-pub const NO_IMAGE_DOWNLOAD: VaggaFlag = flag(
+pub const NO_IMAGE_DOWNLOAD: VaggaCliOptionSpec = flag(
     &["--no-image-download"],
     "Build images locally instead of downloading them from image-cache-url",
 );
-pub const NO_BUILD: VaggaFlag = flag(
+pub const NO_BUILD: VaggaCliOptionSpec = flag(
     &["--no-build"],
     "Do not build; exit with code 29 if a container is outdated or missing",
 );
-pub const NO_VERSION_CHECK: VaggaFlag = flag(
+pub const NO_VERSION_CHECK: VaggaCliOptionSpec = flag(
     &["--no-version-check"],
     "Use the latest build of each container even if it is outdated; implies --no-build",
 );
 /// The `--only` option of service groups.
-pub const ONLY: VaggaFlag =
+pub const ONLY: VaggaCliOptionSpec =
     flag(&["--only"], "Run only the services with these names or tags").takes_many("PROCESS_NAME");
 /// The `--exclude` option of service groups.
-pub const EXCLUDE: VaggaFlag =
+pub const EXCLUDE: VaggaCliOptionSpec =
     flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
 
 /// The options of a service group that does not define its own `options`.
-pub const SUPERVISE: &[VaggaFlag] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
+pub const SUPERVISE: &[VaggaCliOptionSpec] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
 
-pub const VERSION: VaggaFlag = flag(&["-V", "--version"], "Show the version and exit");
-pub const ENV: VaggaFlag = flag(
+pub const VERSION: VaggaCliOptionSpec = flag(&["-V", "--version"], "Show the version and exit");
+pub const ENV: VaggaCliOptionSpec = flag(
     &["-E", "--env", "--environ"],
     "Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME",
 )
 .takes("NAME=VALUE");
-pub const USE_ENV: VaggaFlag = flag(
+pub const USE_ENV: VaggaCliOptionSpec = flag(
     &["-e", "--use-env"],
     "Pass an environment variable from your shell to the command",
 )
 .takes("VAR");
-pub const IGNORE_OWNER_CHECK: VaggaFlag = flag(
+pub const IGNORE_OWNER_CHECK: VaggaCliOptionSpec = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
 );
-pub const ISOLATE_NETWORK: VaggaFlag = flag(
+pub const ISOLATE_NETWORK: VaggaCliOptionSpec = flag(
     &["--no-net", "--no-network", "--isolate-network"],
     "Run the command without network access, except for loopback",
 );
-pub const NO_PREREQUISITES: VaggaFlag = flag(
+pub const NO_PREREQUISITES: VaggaCliOptionSpec = flag(
     &["--no-prerequisites"],
     "Run only the named commands, not their prerequisites",
 )
 .suggest_first(0);
-pub const CONTAINERS_ONLY: VaggaFlag = flag(
+pub const CONTAINERS_ONLY: VaggaCliOptionSpec = flag(
     &["--containers-only"],
     "Build the containers that the commands need, without running the commands",
 )
 .suggest_first(0);
-pub const VERBOSE: VaggaFlag = flag(
+pub const VERBOSE: VaggaCliOptionSpec = flag(
     &["-v", "--verbose"],
     "Show the full output of build steps, even if they succeed",
 )
 .suggest_first(0);
-pub const RUN_MULTI: VaggaFlag = flag(
+pub const RUN_MULTI: VaggaCliOptionSpec = flag(
     &["-m", "--run-multi"],
     "Run several commands in sequence, without arguments",
 )
@@ -91,7 +93,7 @@ pub const RUN_MULTI: VaggaFlag = flag(
 .suggest_first(0);
 
 /// The global options, which precede the command name.
-pub const GLOBAL: &[VaggaFlag] = &[
+pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     VERSION,
     ENV,
     USE_ENV,
@@ -110,32 +112,32 @@ pub const GLOBAL: &[VaggaFlag] = &[
 pub const GLOBAL_POSITIONALS: &[PositionalArg] = &[
     PositionalArg {
         name: "command",
-        arity: PositionalArity::Optional,
+        arity: PositionalArgArity::Optional,
         help: "A project command or a built-in command (default: list the project's commands)",
         completion: COMMANDS,
     },
     PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Arguments for the command",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ];
 
 /// The description of vagga from which the help and the man page are generated.
-pub const TOOL: CliDefinition<VaggaFlagKey> = CliDefinition {
+pub const TOOL: CliProgramSpec<VaggaCliOptionId> = CliProgramSpec {
     flags: GLOBAL.split_at(1).1,
     positionals: GLOBAL_POSITIONALS,
     commands: &BUILT_IN,
     version_names: VERSION.names,
     manual: MANUAL,
-    ..CliDefinition::new(
+    ..CliProgramSpec::new(
         "vagga",
         "runs a project's commands in rootless containers, which it builds on demand",
     )
 };
 
-const BUILT_IN: [CliCommand<VaggaFlagKey>; ALL.len()] = {
+const BUILT_IN: [CliSubcommandSpec<VaggaCliOptionId>; ALL.len()] = {
     let mut all = [ALL[0].command(); ALL.len()];
     let mut n = 0;
     while n < all.len() {
@@ -177,7 +179,7 @@ mod tests {
                 .iter()
                 .rev()
                 .skip(1)
-                .filter(|p| p.arity == PositionalArity::Rest);
+                .filter(|p| p.arity == PositionalArgArity::Rest);
             assert_eq!(lists.count(), 0, "{}", b.name);
         }
     }

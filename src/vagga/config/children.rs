@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::command::{ChildCommand, ServiceReadinessCheck, ServiceRestartPolicy, SuperviseInfo};
+use super::command::{ServiceCommandConfig, ServiceGroupConfig, ServiceReadinessCheck, ServiceRestartPolicy};
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct ServiceConfigError {
 }
 
 /// Returns all configuration errors in the services of `group`.
-pub fn validate_services(group: &SuperviseInfo) -> Vec<ServiceConfigError> {
+pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> {
     let mut errors = Vec::new();
     for (name, child) in &group.children {
         let mut add_error = |key, text| {
@@ -84,7 +84,7 @@ pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<Socke
 
 /// Finds a cycle in the `after` dependencies and returns its services, with the first repeated at the end.
 /// The search is iterative.
-fn find_dependency_cycle(children: &BTreeMap<String, ChildCommand>) -> Option<Vec<&str>> {
+fn find_dependency_cycle(children: &BTreeMap<String, ServiceCommandConfig>) -> Option<Vec<&str>> {
     let after = |name: &str| children.get(name).map_or(&[][..], |c| &c.info().after);
     let mut finished: Vec<&str> = Vec::new();
     for start in children.keys() {
@@ -117,12 +117,12 @@ mod tests {
     use super::*;
     use crate::config::load_text;
     use crate::vagga::config::schema::CONFIG;
-    use crate::vagga::config::{MainCommand, ProjectConfig};
+    use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 
     fn error_messages(children: &str) -> Vec<String> {
         let text = format!("commands: {{g: !Supervise {{children: {{{children}}}}}}}");
         let config: ProjectConfig = load_text("t", &text, &CONFIG).unwrap();
-        let Some(MainCommand::Supervise(group)) = config.commands.get("g") else {
+        let Some(ProjectCommandConfig::Supervise(group)) = config.commands.get("g") else {
             panic!()
         };
         let show = |f: ServiceConfigError| format!("{}.{}: {}", f.service, f.key, f.message);

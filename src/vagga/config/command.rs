@@ -6,82 +6,84 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::range::ConfiguredIdRange;
-use super::volume::VolumeConfig;
+use super::volume::VaggaVolumeConfig;
 use crate::config::keys::{keys, split, HasConfigSchema};
-use crate::config::schema::{KeyDefault, KeySchema, StructSchema, ValueSchema, YamlTagSchema, ABSOLUTE};
+use crate::config::schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
+};
 
 keys! {
     /// A command. The tag selects its kind.
-    pub enum MainCommand {
+    pub enum ProjectCommandConfig {
         /// Runs a process in a container.
-        Command(CommandInfo as COMMAND),
+        Command(ContainerCommandConfig as COMMAND),
         /// Runs a group of services together.
-        Supervise(SuperviseInfo as SUPERVISE),
+        Supervise(ServiceGroupConfig as SUPERVISE),
         /// Runs a process outside the project's containers, where it can call `vagga _capsule`.
-        CapsuleCommand(CapsuleInfo as CAPSULE),
+        CapsuleCommand(CapsuleCommandConfig as CAPSULE),
     }
 }
 
 keys! {
     /// A service of a `!Supervise` group. The tag selects its kind.
-    pub enum ChildCommand {
+    pub enum ServiceCommandConfig {
         /// Runs a process in a container.
-        Command(CommandInfo as CHILD),
+        Command(ContainerCommandConfig as CHILD),
         /// Runs a process in the network namespace of the group's bridge, where it can reach all services.
-        BridgeCommand(CommandInfo as BRIDGE),
+        BridgeCommand(ContainerCommandConfig as BRIDGE),
     }
 }
 
 /// The keys of `CommonCommandOptions` in two groups. Every command accepts the first group. The second group
 /// is the `options` key, which services do not accept.
-const COMMON_KEYS: (&[KeySchema], &[KeySchema]) = split(CommonCommandOptions::KEYS, "options");
-/// The keys of `CommandInfo`, split into general process keys and service-only keys.
-const PROCESS_KEYS: (&[KeySchema], &[KeySchema]) = split(CommandInfo::KEYS, "after");
+const COMMON_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(CommonCommandOptions::KEYS, "options");
+/// The keys of `ContainerCommandConfig`, split into general process keys and service-only keys.
+const PROCESS_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(ContainerCommandConfig::KEYS, "after");
 /// The service-only keys in two groups. Every service accepts the first group. The second group is the
 /// `network` key, which a `!BridgeCommand` does not accept.
-const SERVICE_KEYS: (&[KeySchema], &[KeySchema]) = split(PROCESS_KEYS.1, "network");
+const SERVICE_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(PROCESS_KEYS.1, "network");
 
-const COMMAND: ValueSchema = ValueSchema::Structure(&StructSchema {
+const COMMAND: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[CommonCommandOptions::KEYS, PROCESS_KEYS.0],
     scalar: None,
 });
-const SUPERVISE: ValueSchema = ValueSchema::Structure(&StructSchema {
-    keys: &[CommonCommandOptions::KEYS, SuperviseInfo::KEYS],
+const SUPERVISE: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
+    keys: &[CommonCommandOptions::KEYS, ServiceGroupConfig::KEYS],
     scalar: None,
 });
-const CAPSULE: ValueSchema = ValueSchema::Structure(&StructSchema {
-    keys: &[CommonCommandOptions::KEYS, CapsuleInfo::KEYS],
+const CAPSULE: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
+    keys: &[CommonCommandOptions::KEYS, CapsuleCommandConfig::KEYS],
     scalar: None,
 });
-const CHILD: ValueSchema = ValueSchema::Structure(&StructSchema {
-    keys: &[COMMON_KEYS.0, CommandInfo::KEYS],
+const CHILD: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
+    keys: &[COMMON_KEYS.0, ContainerCommandConfig::KEYS],
     scalar: None,
 });
-const BRIDGE: ValueSchema = ValueSchema::Structure(&StructSchema {
+const BRIDGE: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[COMMON_KEYS.0, PROCESS_KEYS.0, SERVICE_KEYS.0],
     scalar: None,
 });
 
 /// The value of a `run` key: the script or program that a command executes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RunSpec {
+pub enum CommandScriptOrArgv {
     /// A script for the container's shell (a scalar in YAML).
     Shell(String),
     /// A program and its fixed arguments (a sequence in YAML).
     Command(Vec<String>),
     /// The image's own entrypoint and command (`!Image` in YAML).
-    Image(ImageRunOptions),
+    Image(ImageEntrypointOptions),
 }
 
-impl HasConfigSchema for RunSpec {
-    const KIND: ValueSchema = ValueSchema::ShellOrCommand;
+impl HasConfigSchema for CommandScriptOrArgv {
+    const KIND: ConfigValueSchema = ConfigValueSchema::ShellOrCommand;
 }
 
 keys! {
     /// Runs the image's own entrypoint and command, with its working directory and user. The container must be
     /// built with `!FromImage` or `!Dockerfile`.
     #[derive(Default, Eq)]
-    pub struct ImageRunOptions {
+    pub struct ImageEntrypointOptions {
         /// Overrides the image's entrypoint. If this is set, the image's command is ignored.
         entrypoint: Option<Vec<String>>,
         /// Overrides the image's command, which is passed to the entrypoint. Command-line arguments override both.
@@ -92,18 +94,18 @@ keys! {
 }
 
 /// Schema of `run` for a process in a container, which also accepts `!Image`.
-const RUN: ValueSchema = ValueSchema::Or(
-    &RunSpec::KIND,
+const RUN: ConfigValueSchema = ConfigValueSchema::Or(
+    &CommandScriptOrArgv::KIND,
     &[YamlTagSchema {
         tag: "Image",
-        kind: ImageRunOptions::KIND,
+        kind: ImageEntrypointOptions::KIND,
         doc: "Runs the image's own entrypoint and command.",
     }],
 );
 
 keys! {
     /// Whether the root file system is read-only, or a writable copy that is discarded on exit.
-    pub enum WriteMode = read_only | transient_hard_link_copy;
+    pub enum RootfsWriteMode = read_only | transient_hard_link_copy;
 }
 
 keys! {
@@ -113,7 +115,7 @@ keys! {
 
 keys! {
     /// Whether the group stops when any service exits, or only when one fails.
-    pub enum SuperviseMode = stop_on_failure | wait_all_successful;
+    pub enum ServiceGroupStopMode = stop_on_failure | wait_all_successful;
 }
 
 keys! {
@@ -121,7 +123,7 @@ keys! {
     pub enum ServiceRestartPolicy = never | on_failure | always;
 }
 
-const DIGITS: ValueSchema = ValueSchema::Digits;
+const DIGITS: ConfigValueSchema = ConfigValueSchema::Digits;
 
 keys! {
     /// Keys shared by all kinds of commands.
@@ -159,16 +161,16 @@ keys! {
 }
 
 /// Schema of a command's user or group ID. The upper limit comes from the configuration language.
-const ID: ValueSchema = ValueSchema::Number { min: 0, max: 1 << 30 };
-const IDS: ValueSchema = ValueSchema::List(&ID);
+const ID: ConfigValueSchema = ConfigValueSchema::Number { min: 0, max: 1 << 30 };
+const IDS: ConfigValueSchema = ConfigValueSchema::List(&ID);
 
 keys! {
     /// A process in a container. `after` and the keys that follow it apply only to services of a group.
-    pub struct CommandInfo {
+    pub struct ContainerCommandConfig {
         /// Container to run in. It is built first if necessary.
         container: String,
         /// Shell script, or a list of the program and its arguments. `!Image` runs the image's own command.
-        run: RunSpec as RUN,
+        run: CommandScriptOrArgv as RUN,
         /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
         /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
@@ -178,9 +180,9 @@ keys! {
         /// Environment variables. They override those of the container.
         environ: BTreeMap<String, String>,
         /// Volumes by mount point. They override those of the container.
-        volumes: BTreeMap<PathBuf, VolumeConfig>,
+        volumes: BTreeMap<PathBuf, VaggaVolumeConfig>,
         /// `transient-hard-link-copy` makes the root file system writable. Changes are discarded on exit.
-        write_mode: WriteMode,
+        write_mode: RootfsWriteMode,
         /// User ID inside the container. ID 0 maps to your user on the host.
         user_id: u32 as ID = 0,
         /// Group ID inside the container.
@@ -225,11 +227,11 @@ keys! {
 }
 
 /// Allowed range of the readiness check timeout, in milliseconds.
-const TIMEOUT: ValueSchema = ValueSchema::Duration {
+const TIMEOUT: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1,
     max: 86_400_000,
 };
-const INTERVAL: ValueSchema = ValueSchema::Duration { min: 10, max: 60_000 };
+const INTERVAL: ConfigValueSchema = ConfigValueSchema::Duration { min: 10, max: 60_000 };
 
 keys! {
     /// Readiness check of a service. Set exactly one of `tcp`, `file` and `command`.
@@ -239,7 +241,7 @@ keys! {
         /// Path that must exist in the service's container.
         file: Option<PathBuf> as ABSOLUTE,
         /// Command that must exit with code 0 in the service's container.
-        command: Option<RunSpec>,
+        command: Option<CommandScriptOrArgv>,
         /// The service fails if it is not ready within this time.
         timeout: u64 as TIMEOUT = 60_000,
         /// Maximum interval between two checks.
@@ -247,29 +249,29 @@ keys! {
     }
 }
 
-const KILL_TIMEOUT_SECS: ValueSchema = ValueSchema::Number { min: 1, max: 86400 };
+const KILL_TIMEOUT_SECS: ConfigValueSchema = ConfigValueSchema::Number { min: 1, max: 86400 };
 
 keys! {
     /// A group of services that run together.
-    pub struct SuperviseInfo {
+    pub struct ServiceGroupConfig {
         /// Services by name: `!Command` or `!BridgeCommand`.
-        children: BTreeMap<String, ChildCommand>,
+        children: BTreeMap<String, ServiceCommandConfig>,
         /// `stop-on-failure` stops the group when any service exits. `wait-all-successful` stops it only when a
         /// service fails.
-        mode: SuperviseMode,
+        mode: ServiceGroupStopMode,
         /// Seconds to wait for services to stop before killing them with SIGKILL.
         kill_unresponsive_after: u32 as KILL_TIMEOUT_SECS = 2,
         ..common: CommonCommandOptions,
     }
 }
 
-const DEFAULT_ID_RANGE: KeyDefault = KeyDefault::Ids(65536);
+const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);
 
 keys! {
     /// A process that runs outside the project's containers.
-    pub struct CapsuleInfo {
+    pub struct CapsuleCommandConfig {
         /// Shell script, or a list of the program and its arguments.
-        run: RunSpec,
+        run: CommandScriptOrArgv,
         /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
         /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
@@ -286,22 +288,22 @@ keys! {
     }
 }
 
-impl MainCommand {
+impl ProjectCommandConfig {
     /// Returns the options that all kinds of commands share.
     pub fn common(&self) -> &CommonCommandOptions {
         match self {
-            MainCommand::Command(c) => &c.common,
-            MainCommand::Supervise(c) => &c.common,
-            MainCommand::CapsuleCommand(c) => &c.common,
+            ProjectCommandConfig::Command(c) => &c.common,
+            ProjectCommandConfig::Supervise(c) => &c.common,
+            ProjectCommandConfig::CapsuleCommand(c) => &c.common,
         }
     }
 }
 
-impl ChildCommand {
+impl ServiceCommandConfig {
     /// Returns the process definition, for both `!Command` and `!BridgeCommand`.
-    pub fn info(&self) -> &CommandInfo {
+    pub fn info(&self) -> &ContainerCommandConfig {
         match self {
-            ChildCommand::Command(c) | ChildCommand::BridgeCommand(c) => c,
+            ServiceCommandConfig::Command(c) | ServiceCommandConfig::BridgeCommand(c) => c,
         }
     }
 }

@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::range::ConfiguredIdRange;
-use super::volume::VolumeConfig;
+use super::volume::VaggaVolumeConfig;
 use crate::config::keys::keys;
-use crate::config::schema::{KeyDefault, ValueSchema, ABSOLUTE, RELATIVE};
-use crate::vagga::build::step::Step;
+use crate::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
+use crate::vagga::build::step::SetupStep;
 
 /// The default ID range, 0 to 65535.
-const DEFAULT_ID_RANGE: KeyDefault = KeyDefault::Ids(65536);
-const ABSOLUTE_PATHS: ValueSchema = ValueSchema::List(&ABSOLUTE);
+const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);
+const ABSOLUTE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
 
 keys! {
     /// A container definition.
-    pub struct ContainerConfig {
+    pub struct VaggaContainerConfig {
         /// Build steps, in the order they run.
-        setup: Vec<Step>,
+        setup: Vec<SetupStep>,
         /// Environment variables for all commands in this container.
         environ: BTreeMap<String, String>,
         /// Path in the container of a file with environment variables, one `NAME=VALUE` per line.
         environ_file: Option<PathBuf>,
         /// Volumes for all commands in this container, by mount point.
-        volumes: BTreeMap<PathBuf, VolumeConfig>,
+        volumes: BTreeMap<PathBuf, VaggaVolumeConfig>,
         /// Shell that runs `run` scripts. `$cmdline` is replaced with the script. Defaults to `/bin/sh -c SCRIPT
         /// --`.
         default_shell: Vec<String>,
@@ -44,13 +44,13 @@ keys! {
         /// Keyring file in the project, used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf> as RELATIVE,
         /// Path at which the host's `resolv.conf` is mounted. `null` disables the mount.
-        resolv_conf_path: Option<PathBuf> as ABSOLUTE = KeyDefault::TextOrNull("/etc/resolv.conf"),
+        resolv_conf_path: Option<PathBuf> as ABSOLUTE = ConfigKeyDefault::TextOrNull("/etc/resolv.conf"),
         /// Path at which the host's `hosts` file is mounted. `null` disables the mount.
-        hosts_file_path: Option<PathBuf> as ABSOLUTE = KeyDefault::TextOrNull("/etc/hosts"),
+        hosts_file_path: Option<PathBuf> as ABSOLUTE = ConfigKeyDefault::TextOrNull("/etc/hosts"),
     }
 }
 
-impl ContainerConfig {
+impl VaggaContainerConfig {
     /// Returns `true` if the image keeps only `data_dirs`, in which case it normally cannot run commands.
     pub fn is_data_container(&self) -> bool {
         !self.data_dirs.is_empty()

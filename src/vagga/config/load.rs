@@ -21,7 +21,7 @@ const MAX_MIXINS: usize = 200;
 
 /// The file in which each command and each container is defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DefinitionOrigins {
+pub struct ConfigEntrySourceFiles {
     /// Defining file by command name.
     pub commands: BTreeMap<String, PathBuf>,
     /// Defining file by container name.
@@ -88,7 +88,7 @@ pub fn problems_to_failure(problems: &ConfigDiagnosticList) -> VaggaError {
     VaggaError::new(format!("{problems}\n")).with_exit(exit::CONFIG)
 }
 
-fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionOrigins), VaggaError> {
+fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, ConfigEntrySourceFiles), VaggaError> {
     let loaded = read_files(files, false);
     for InvalidConfigFile { path, problems } in loaded.invalid_files {
         if files.main.as_ref() == Some(&path) {
@@ -112,11 +112,11 @@ pub struct InvalidConfigFile {
 
 /// The result of loading and merging all configuration files of a project.
 #[derive(Debug, Default)]
-pub struct LoadedConfig {
+pub struct LoadedProjectConfig {
     /// The merged configuration.
     pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: DefinitionOrigins,
+    pub origins: ConfigEntrySourceFiles,
     /// Files that failed to load.
     pub invalid_files: Vec<InvalidConfigFile>,
     /// Errors for `mixins` entries that were rejected before the mixin was read. Each error has the path of
@@ -128,11 +128,11 @@ pub struct LoadedConfig {
 ///
 /// If `salvage` is set, the valid commands and containers of invalid files are included too. Invalid
 /// definitions become empty placeholders, so that references to their names still resolve.
-pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedConfig {
+pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedProjectConfig {
     let mut merge = ConfigMerger {
         salvage,
         files,
-        loaded: LoadedConfig::default(),
+        loaded: LoadedProjectConfig::default(),
         visited: BTreeSet::new(),
     };
     for path in &files.local {
@@ -177,7 +177,7 @@ pub fn read_document(files: &ProjectConfigFiles, path: &Path) -> YamlDocument {
 /// Accumulates configuration files into one configuration. The first definition of a name wins.
 struct ConfigMerger<'a> {
     files: &'a ProjectConfigFiles,
-    loaded: LoadedConfig,
+    loaded: LoadedProjectConfig,
     visited: BTreeSet<PathBuf>,
     salvage: bool,
 }
@@ -185,7 +185,7 @@ struct ConfigMerger<'a> {
 impl ConfigMerger<'_> {
     /// Merges `config`, then recursively merges its mixins in reverse order.
     fn add(&mut self, path: &Path, config: ProjectConfig) {
-        let LoadedConfig {
+        let LoadedProjectConfig {
             config: all, origins, ..
         } = &mut self.loaded;
         for (name, command) in config.commands {

@@ -28,21 +28,24 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{MapKeyConstraint, ValueSchema};
+use crate::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
 
-pub use super::build::step::Step;
-pub use command::{ChildCommand, CommandInfo, MainCommand, RunSpec, SuperviseInfo};
-pub use container::ContainerConfig;
-pub use load::{load_file, load_orphaned_project, load_project, DefinitionOrigins};
+pub use super::build::step::SetupStep;
+pub use command::{
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ServiceCommandConfig,
+    ServiceGroupConfig,
+};
+pub use container::VaggaContainerConfig;
+pub use load::{load_file, load_orphaned_project, load_project, ConfigEntrySourceFiles};
 pub use project::VaggaProject;
 pub use range::ConfiguredIdRange;
 pub use settings::VaggaSettings;
-pub use volume::VolumeConfig;
+pub use volume::VaggaVolumeConfig;
 
 /// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not
 /// collide with these reserved entries.
-const CONTAINERS: ValueSchema = ValueSchema::Map(
-    MapKeyConstraint::FileName(&[
+const CONTAINERS: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::FileName(&[
         ".cache",
         ".gitignore",
         ".ignore",
@@ -57,7 +60,7 @@ const CONTAINERS: ValueSchema = ValueSchema::Map(
         "settings.yaml",
         "vagga.yaml",
     ]),
-    &ContainerConfig::KIND,
+    &VaggaContainerConfig::KIND,
 );
 
 keys! {
@@ -65,9 +68,9 @@ keys! {
     #[derive(Default)]
     pub struct ProjectConfig {
         /// Containers by name.
-        containers: BTreeMap<String, ContainerConfig> as CONTAINERS,
+        containers: BTreeMap<String, VaggaContainerConfig> as CONTAINERS,
         /// Commands by name: `!Command`, `!Supervise` or `!CapsuleCommand`.
-        commands: BTreeMap<String, MainCommand>,
+        commands: BTreeMap<String, ProjectCommandConfig>,
         /// Files from which to include containers and commands. Later files override earlier ones, and this file
         /// overrides them all.
         mixins: Vec<PathBuf>,
@@ -79,9 +82,9 @@ keys! {
 impl ProjectConfig {
     /// Looks up a command by name, and then by alias. If several commands share an alias, the alphabetically
     /// first one wins.
-    pub fn command(&self, name_or_alias: &str) -> Option<(&str, &MainCommand)> {
+    pub fn command(&self, name_or_alias: &str) -> Option<(&str, &ProjectCommandConfig)> {
         let by_alias = || {
-            let has_alias = |c: &MainCommand| c.common().aliases.iter().any(|a| a == name_or_alias);
+            let has_alias = |c: &ProjectCommandConfig| c.common().aliases.iter().any(|a| a == name_or_alias);
             self.commands.iter().find(|(_, c)| has_alias(c))
         };
         let entry = self.commands.get_key_value(name_or_alias).or_else(by_alias);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::VaggaProject;
 use crate::sys::fs::read_small;
-use crate::sys::namespace::IdMap;
+use crate::sys::namespace::UserNamespaceIdMap;
 use crate::vagga::failure::{exit, VaggaError};
 
 /// Checks that the calling user owns the project directory. For root, also checks the configuration files.
@@ -56,7 +56,8 @@ fn non_root_owner(file: &Path) -> Option<u32> {
 /// Root in a user namespace has no more privileges than the namespace's creator, and cannot see the real
 /// owners of other users' files.
 fn is_host_root() -> bool {
-    let map = read_small("/proc/self/uid_map").and_then(|text| IdMap::parse(&String::from_utf8_lossy(&text)));
+    let map = read_small("/proc/self/uid_map")
+        .and_then(|text| UserNamespaceIdMap::parse(&String::from_utf8_lossy(&text)));
     map.map_or(true, |map| map.to_inside(0) == Some(0))
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::*;
 use crate::config::load_text;
-use crate::config::schema::{KeyDefault, KeySchema, MapKeyConstraint, YamlTagSchema};
+use crate::config::schema::{ConfigKeyDefault, ConfigKeySchema, YamlMappingKeyConstraint, YamlTagSchema};
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::version::fixture::{owner_as_root_maps, storage_in};
 use crate::vagga::version::version;
@@ -39,20 +39,25 @@ fn contents(marker: &str) -> [String; 3] {
 }
 
 /// Returns the YAML template for a value of `kind` if it can hold a path or a list of paths.
-fn path_template(kind: &ValueSchema) -> Option<&'static str> {
+fn path_template(kind: &ConfigValueSchema) -> Option<&'static str> {
     match kind {
-        ValueSchema::Path(_) | ValueSchema::PathDefault(_) | ValueSchema::Text => Some("VALUE"),
-        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) => {
+        ConfigValueSchema::Path(_) | ConfigValueSchema::PathDefault(_) | ConfigValueSchema::Text => {
+            Some("VALUE")
+        }
+        ConfigValueSchema::List(inner) | ConfigValueSchema::NonEmptyList(inner) => {
             path_template(inner).map(|_| "[VALUE]")
         }
         _ => None,
     }
 }
 
-fn is_path(kind: &ValueSchema) -> bool {
+fn is_path(kind: &ConfigValueSchema) -> bool {
     match kind {
-        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) => is_path(inner),
-        kind => matches!(kind, ValueSchema::Path(_) | ValueSchema::PathDefault(_)),
+        ConfigValueSchema::List(inner) | ConfigValueSchema::NonEmptyList(inner) => is_path(inner),
+        kind => matches!(
+            kind,
+            ConfigValueSchema::Path(_) | ConfigValueSchema::PathDefault(_)
+        ),
     }
 }
 
@@ -60,7 +65,7 @@ fn is_path(kind: &ValueSchema) -> bool {
 ///
 /// Each tuple contains the key's name, the YAML and whether the schema declares the key as a path.
 fn samples(step: &YamlTagSchema) -> Vec<(String, String, bool)> {
-    let ValueSchema::Structure(structure) = &step.kind else {
+    let ConfigValueSchema::Structure(structure) = &step.kind else {
         let value = path_template(&step.kind).into_iter();
         let sample = |value| {
             (
@@ -71,12 +76,12 @@ fn samples(step: &YamlTagSchema) -> Vec<(String, String, bool)> {
         };
         return value.map(sample).collect();
     };
-    let is_required = |key: &&KeySchema| key.default == KeyDefault::Required;
-    let sample = |chosen: &'static KeySchema| {
-        let value = |key: &KeySchema| match &key.kind {
+    let is_required = |key: &&ConfigKeySchema| key.default == ConfigKeyDefault::Required;
+    let sample = |chosen: &'static ConfigKeySchema| {
+        let value = |key: &ConfigKeySchema| match &key.kind {
             kind if key.name == chosen.name => path_template(kind).unwrap_or("VALUE"),
-            ValueSchema::Path(_) => "/a",
-            ValueSchema::List(_) | ValueSchema::NonEmptyList(_) => "[text]",
+            ConfigValueSchema::Path(_) => "/a",
+            ConfigValueSchema::List(_) | ConfigValueSchema::NonEmptyList(_) => "[text]",
             _ => "text",
         };
         let others = structure.iter().filter(|key| key.name != chosen.name);
@@ -97,7 +102,7 @@ fn samples(step: &YamlTagSchema) -> Vec<(String, String, bool)> {
 
 /// Returns the key name and step YAML for every valid combination of a path key and a path notation.
 fn sample_steps() -> Vec<(String, String)> {
-    let ValueSchema::Tagged { variants, .. } = Step::KIND else {
+    let ConfigValueSchema::Tagged { variants, .. } = SetupStep::KIND else {
         panic!("steps have tags");
     };
     let mut all = Vec::new();
@@ -202,24 +207,24 @@ fn no_step_follows_symlinks_out_of_project() {
 }
 
 /// Collects the full names of all keys under `kind` that hold paths.
-fn collect_path_keys(kind: &ValueSchema, prefix: &str, found: &mut BTreeSet<String>) {
+fn collect_path_keys(kind: &ConfigValueSchema, prefix: &str, found: &mut BTreeSet<String>) {
     match kind {
-        ValueSchema::Path(_) | ValueSchema::PathDefault(_) => drop(found.insert(prefix.into())),
-        ValueSchema::List(inner) | ValueSchema::NonEmptyList(inner) | ValueSchema::Nullable(inner) => {
-            collect_path_keys(inner, prefix, found)
-        }
-        ValueSchema::Map(rule, inner) => {
-            if matches!(rule, MapKeyConstraint::Path(_)) {
+        ConfigValueSchema::Path(_) | ConfigValueSchema::PathDefault(_) => drop(found.insert(prefix.into())),
+        ConfigValueSchema::List(inner)
+        | ConfigValueSchema::NonEmptyList(inner)
+        | ConfigValueSchema::Nullable(inner) => collect_path_keys(inner, prefix, found),
+        ConfigValueSchema::Map(rule, inner) => {
+            if matches!(rule, YamlMappingKeyConstraint::Path(_)) {
                 found.insert(format!("{prefix}.PATH"));
             }
             collect_path_keys(inner, &format!("{prefix}.*"), found);
         }
-        ValueSchema::Structure(structure) => {
+        ConfigValueSchema::Structure(structure) => {
             for key in structure.keys.iter().flat_map(|group| group.iter()) {
                 collect_path_keys(&key.kind, &format!("{prefix}.{}", key.name), found);
             }
         }
-        ValueSchema::Tagged { variants, .. } => {
+        ConfigValueSchema::Tagged { variants, .. } => {
             for variant in *variants {
                 collect_path_keys(&variant.kind, &format!("{prefix}!{}", variant.tag), found);
             }

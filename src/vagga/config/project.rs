@@ -3,10 +3,10 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{DefinitionOrigins, ProjectConfig, VaggaSettings};
+use super::{ConfigEntrySourceFiles, ProjectConfig, VaggaSettings};
 use crate::config::document::symlink_escape_message;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -21,7 +21,7 @@ pub struct VaggaProject {
     /// The merged configuration (main file, mixins, local files).
     pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: DefinitionOrigins,
+    pub origins: ConfigEntrySourceFiles,
     /// The merged settings (user, environment, project).
     pub settings: VaggaSettings,
 }
@@ -58,10 +58,10 @@ impl VaggaProject {
     fn open_inside<T>(
         &self,
         path: &Path,
-        open: impl FnOnce(&ConfinedRoot, PathBuf) -> io::Result<T>,
+        open: impl FnOnce(&ConfinedRootDir, PathBuf) -> io::Result<T>,
     ) -> Result<T, VaggaError> {
         let relative = path.strip_prefix("/").unwrap_or(path);
-        let result = ConfinedRoot::open(&self.root)
+        let result = ConfinedRootDir::open(&self.root)
             .and_then(|root_dir| open(&root_dir, Path::new(".").join(relative)));
         result.map_err(|e| match is_escape_error(&e) {
             true => VaggaError::new(symlink_escape_message(path, &self.root)),

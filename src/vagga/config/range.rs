@@ -3,7 +3,7 @@
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::HasConfigSchema;
-use crate::config::ValueSchema;
+use crate::config::ConfigValueSchema;
 
 /// A half-open range of IDs, `start..end`. Written as `N` or `A-B` (inclusive) in YAML.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,7 +15,7 @@ pub struct ConfiguredIdRange {
 }
 
 impl HasConfigSchema for ConfiguredIdRange {
-    const KIND: ValueSchema = ValueSchema::IdRange;
+    const KIND: ConfigValueSchema = ConfigValueSchema::IdRange;
 }
 
 impl ConfiguredIdRange {

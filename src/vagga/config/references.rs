@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::{
-    children, CommandInfo, ContainerConfig, MainCommand, ProjectConfig, SuperviseInfo, VolumeConfig,
+    children, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
+    VaggaContainerConfig, VaggaVolumeConfig,
 };
 use crate::vagga::failure::{exit, VaggaError};
 
 /// The severity of a configuration finding, from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FindingSeverity {
+pub enum ConfigFindingSeverity {
     /// The whole configuration is rejected.
     Fatal,
     /// The affected command or container fails when it is used.
@@ -23,7 +24,7 @@ pub enum FindingSeverity {
 /// A problem found by validating a configuration as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigFinding {
-    pub severity: FindingSeverity,
+    pub severity: ConfigFindingSeverity,
     /// Keys from the root of the configuration to the offending value. Sequence elements appear as indices.
     pub path: Vec<String>,
     /// One-line message that also names the affected command or container.
@@ -48,7 +49,7 @@ impl ConfigKeyPath {
     }
 
     /// Creates a finding for the value at this path.
-    pub fn finding(self, severity: FindingSeverity, text: String) -> ConfigFinding {
+    pub fn finding(self, severity: ConfigFindingSeverity, text: String) -> ConfigFinding {
         ConfigFinding {
             severity,
             path: self.0,
@@ -63,7 +64,7 @@ impl ConfigKeyPath {
 pub fn check(config: &ProjectConfig) -> Result<(), VaggaError> {
     for finding in findings(config) {
         match finding.severity {
-            FindingSeverity::Fatal => return Err(VaggaError::new(finding.text).with_exit(exit::CONFIG)),
+            ConfigFindingSeverity::Fatal => return Err(VaggaError::new(finding.text).with_exit(exit::CONFIG)),
             _ => log::warn!("{}", finding.text),
         }
     }
@@ -99,12 +100,12 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
             }
             let text = format!("container {base:?}, referenced by container {name:?}, is not defined");
             let key_path = ConfigKeyPath::new("containers", name).join("setup").join(step);
-            list.push(key_path.finding(FindingSeverity::Fatal, text));
+            list.push(key_path.finding(ConfigFindingSeverity::Fatal, text));
         }
     }
     while let Some(name) = find_cycle(&graph) {
         let text = format!("container {name:?} has a circular dependency");
-        list.push(ConfigKeyPath::new("containers", name).finding(FindingSeverity::Fatal, text));
+        list.push(ConfigKeyPath::new("containers", name).finding(ConfigFindingSeverity::Fatal, text));
         // Remove this container and search again, because there may be other cycles.
         graph.remove(name);
     }
@@ -112,12 +113,12 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
 }
 
 /// Returns the names of the containers that must be built before `container`.
-pub fn build_references(container: &ContainerConfig) -> impl Iterator<Item = &str> {
+pub fn build_references(container: &VaggaContainerConfig) -> impl Iterator<Item = &str> {
     numbered_references(container).map(|(_, name)| name)
 }
 
 /// Returns the containers that the build steps of `container` refer to, each with the index of its step.
-fn numbered_references(container: &ContainerConfig) -> impl Iterator<Item = (usize, &str)> {
+fn numbered_references(container: &VaggaContainerConfig) -> impl Iterator<Item = (usize, &str)> {
     container
         .setup
         .iter()
@@ -157,16 +158,16 @@ fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
 fn command_findings(
     config: &ProjectConfig,
     name: &str,
-    command: &MainCommand,
+    command: &ProjectCommandConfig,
     list: &mut Vec<ConfigFinding>,
 ) {
     let key_path = ConfigKeyPath::new("commands", name);
     let owner = format!("command {name:?}");
     prerequisite_findings(config, &key_path, &owner, &command.common().prerequisites, list);
     match command {
-        MainCommand::Command(info) => process_findings(config, &key_path, &owner, info, list),
-        MainCommand::Supervise(group) => group_findings(config, &key_path, &owner, group, list),
-        MainCommand::CapsuleCommand(_) => {}
+        ProjectCommandConfig::Command(info) => process_findings(config, &key_path, &owner, info, list),
+        ProjectCommandConfig::Supervise(group) => group_findings(config, &key_path, &owner, group, list),
+        ProjectCommandConfig::CapsuleCommand(_) => {}
     }
 }
 
@@ -174,7 +175,7 @@ fn group_findings(
     config: &ProjectConfig,
     key_path: &ConfigKeyPath,
     owner: &str,
-    group: &SuperviseInfo,
+    group: &ServiceGroupConfig,
     list: &mut Vec<ConfigFinding>,
 ) {
     for error in children::validate_services(group) {
@@ -183,14 +184,14 @@ fn group_findings(
             "`{}` of service {:?} of {owner}: {}",
             error.key, error.service, error.message
         );
-        list.push(at.finding(FindingSeverity::Fatal, text));
+        list.push(at.finding(ConfigFindingSeverity::Fatal, text));
     }
     if group.common.pass_tcp_socket.is_some() {
         let text = format!("`pass-tcp-socket` of {owner} has no effect on !Supervise; set it on a service");
         list.push(
             key_path
                 .join("pass_tcp_socket")
-                .finding(FindingSeverity::Suspicious, text),
+                .finding(ConfigFindingSeverity::Suspicious, text),
         );
     }
     for (child, info) in &group.children {
@@ -222,7 +223,7 @@ fn prerequisite_findings(
                 key_path
                     .join("prerequisites")
                     .join(n)
-                    .finding(FindingSeverity::FailsOnUse, text),
+                    .finding(ConfigFindingSeverity::FailsOnUse, text),
             );
         }
     }
@@ -232,7 +233,7 @@ fn process_findings(
     config: &ProjectConfig,
     key_path: &ConfigKeyPath,
     owner: &str,
-    info: &CommandInfo,
+    info: &ContainerCommandConfig,
     list: &mut Vec<ConfigFinding>,
 ) {
     if !config.containers.contains_key(&info.container) {
@@ -240,7 +241,7 @@ fn process_findings(
         list.push(
             key_path
                 .join("container")
-                .finding(FindingSeverity::FailsOnUse, text),
+                .finding(ConfigFindingSeverity::FailsOnUse, text),
         );
     }
     volume_findings(config, key_path, owner, &info.volumes, list);
@@ -250,13 +251,13 @@ fn volume_findings(
     config: &ProjectConfig,
     key_path: &ConfigKeyPath,
     owner: &str,
-    volumes: &BTreeMap<PathBuf, VolumeConfig>,
+    volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
     list: &mut Vec<ConfigFinding>,
 ) {
     for (path, volume) in volumes {
         let mut add_finding = |text| {
             let at = key_path.join("volumes").join(path.display());
-            list.push(at.finding(FindingSeverity::FailsOnUse, text));
+            list.push(at.finding(ConfigFindingSeverity::FailsOnUse, text));
         };
         let container = source_container(volume);
         if let Some(name) = container.filter(|name| !config.containers.contains_key(*name)) {
@@ -265,7 +266,7 @@ fn volume_findings(
             ));
         }
         let init = match volume {
-            VolumeConfig::Persistent(persistent) => persistent.init_command.as_ref(),
+            VaggaVolumeConfig::Persistent(persistent) => persistent.init_command.as_ref(),
             _ => None,
         };
         if let Some(name) = init.filter(|name| !config.commands.contains_key(*name)) {
@@ -277,16 +278,16 @@ fn volume_findings(
 }
 
 /// Returns the container processes of all commands, including the services of groups.
-pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &CommandInfo> {
+pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &ContainerCommandConfig> {
     config.commands.values().flat_map(|command| match command {
-        MainCommand::Command(info) => vec![info],
-        MainCommand::Supervise(group) => group.children.values().map(|c| c.info()).collect(),
-        MainCommand::CapsuleCommand(_) => Vec::new(),
+        ProjectCommandConfig::Command(info) => vec![info],
+        ProjectCommandConfig::Supervise(group) => group.children.values().map(|c| c.info()).collect(),
+        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
     })
 }
 
 /// Returns the volumes of all commands and containers.
-pub fn volumes(config: &ProjectConfig) -> impl Iterator<Item = &VolumeConfig> {
+pub fn volumes(config: &ProjectConfig) -> impl Iterator<Item = &VaggaVolumeConfig> {
     let container_volumes = config.containers.values().flat_map(|c| c.volumes.values());
     container_volumes.chain(processes(config).flat_map(|info| info.volumes.values()))
 }
@@ -295,16 +296,16 @@ pub fn volumes(config: &ProjectConfig) -> impl Iterator<Item = &VolumeConfig> {
 /// to all mounts with that name.
 pub fn init_commands<'a>(config: &'a ProjectConfig, volume: &'a str) -> impl Iterator<Item = &'a str> {
     volumes(config).filter_map(move |mount| match mount {
-        VolumeConfig::Persistent(p) if p.name == volume => p.init_command.as_deref(),
+        VaggaVolumeConfig::Persistent(p) if p.name == volume => p.init_command.as_deref(),
         _ => None,
     })
 }
 
 /// Returns the name of the container whose files `volume` mounts, if any.
-pub fn source_container(volume: &VolumeConfig) -> Option<&String> {
+pub fn source_container(volume: &VaggaVolumeConfig) -> Option<&String> {
     match volume {
-        VolumeConfig::Container(name) => Some(name),
-        VolumeConfig::Snapshot(snapshot) => snapshot.container.as_ref(),
+        VaggaVolumeConfig::Container(name) => Some(name),
+        VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.as_ref(),
         _ => None,
     }
 }
@@ -317,7 +318,7 @@ fn alias_findings(config: &ProjectConfig, list: &mut Vec<ConfigFinding>) {
                 Some(first) if *first != name.as_str() => {
                     let text = format!("alias {alias:?} of command {name:?} is already used by {first:?}");
                     let at = ConfigKeyPath::new("commands", name).join("aliases").join(n);
-                    list.push(at.finding(FindingSeverity::Suspicious, text));
+                    list.push(at.finding(ConfigFindingSeverity::Suspicious, text));
                 }
                 _ => {
                     alias_owners.insert(alias, name);

@@ -6,25 +6,32 @@ use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 
-use super::command::{CapsuleInfo, CommonCommandOptions, MainCommand, RunSpec};
+use super::command::{CapsuleCommandConfig, CommandScriptOrArgv, CommonCommandOptions, ProjectCommandConfig};
 use super::schema::CONFIG;
-use super::{ContainerConfig, ProjectConfig};
+use super::{ProjectConfig, VaggaContainerConfig};
 use crate::config::keys::HasConfigSchema;
-use crate::config::{PathConstraint, ValueSchema, YamlDocument};
+use crate::config::{ConfigPathConstraint, ConfigValueSchema, YamlDocument};
 
 /// Returns the valid parts of `document`. Invalid commands and containers are replaced by empty placeholders
 /// with the same names.
 pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
-    let paths = ValueSchema::List(&ValueSchema::Path(PathConstraint::Any));
+    let paths = ConfigValueSchema::List(&ConfigValueSchema::Path(ConfigPathConstraint::Any));
     let mixins: Option<Vec<PathBuf>> = document
         .top_level_value("mixins", &paths)
         .and_then(|v| v.decode().ok());
     ProjectConfig {
         minimum_vagga: None,
         mixins: mixins.unwrap_or_default(),
-        commands: recover_section(document, "commands", &MainCommand::KIND, placeholder_command),
+        commands: recover_section(
+            document,
+            "commands",
+            &ProjectCommandConfig::KIND,
+            placeholder_command,
+        ),
         containers: match empty_container() {
-            Some(empty) => recover_section(document, "containers", &ContainerConfig::KIND, || empty.clone()),
+            Some(empty) => recover_section(document, "containers", &VaggaContainerConfig::KIND, || {
+                empty.clone()
+            }),
             None => BTreeMap::new(),
         },
     }
@@ -33,7 +40,7 @@ pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
 fn recover_section<T: DeserializeOwned>(
     document: &YamlDocument,
     name: &str,
-    kind: &ValueSchema,
+    kind: &ConfigValueSchema,
     placeholder: impl Fn() -> T,
 ) -> BTreeMap<String, T> {
     let parts = document.top_level_entries(name, kind).into_iter();
@@ -45,10 +52,10 @@ fn recover_section<T: DeserializeOwned>(
         .collect()
 }
 
-fn placeholder_command() -> MainCommand {
-    MainCommand::CapsuleCommand(CapsuleInfo {
+fn placeholder_command() -> ProjectCommandConfig {
+    ProjectCommandConfig::CapsuleCommand(CapsuleCommandConfig {
         common: CommonCommandOptions::default(),
-        run: RunSpec::Shell(String::new()),
+        run: CommandScriptOrArgv::Shell(String::new()),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
@@ -58,7 +65,7 @@ fn placeholder_command() -> MainCommand {
 }
 
 /// Returns a container with no build steps and the schema's default values.
-fn empty_container() -> Option<ContainerConfig> {
+fn empty_container() -> Option<VaggaContainerConfig> {
     let text = "containers: {empty: {setup: []}}";
     let mut config: ProjectConfig = YamlDocument::parse("", text).decode(&CONFIG).ok()?;
     config.containers.remove("empty")

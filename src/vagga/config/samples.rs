@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use crate::vagga::config::command::CommonCommandOptions;
 use crate::vagga::config::{
-    CommandInfo, ContainerConfig, MainCommand, ProjectConfig, RunSpec, SuperviseInfo,
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
+    VaggaContainerConfig,
 };
 
 /// Returns a command that runs `true` in container `c` with default options.
-pub fn command() -> CommandInfo {
-    CommandInfo {
+pub fn command() -> ContainerCommandConfig {
+    ContainerCommandConfig {
         common: CommonCommandOptions::default(),
         container: "c".into(),
-        run: RunSpec::Command(vec!["true".into()]),
+        run: CommandScriptOrArgv::Command(vec!["true".into()]),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
@@ -32,9 +33,14 @@ pub fn command() -> CommandInfo {
 }
 
 /// Returns a `!Supervise` group with the given services.
-pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInfo {
-    let child = |(n, c): (&str, CommandInfo)| (n.to_string(), crate::vagga::config::ChildCommand::Command(c));
-    SuperviseInfo {
+pub fn group<const N: usize>(children: [(&str, ContainerCommandConfig); N]) -> ServiceGroupConfig {
+    let child = |(n, c): (&str, ContainerCommandConfig)| {
+        (
+            n.to_string(),
+            crate::vagga::config::ServiceCommandConfig::Command(c),
+        )
+    };
+    ServiceGroupConfig {
         common: CommonCommandOptions::default(),
         mode: Default::default(),
         children: children.into_iter().map(child).collect(),
@@ -43,8 +49,8 @@ pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInf
 }
 
 /// Returns a container with no build steps.
-pub fn container() -> ContainerConfig {
-    ContainerConfig {
+pub fn container() -> VaggaContainerConfig {
+    VaggaContainerConfig {
         setup: Vec::new(),
         data_dirs: Vec::new(),
         image_cache_url: None,
@@ -63,7 +69,7 @@ pub fn container() -> ContainerConfig {
 }
 
 /// Returns a configuration with the given commands and an empty container named `c`.
-pub fn config<const N: usize>(commands: [(&str, MainCommand); N]) -> ProjectConfig {
+pub fn config<const N: usize>(commands: [(&str, ProjectCommandConfig); N]) -> ProjectConfig {
     ProjectConfig {
         commands: commands.into_iter().map(|(n, c)| (n.to_string(), c)).collect(),
         containers: BTreeMap::from([("c".to_string(), container())]),

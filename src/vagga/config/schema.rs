@@ -2,64 +2,73 @@
 //! that the configuration types declare.
 
 use crate::config::keys::HasConfigSchema;
-use crate::config::ValueSchema;
+use crate::config::ConfigValueSchema;
 use crate::vagga::config::ProjectConfig;
 
 pub use super::settings::USER_SETTINGS;
 
 /// Schema of a whole configuration file.
-pub const CONFIG: ValueSchema = ProjectConfig::KIND;
+pub const CONFIG: ConfigValueSchema = ProjectConfig::KIND;
 
 #[cfg(test)]
 mod tests {
     use super::super::settings::{PROJECT_SETTINGS, SITE_SETTINGS};
     use super::*;
-    use crate::config::schema::{KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, YamlTagSchema};
+    use crate::config::schema::{
+        ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, YamlMappingKeyConstraint, YamlTagSchema,
+    };
     use crate::config::{load_text, YamlDocument};
-    use crate::vagga::config::{ContainerConfig, MainCommand, Step, VaggaSettings, VolumeConfig};
+    use crate::vagga::config::{
+        ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaSettings, VaggaVolumeConfig,
+    };
 
     /// Generates a YAML value for `kind`. Structures get every key if `full` is set, and otherwise only the
     /// required keys.
-    fn sample(kind: &ValueSchema, full: bool) -> String {
+    fn sample(kind: &ConfigValueSchema, full: bool) -> String {
         match kind {
-            ValueSchema::Text | ValueSchema::ShellOrCommand => "text".into(),
-            ValueSchema::Or(kind, variants) => match full {
+            ConfigValueSchema::Text | ConfigValueSchema::ShellOrCommand => "text".into(),
+            ConfigValueSchema::Or(kind, variants) => match full {
                 true => variants.first().map(|v| tagged(v, full)).unwrap_or_default(),
                 false => sample(kind, full),
             },
-            ValueSchema::Bool => "true".into(),
-            ValueSchema::Number { max, .. }
-            | ValueSchema::Integer { max, .. }
-            | ValueSchema::Seconds { max } => max.to_string(),
-            ValueSchema::Mode { max } => format!("0o{max:o}"),
-            ValueSchema::IpAddress | ValueSchema::IpNetwork => "10.0.0.1".into(),
-            ValueSchema::Digits => u64::MAX.to_string(),
-            ValueSchema::Duration { max, .. } => format!("{max}ms"),
-            ValueSchema::Path(PathConstraint::Relative) => "a/b".into(),
-            ValueSchema::Path(_) | ValueSchema::PathDefault(_) => "/a/b".into(),
-            ValueSchema::IdRange => "0-4294967294".into(),
-            ValueSchema::Choice(words) => words.last().map(|w| w.replace('_', "-")).unwrap_or_default(),
-            ValueSchema::List(kind) | ValueSchema::NonEmptyList(kind) => format!("[{}]", sample(kind, full)),
-            ValueSchema::Map(MapKeyConstraint::Port, kind) => format!("{{80: {}}}", sample(kind, full)),
-            ValueSchema::Map(MapKeyConstraint::FileName(_), kind) => {
+            ConfigValueSchema::Bool => "true".into(),
+            ConfigValueSchema::Number { max, .. }
+            | ConfigValueSchema::Integer { max, .. }
+            | ConfigValueSchema::Seconds { max } => max.to_string(),
+            ConfigValueSchema::Mode { max } => format!("0o{max:o}"),
+            ConfigValueSchema::IpAddress | ConfigValueSchema::IpNetwork => "10.0.0.1".into(),
+            ConfigValueSchema::Digits => u64::MAX.to_string(),
+            ConfigValueSchema::Duration { max, .. } => format!("{max}ms"),
+            ConfigValueSchema::Path(ConfigPathConstraint::Relative) => "a/b".into(),
+            ConfigValueSchema::Path(_) | ConfigValueSchema::PathDefault(_) => "/a/b".into(),
+            ConfigValueSchema::IdRange => "0-4294967294".into(),
+            ConfigValueSchema::Choice(words) => words.last().map(|w| w.replace('_', "-")).unwrap_or_default(),
+            ConfigValueSchema::List(kind) | ConfigValueSchema::NonEmptyList(kind) => {
+                format!("[{}]", sample(kind, full))
+            }
+            ConfigValueSchema::Map(YamlMappingKeyConstraint::Port, kind) => {
+                format!("{{80: {}}}", sample(kind, full))
+            }
+            ConfigValueSchema::Map(YamlMappingKeyConstraint::FileName(_), kind) => {
                 format!("{{a name: {}}}", sample(kind, full))
             }
-            ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Relative), kind) => {
+            ConfigValueSchema::Map(YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative), kind) => {
                 format!("{{a: {}}}", sample(kind, full))
             }
-            ValueSchema::Map(_, kind) => format!("{{/a: {}}}", sample(kind, full)),
-            ValueSchema::Nullable(kind) => sample(kind, full),
-            ValueSchema::Structure(structure) => {
-                let is_included = |key: &&KeySchema| full || key.default == KeyDefault::Required;
+            ConfigValueSchema::Map(_, kind) => format!("{{/a: {}}}", sample(kind, full)),
+            ConfigValueSchema::Nullable(kind) => sample(kind, full),
+            ConfigValueSchema::Structure(structure) => {
+                let is_included = |key: &&ConfigKeySchema| full || key.default == ConfigKeyDefault::Required;
                 let keys = structure.iter().filter(is_included);
-                let entry =
-                    |key: &KeySchema| format!("{}: {}", key.name.replace('_', "-"), sample(&key.kind, full));
+                let entry = |key: &ConfigKeySchema| {
+                    format!("{}: {}", key.name.replace('_', "-"), sample(&key.kind, full))
+                };
                 format!("{{{}}}", keys.map(entry).collect::<Vec<_>>().join(", "))
             }
-            ValueSchema::Tagged { variants, .. } => {
+            ConfigValueSchema::Tagged { variants, .. } => {
                 variants.first().map(|v| tagged(v, full)).unwrap_or_default()
             }
-            ValueSchema::Nothing | ValueSchema::Anything => "~".into(),
+            ConfigValueSchema::Nothing | ConfigValueSchema::Anything => "~".into(),
         }
     }
 
@@ -67,10 +76,10 @@ mod tests {
         format!("!{} {}", variant.tag, sample(&variant.kind, full))
     }
 
-    fn variants(kind: &ValueSchema) -> &'static [YamlTagSchema] {
+    fn variants(kind: &ConfigValueSchema) -> &'static [YamlTagSchema] {
         match kind {
-            ValueSchema::Tagged { variants, .. } => variants,
-            ValueSchema::Map(_, kind) => variants(kind),
+            ConfigValueSchema::Tagged { variants, .. } => variants,
+            ConfigValueSchema::Map(_, kind) => variants(kind),
             _ => &[],
         }
     }
@@ -81,19 +90,19 @@ mod tests {
         let mut count = 0;
         for full in [false, true] {
             let mut texts = vec![
-                format!("containers: {{c: {}}}", sample(&ContainerConfig::KIND, full)),
+                format!("containers: {{c: {}}}", sample(&VaggaContainerConfig::KIND, full)),
                 sample(&CONFIG, full),
             ];
-            let steps = variants(&Step::KIND)
+            let steps = variants(&SetupStep::KIND)
                 .iter()
                 .map(|v| format!("containers: {{c: {{setup: [{}]}}}}", tagged(v, full)));
             texts.extend(steps);
-            let volumes = variants(&VolumeConfig::KIND).iter();
+            let volumes = variants(&VaggaVolumeConfig::KIND).iter();
             texts.extend(
                 volumes.map(|v| format!("containers: {{c: {{volumes: {{/v: {}}}}}}}", tagged(v, full))),
             );
             texts.extend(
-                variants(&MainCommand::KIND)
+                variants(&ProjectCommandConfig::KIND)
                     .iter()
                     .map(|v| format!("commands: {{c: {}}}", tagged(v, full))),
             );
@@ -126,7 +135,7 @@ mod tests {
     #[test]
     fn every_settings_key_decodes() {
         for kind in [USER_SETTINGS, SITE_SETTINGS, PROJECT_SETTINGS] {
-            let ValueSchema::Structure(structure) = kind else {
+            let ConfigValueSchema::Structure(structure) = kind else {
                 panic!()
             };
             for key in structure.iter().filter(|k| k.name != "site_settings") {

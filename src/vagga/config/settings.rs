@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use crate::config::keys::{keys, split, without_defaults};
 use crate::config::schema::{
-    optional, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema,
+    optional, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint,
 };
 use crate::config::value::{ConfigDecodeError, ValidatedConfigValue};
 use crate::vagga::archive::DEFAULT_MAX_UNPACKED_BYTES;
@@ -18,13 +19,13 @@ use crate::vagga::archive::DEFAULT_MAX_UNPACKED_BYTES;
 pub const SOURCE_DATE_EPOCH: i64 = 1_767_225_600;
 
 /// Schema of `source_date_epoch`. Some file formats store timestamps in 32 bits.
-const EPOCH: ValueSchema = ValueSchema::Number {
+const EPOCH: ConfigValueSchema = ConfigValueSchema::Number {
     min: 0,
     max: u32::MAX as i64,
 };
-const DIRECTORIES: ValueSchema = ValueSchema::Map(
-    MapKeyConstraint::Path(PathConstraint::Relative),
-    &ValueSchema::Path(PathConstraint::Home),
+const DIRECTORIES: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+    &ConfigValueSchema::Path(ConfigPathConstraint::Home),
 );
 
 keys! {
@@ -109,13 +110,13 @@ keys! {
 }
 
 /// Undecoded setting values by key, merged from several sources.
-pub type MergedSettings = BTreeMap<String, ValidatedConfigValue>;
+pub type MergedRawSettings = BTreeMap<String, ValidatedConfigValue>;
 
 impl VaggaSettings {
     /// Decodes `values`, using defaults for missing keys.
     ///
     /// Fails if a value has the wrong type, which schema validation should already have prevented.
-    pub fn from_values(mut values: MergedSettings) -> Result<VaggaSettings, ConfigDecodeError> {
+    pub fn from_values(mut values: MergedRawSettings) -> Result<VaggaSettings, ConfigDecodeError> {
         let entries = VaggaSettings::KEYS.iter().filter_map(|key| {
             let value = values
                 .remove(key.name)
@@ -128,40 +129,43 @@ impl VaggaSettings {
 
 impl Default for VaggaSettings {
     fn default() -> VaggaSettings {
-        VaggaSettings::from_values(MergedSettings::new()).expect("every setting has a default")
+        VaggaSettings::from_values(MergedRawSettings::new()).expect("every setting has a default")
     }
 }
 
 /// The settings keys in two groups. The first group is allowed in any settings file. The second group affects
 /// the host outside the project, so a project's settings files cannot set it.
-pub const KEY_GROUPS: (&[KeySchema], &[KeySchema]) = split(VaggaSettings::KEYS, "cache_dir");
+pub const KEY_GROUPS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(VaggaSettings::KEYS, "cache_dir");
 
 // The defaults are removed from these keys. Otherwise a settings file that omits a key would override the
 // value from another file with the default.
-const GENERAL_KEYS: [KeySchema; KEY_GROUPS.0.len()] = without_defaults(KEY_GROUPS.0);
-const HOST_KEYS: [KeySchema; KEY_GROUPS.1.len()] = without_defaults(KEY_GROUPS.1);
+const GENERAL_KEYS: [ConfigKeySchema; KEY_GROUPS.0.len()] = without_defaults(KEY_GROUPS.0);
+const HOST_KEYS: [ConfigKeySchema; KEY_GROUPS.1.len()] = without_defaults(KEY_GROUPS.1);
 
 /// The `site-settings` key, which is allowed only in the user's settings.
-pub const USER_ONLY_KEYS: &[KeySchema] = &[optional(
+pub const USER_ONLY_KEYS: &[ConfigKeySchema] = &[optional(
     "site_settings",
-    ValueSchema::Map(MapKeyConstraint::Path(PathConstraint::Home), &SITE_SETTINGS),
+    ConfigValueSchema::Map(
+        YamlMappingKeyConstraint::Path(ConfigPathConstraint::Home),
+        &SITE_SETTINGS,
+    ),
     "Settings for individual projects, by project directory.",
 )];
 
 /// Schema of the user's settings files and of `VAGGA_SETTINGS`.
-pub const USER_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+pub const USER_SETTINGS: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&GENERAL_KEYS, &HOST_KEYS, USER_ONLY_KEYS],
     scalar: None,
 });
 
 /// Schema of one project's entry under `site-settings`.
-pub const SITE_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+pub const SITE_SETTINGS: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&GENERAL_KEYS, &HOST_KEYS],
     scalar: None,
 });
 
 /// Schema of a project's settings files.
-pub const PROJECT_SETTINGS: ValueSchema = ValueSchema::Structure(&StructSchema {
+pub const PROJECT_SETTINGS: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&GENERAL_KEYS],
     scalar: None,
 });

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::load::problems_to_failure;
 use super::lookup::warn_about_yml_files;
-use super::settings::{MergedSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
+use super::settings::{MergedRawSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
 use super::VaggaSettings;
 use crate::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::{ValidatedConfigValue, YamlDocument};
@@ -30,7 +30,7 @@ const ACCUMULATING_KEYS: [&str; 3] = ["environ", "external_volumes", "propagate_
 /// If a source is invalid, the error has exit code 126 and lists all problems of the first such source.
 pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
-    let mut merged = MergedSettings::new();
+    let mut merged = MergedRawSettings::new();
     if let Some(home) = &home {
         warn_about_yml_files(home, USER_FILES.get(2..).unwrap_or_default());
     }
@@ -95,7 +95,7 @@ fn explain_forbidden_keys(mut problems: ConfigDiagnosticList) -> ConfigDiagnosti
 }
 
 fn merge_user(
-    merged: &mut MergedSettings,
+    merged: &mut MergedRawSettings,
     document: YamlDocument,
     root: &Path,
     home: Option<&Path>,
@@ -126,7 +126,7 @@ fn merge_user(
 
 /// Merges the non-null keys of `value` into `merged`. Existing values are replaced, except for
 /// `ACCUMULATING_KEYS`.
-fn merge(merged: &mut MergedSettings, value: ValidatedConfigValue) {
+fn merge(merged: &mut MergedRawSettings, value: ValidatedConfigValue) {
     for (key, value) in value.into_entries() {
         let Some(key) = key.as_str().filter(|_| value != ValidatedConfigValue::Null) else {
             continue;
@@ -147,7 +147,7 @@ fn merge(merged: &mut MergedSettings, value: ValidatedConfigValue) {
     }
 }
 
-fn decode(mut merged: MergedSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
+fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
     let shared = merged.get("shared_cache").cloned();
     for key in ["storage_dir", "cache_dir", "image_cache_keyring", "deploy_key"] {
         let text = merged.get(key).and_then(ValidatedConfigValue::as_str);

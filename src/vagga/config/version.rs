@@ -11,7 +11,7 @@ const PRERELEASE_SUFFIXES: [&str; 7] = ["a", "b", "c", "rc", "pre", "dev", "dirt
 
 /// One part of a version string: a run of digits, or an alphanumeric run that starts with a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VersionComponent<'a> {
+enum VersionStringComponent<'a> {
     Number(&'a str),
     Text(&'a str),
 }
@@ -35,30 +35,32 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     }
 }
 
-fn compare_component(a: VersionComponent<'_>, b: VersionComponent<'_>) -> Ordering {
+fn compare_component(a: VersionStringComponent<'_>, b: VersionStringComponent<'_>) -> Ordering {
     match (a, b) {
-        (VersionComponent::Number(a), VersionComponent::Number(b)) => {
+        (VersionStringComponent::Number(a), VersionStringComponent::Number(b)) => {
             let (a, b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
             a.len().cmp(&b.len()).then_with(|| a.cmp(b))
         }
-        (VersionComponent::Text(a), VersionComponent::Text(b)) => a.cmp(b),
-        (VersionComponent::Number(_), VersionComponent::Text(_)) => Ordering::Greater,
-        (VersionComponent::Text(_), VersionComponent::Number(_)) => Ordering::Less,
+        (VersionStringComponent::Text(a), VersionStringComponent::Text(b)) => a.cmp(b),
+        (VersionStringComponent::Number(_), VersionStringComponent::Text(_)) => Ordering::Greater,
+        (VersionStringComponent::Text(_), VersionStringComponent::Number(_)) => Ordering::Less,
     }
 }
 
 /// Compares two versions that are equal until the shorter one ends. `extra` is the next component of the
 /// longer version. Returns the order of the longer version relative to the shorter one.
-fn compare_to_shorter(extra: VersionComponent<'_>) -> Ordering {
+fn compare_to_shorter(extra: VersionStringComponent<'_>) -> Ordering {
     match extra {
-        VersionComponent::Text(text) if PRERELEASE_SUFFIXES.contains(&text) || text.starts_with('g') => {
+        VersionStringComponent::Text(text)
+            if PRERELEASE_SUFFIXES.contains(&text) || text.starts_with('g') =>
+        {
             Ordering::Less
         }
         _ => Ordering::Greater,
     }
 }
 
-fn components(version: &str) -> impl Iterator<Item = VersionComponent<'_>> {
+fn components(version: &str) -> impl Iterator<Item = VersionStringComponent<'_>> {
     let mut rest = version.strip_prefix('v').unwrap_or(version);
     std::iter::from_fn(move || {
         rest = rest.trim_start_matches(|c: char| !c.is_alphanumeric());
@@ -76,9 +78,9 @@ fn components(version: &str) -> impl Iterator<Item = VersionComponent<'_>> {
         let (run, tail) = rest.split_at(end);
         rest = tail;
         Some(if numeric {
-            VersionComponent::Number(run)
+            VersionStringComponent::Number(run)
         } else {
-            VersionComponent::Text(run)
+            VersionStringComponent::Text(run)
         })
     })
 }

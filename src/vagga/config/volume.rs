@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{MapKeyConstraint, PathConstraint, ValueSchema, MODE};
+use crate::config::schema::{ConfigPathConstraint, ConfigValueSchema, YamlMappingKeyConstraint, MODE};
 
-const SUBDIRS: ValueSchema = ValueSchema::Map(
-    MapKeyConstraint::Path(PathConstraint::Relative),
-    &TmpfsSubdir::KIND,
+const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+    &TmpfsSubdirOptions::KIND,
 );
-const FILES: ValueSchema = ValueSchema::Map(
-    MapKeyConstraint::Path(PathConstraint::Relative),
-    &ValueSchema::Nullable(&ValueSchema::Text),
+const FILES: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+    &ConfigValueSchema::Nullable(&ConfigValueSchema::Text),
 );
 
 keys! {
     /// A volume. The tag selects its kind.
-    pub enum VolumeConfig {
+    pub enum VaggaVolumeConfig {
         /// An empty in-memory file system.
-        Tmpfs(TmpfsVolume),
+        Tmpfs(TmpfsVolumeOptions),
         /// A writable bind mount of a file or directory in the project (`/work/…`) or in an external volume
         /// (`/volumes/NAME`). A missing project directory is created.
         BindRW(PathBuf),
@@ -34,23 +34,23 @@ keys! {
         Empty,
         /// A private, writable view of the directory. Changes are kept in memory and discarded when the command
         /// exits.
-        Snapshot(SnapshotVolume),
+        Snapshot(SnapshotVolumeOptions),
         /// The root file system of another container, read-only.
         Container(String),
         /// A directory whose data is kept between runs, in `.vagga/.volumes`.
-        Persistent(PersistentVolume),
+        Persistent(PersistentVolumeOptions),
     }
 }
 
 keys! {
     /// Options of `!Tmpfs`.
-    pub struct TmpfsVolume {
+    pub struct TmpfsVolumeOptions {
         /// Maximum size in bytes. Defaults to half of the host's memory.
         size: Option<u64>,
         /// Permissions of the root directory.
         mode: u32 as MODE = 0o1777,
         /// Directories to create in the volume.
-        subdirs: BTreeMap<PathBuf, TmpfsSubdir> as SUBDIRS,
+        subdirs: BTreeMap<PathBuf, TmpfsSubdirOptions> as SUBDIRS,
         /// Files to create in the volume, with their contents.
         files: BTreeMap<PathBuf, Option<String>> as FILES,
     }
@@ -58,7 +58,7 @@ keys! {
 
 keys! {
     /// Options of a directory in a `!Tmpfs`.
-    pub struct TmpfsSubdir {
+    pub struct TmpfsSubdirOptions {
         /// Permissions of the directory.
         mode: u32 as MODE = 0o755,
     }
@@ -66,7 +66,7 @@ keys! {
 
 keys! {
     /// Options of `!Snapshot`.
-    pub struct SnapshotVolume {
+    pub struct SnapshotVolumeOptions {
         /// Maximum size in bytes of the changes, or of the whole copy if overlayfs is unavailable.
         size: u64 = 100 << 20,
         /// Takes the snapshot from the same path in another container.
@@ -81,7 +81,7 @@ keys! {
 keys! {
     /// Options of `!Persistent`.
     #[scalar(name)]
-    pub struct PersistentVolume {
+    pub struct PersistentVolumeOptions {
         /// Name of the volume. Volumes with the same name share their data.
         name: String,
         /// Command that initializes the volume before its first use.

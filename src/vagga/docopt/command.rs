@@ -1,19 +1,19 @@
 //! Builds a docopt parser from the `options` key of a command in `vagga.yaml`.
 
 use super::{BuiltinOptionSet, DocoptSpec};
-use crate::vagga::config::MainCommand;
+use crate::vagga::config::ProjectCommandConfig;
 use crate::vagga::failure::VaggaError;
 
 impl DocoptSpec {
     /// Parses the `options` text of `command`, if it has one. An invalid text fails only this command, with
     /// exit code 121.
-    pub fn for_command(name: &str, command: &MainCommand) -> Result<Option<DocoptSpec>, VaggaError> {
+    pub fn for_command(name: &str, command: &ProjectCommandConfig) -> Result<Option<DocoptSpec>, VaggaError> {
         let common = command.common();
         let Some(text) = &common.options else {
             return Ok(None);
         };
         let section = match command {
-            MainCommand::Supervise(_) => BuiltinOptionSet::Supervise,
+            ProjectCommandConfig::Supervise(_) => BuiltinOptionSet::Supervise,
             _ => BuiltinOptionSet::Common,
         };
         DocoptSpec::new(name, common.description.as_deref(), text, section)

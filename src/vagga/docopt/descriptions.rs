@@ -1,11 +1,11 @@
 //! Parses docopt option descriptions (lines that start with `-`), including their defaults and vagga's
 //! built-in options.
 
-use super::element::{UsageElement, UsageElementKind, UsageElements};
-use super::lexer::{self, UsageToken};
+use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
+use super::lexer::{self, DocoptUsageToken};
 
 /// Parses all option descriptions in `text` and adds them to `elements`.
-pub(super) fn parse_descriptions(elements: &mut UsageElements, text: &str) -> Result<(), String> {
+pub(super) fn parse_descriptions(elements: &mut DocoptElementTable, text: &str) -> Result<(), String> {
     let mut last = None;
     for line in text.lines() {
         let line = strip_header(line.trim());
@@ -22,11 +22,11 @@ pub(super) fn parse_descriptions(elements: &mut UsageElements, text: &str) -> Re
 }
 
 /// Adds vagga's built-in options, except for names that the user's text already defines.
-pub(super) fn add_builtin(elements: &mut UsageElements, text: &str) -> Result<(), String> {
+pub(super) fn add_builtin(elements: &mut DocoptElementTable, text: &str) -> Result<(), String> {
     for line in text.lines().map(str::trim).filter(|l| is_option(l)) {
         let mut element = parse(line)?;
         element.builtin = true;
-        if let UsageElementKind::Option { short, long, .. } = &mut element.kind {
+        if let DocoptElementKind::Option { short, long, .. } = &mut element.kind {
             if long.as_deref().is_some_and(|l| elements.find_long(l).is_some()) {
                 continue;
             }
@@ -53,17 +53,17 @@ fn is_option(line: &str) -> bool {
 }
 
 /// Parses a description line such as `-k, --keyword <expr> ...  text`.
-fn parse(line: &str) -> Result<UsageElement, String> {
+fn parse(line: &str) -> Result<DocoptElement, String> {
     let end = [line.find("  "), line.find('\t')].into_iter().flatten().min();
     let names = line.get(..end.unwrap_or(line.len())).unwrap_or(line);
     let (mut short, mut long, mut takes_value, mut repeatable) = (None, None, false, false);
     for token in lexer::tokenize(names)? {
         let word = match token {
-            UsageToken::Dots => {
+            DocoptUsageToken::Dots => {
                 repeatable = true;
                 continue;
             }
-            UsageToken::Word(word) => word.trim_end_matches(','),
+            DocoptUsageToken::Word(word) => word.trim_end_matches(','),
             _ => {
                 return Err(format!(
                     "brackets are not supported in the option description {names:?}; use them only in the \
@@ -83,7 +83,7 @@ fn parse(line: &str) -> Result<UsageElement, String> {
             takes_value |= check_value(Some(word), names)?;
         }
     }
-    let mut element = UsageElement::option(short, long, takes_value);
+    let mut element = DocoptElement::option(short, long, takes_value);
     element.repeatable = repeatable;
     element.described = true;
     Ok(element)
@@ -139,9 +139,9 @@ fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, form: &str, names: &st
 
 /// Fails if the option `id` has an empty long name, or if another option description already uses one of its
 /// names.
-fn check_names(elements: &UsageElements, id: usize) -> Result<(), String> {
-    let Some(UsageElement {
-        kind: UsageElementKind::Option { short, long, .. },
+fn check_names(elements: &DocoptElementTable, id: usize) -> Result<(), String> {
+    let Some(DocoptElement {
+        kind: DocoptElementKind::Option { short, long, .. },
         ..
     }) = elements.0.get(id)
     else {
@@ -182,14 +182,14 @@ fn parse_default(line: &str) -> Result<Option<&str>, String> {
 }
 
 fn set_default(
-    elements: &mut UsageElements,
+    elements: &mut DocoptElementTable,
     last: Option<usize>,
     value: &str,
     line: &str,
 ) -> Result<(), String> {
     let element = last.and_then(|id| elements.0.get_mut(id));
-    let Some(UsageElement {
-        kind: UsageElementKind::Option {
+    let Some(DocoptElement {
+        kind: DocoptElementKind::Option {
             takes_value, default, ..
         },
         ..

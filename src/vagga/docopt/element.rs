@@ -1,10 +1,10 @@
 //! The elements of a docopt text: options, positional arguments and literal words.
 
-use super::matcher::ProvidedOptions;
+use super::matcher::ProvidedDocoptOptions;
 
 /// The kind of a docopt element, with its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum UsageElementKind {
+pub(super) enum DocoptElementKind {
     /// An option with a short form (`-x`), a long form (`--xyz`) or both.
     Option {
         /// The ASCII letter of the short form.
@@ -23,8 +23,8 @@ pub(super) enum UsageElementKind {
 
 /// An option, positional argument or literal word in a docopt text.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UsageElement {
-    pub kind: UsageElementKind,
+pub(super) struct DocoptElement {
+    pub kind: DocoptElementKind,
     /// Whether the element may occur more than once.
     pub repeatable: bool,
     /// Whether the option has a description line in the docopt text. The `[options]` shortcut covers only
@@ -34,11 +34,11 @@ pub(super) struct UsageElement {
     pub builtin: bool,
 }
 
-impl UsageElement {
+impl DocoptElement {
     /// Creates an option that has no description line.
-    pub fn option(short: Option<char>, long: Option<String>, takes_value: bool) -> UsageElement {
-        UsageElement {
-            kind: UsageElementKind::Option {
+    pub fn option(short: Option<char>, long: Option<String>, takes_value: bool) -> DocoptElement {
+        DocoptElement {
+            kind: DocoptElementKind::Option {
                 short,
                 long,
                 takes_value,
@@ -50,8 +50,8 @@ impl UsageElement {
         }
     }
 
-    fn from_kind(kind: UsageElementKind) -> UsageElement {
-        UsageElement {
+    fn from_kind(kind: DocoptElementKind) -> DocoptElement {
+        DocoptElement {
             kind,
             repeatable: false,
             described: false,
@@ -62,42 +62,42 @@ impl UsageElement {
     /// Returns the forms of an option, `-x` before `--xyz`. Other elements have none.
     pub fn spellings(&self) -> Vec<String> {
         match &self.kind {
-            UsageElementKind::Option { short, long, .. } => {
+            DocoptElementKind::Option { short, long, .. } => {
                 let short = short.map(|c| format!("-{c}"));
                 short
                     .into_iter()
                     .chain(long.as_ref().map(|l| format!("--{l}")))
                     .collect()
             }
-            UsageElementKind::Positional(_) | UsageElementKind::Word(_) => Vec::new(),
+            DocoptElementKind::Positional(_) | DocoptElementKind::Word(_) => Vec::new(),
         }
     }
 }
 
 /// All elements of a docopt text, identified by their index.
 #[derive(Debug, Clone, Default)]
-pub(super) struct UsageElements(pub Vec<UsageElement>);
+pub(super) struct DocoptElementTable(pub Vec<DocoptElement>);
 
-impl UsageElements {
+impl DocoptElementTable {
     /// Appends `element` and returns its index.
-    pub fn add(&mut self, element: UsageElement) -> usize {
+    pub fn add(&mut self, element: DocoptElement) -> usize {
         self.0.push(element);
         self.0.len() - 1
     }
 
     /// Returns the options with their indices.
-    pub fn options(&self) -> impl Iterator<Item = (usize, &UsageElement)> {
+    pub fn options(&self) -> impl Iterator<Item = (usize, &DocoptElement)> {
         self.0
             .iter()
             .enumerate()
-            .filter(|(_, e)| matches!(e.kind, UsageElementKind::Option { .. }))
+            .filter(|(_, e)| matches!(e.kind, DocoptElementKind::Option { .. }))
     }
 
     /// Returns the index of the option whose short form is `letter`.
     pub fn find_short(&self, letter: char) -> Option<usize> {
         self.options()
             .find(
-                |(_, e)| matches!(&e.kind, UsageElementKind::Option { short, .. } if *short == Some(letter)),
+                |(_, e)| matches!(&e.kind, DocoptElementKind::Option { short, .. } if *short == Some(letter)),
             )
             .map(|(id, _)| id)
     }
@@ -105,7 +105,7 @@ impl UsageElements {
     /// Returns the index of the option whose long form is `name`.
     pub fn find_long(&self, name: &str) -> Option<usize> {
         self.options()
-            .find(|(_, e)| matches!(&e.kind, UsageElementKind::Option { long, .. } if long.as_deref() == Some(name)))
+            .find(|(_, e)| matches!(&e.kind, DocoptElementKind::Option { long, .. } if long.as_deref() == Some(name)))
             .map(|(id, _)| id)
     }
 
@@ -116,10 +116,10 @@ impl UsageElements {
     }
 
     /// Returns the index of a positional argument or literal word, adding it if it is new.
-    pub fn intern(&mut self, kind: UsageElementKind) -> usize {
+    pub fn intern(&mut self, kind: DocoptElementKind) -> usize {
         match self.0.iter().position(|e| e.kind == kind) {
             Some(id) => id,
-            None => self.add(UsageElement::from_kind(kind)),
+            None => self.add(DocoptElement::from_kind(kind)),
         }
     }
 
@@ -127,7 +127,7 @@ impl UsageElements {
     pub fn is_flag(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
-            Some(UsageElementKind::Option {
+            Some(DocoptElementKind::Option {
                 takes_value: false,
                 ..
             })
@@ -138,7 +138,7 @@ impl UsageElements {
     pub fn takes_value(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
-            Some(UsageElementKind::Option {
+            Some(DocoptElementKind::Option {
                 takes_value: true,
                 ..
             })
@@ -152,7 +152,7 @@ impl UsageElements {
 
     /// Returns the values of each element, using the default for options that were not given. A flag has one
     /// empty value per occurrence.
-    pub fn values(&self, given: &ProvidedOptions, words: &[(usize, String)]) -> Vec<Vec<String>> {
+    pub fn values(&self, given: &ProvidedDocoptOptions, words: &[(usize, String)]) -> Vec<Vec<String>> {
         let mut values: Vec<Vec<String>> = vec![Vec::new(); self.0.len()];
         for (id, word) in words {
             if let Some(list) = values.get_mut(*id) {
@@ -164,7 +164,7 @@ impl UsageElements {
             *list = given.values(id).to_vec();
             if let (
                 true,
-                UsageElementKind::Option {
+                DocoptElementKind::Option {
                     default: Some(text), ..
                 },
             ) = (list.is_empty(), &element.kind)

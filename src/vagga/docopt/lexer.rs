@@ -2,7 +2,7 @@
 
 /// A token of a docopt usage line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum UsageToken<'a> {
+pub(super) enum DocoptUsageToken<'a> {
     /// `[`
     OpenBracket,
     /// `]`
@@ -20,7 +20,7 @@ pub(super) enum UsageToken<'a> {
 }
 
 /// Splits a usage line into tokens. Fails on a `<` without a matching `>`.
-pub(super) fn tokenize(mut text: &str) -> Result<Vec<UsageToken<'_>>, String> {
+pub(super) fn tokenize(mut text: &str) -> Result<Vec<DocoptUsageToken<'_>>, String> {
     let mut tokens = Vec::new();
     loop {
         text = text.trim_start();
@@ -28,20 +28,20 @@ pub(super) fn tokenize(mut text: &str) -> Result<Vec<UsageToken<'_>>, String> {
             return Ok(tokens);
         };
         let simple = match first {
-            '[' => Some(UsageToken::OpenBracket),
-            ']' => Some(UsageToken::CloseBracket),
-            '(' => Some(UsageToken::OpenGroup),
-            ')' => Some(UsageToken::CloseGroup),
-            '|' => Some(UsageToken::Bar),
+            '[' => Some(DocoptUsageToken::OpenBracket),
+            ']' => Some(DocoptUsageToken::CloseBracket),
+            '(' => Some(DocoptUsageToken::OpenGroup),
+            ')' => Some(DocoptUsageToken::CloseGroup),
+            '|' => Some(DocoptUsageToken::Bar),
             _ => None,
         };
         let (token, rest) = if let Some(token) = simple {
             (token, text.get(1..).unwrap_or_default())
         } else if let Some(rest) = text.strip_prefix("...") {
-            (UsageToken::Dots, rest)
+            (DocoptUsageToken::Dots, rest)
         } else {
             let (word, rest) = text.split_at(word_length(text)?);
-            (UsageToken::Word(word), rest)
+            (DocoptUsageToken::Word(word), rest)
         };
         tokens.push(token);
         text = rest;

@@ -1,8 +1,8 @@
 //! Matches command-line options and words against a usage pattern, using a backtracking virtual machine with
 //! an explicit stack and a step budget.
 
-use super::element::{UsageElementKind, UsageElements};
-use super::pattern::UsagePattern;
+use super::element::{DocoptElementKind, DocoptElementTable};
+use super::pattern::DocoptUsagePattern;
 
 /// Base step budget for matching one usage line. Typical command lines need a few dozen steps.
 const MAX_STEPS: usize = 200_000;
@@ -13,9 +13,9 @@ const STEPS_PER_WORD: usize = 16;
 /// The option values on a command line, indexed by element and in the order given. Each occurrence of a flag
 /// is an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ProvidedOptions(pub Vec<Vec<String>>);
+pub(super) struct ProvidedDocoptOptions(pub Vec<Vec<String>>);
 
-impl ProvidedOptions {
+impl ProvidedDocoptOptions {
     /// Returns how many times option `id` was given.
     pub fn count(&self, id: usize) -> usize {
         self.values(id).len()
@@ -29,7 +29,7 @@ impl ProvidedOptions {
 
 /// An instruction of the usage matcher's virtual machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MatchInstruction {
+enum DocoptMatcherInstruction {
     /// Continues at the first address, and backtracks to the second on failure.
     Split(usize, usize),
     Jump(usize),
@@ -51,8 +51,8 @@ enum MatchInstruction {
 
 /// A usage line compiled to matcher instructions.
 #[derive(Debug, Clone)]
-pub(super) struct UsageProgram {
-    ops: Vec<MatchInstruction>,
+pub(super) struct CompiledDocoptUsage {
+    ops: Vec<DocoptMatcherInstruction>,
     mark_slots: usize,
     /// The options that `[options]` covers. Empty if the line has no `[options]`.
     shortcut: Vec<usize>,
@@ -60,22 +60,22 @@ pub(super) struct UsageProgram {
     explicit: Vec<usize>,
 }
 
-impl UsageProgram {
+impl CompiledDocoptUsage {
     /// Compiles `pattern` to matcher instructions.
-    pub fn compile(pattern: &UsagePattern, elements: &UsageElements) -> UsageProgram {
+    pub fn compile(pattern: &DocoptUsagePattern, elements: &DocoptElementTable) -> CompiledDocoptUsage {
         let mut explicit = Vec::new();
         pattern.each_element(&mut |id| explicit.push(id));
         explicit.sort_unstable();
         explicit.dedup();
-        let mut program = UsageProgram {
+        let mut program = CompiledDocoptUsage {
             ops: Vec::new(),
             mark_slots: 0,
             shortcut: Vec::new(),
             explicit,
         };
         program.emit(pattern, elements);
-        program.ops.push(MatchInstruction::End);
-        if program.ops.contains(&MatchInstruction::Options) {
+        program.ops.push(DocoptMatcherInstruction::End);
+        if program.ops.contains(&DocoptMatcherInstruction::Options) {
             let is_implicit = |id: &usize| program.explicit.binary_search(id).is_err();
             program.shortcut = elements
                 .options()
@@ -92,28 +92,28 @@ impl UsageProgram {
         self.shortcut.contains(&id) || self.explicit.binary_search(&id).is_ok()
     }
 
-    fn emit(&mut self, pattern: &UsagePattern, elements: &UsageElements) {
+    fn emit(&mut self, pattern: &DocoptUsagePattern, elements: &DocoptElementTable) {
         match pattern {
-            UsagePattern::Element(id) => self.ops.push(match elements.0.get(*id).map(|e| &e.kind) {
-                Some(UsageElementKind::Word(_)) => MatchInstruction::Word(*id),
-                Some(UsageElementKind::Positional(_)) => MatchInstruction::Positional(*id),
-                _ => MatchInstruction::Option(*id),
+            DocoptUsagePattern::Element(id) => self.ops.push(match elements.0.get(*id).map(|e| &e.kind) {
+                Some(DocoptElementKind::Word(_)) => DocoptMatcherInstruction::Word(*id),
+                Some(DocoptElementKind::Positional(_)) => DocoptMatcherInstruction::Positional(*id),
+                _ => DocoptMatcherInstruction::Option(*id),
             }),
-            UsagePattern::Options => self.ops.push(MatchInstruction::Options),
-            UsagePattern::Sequence(list) => list.iter().for_each(|p| self.emit(p, elements)),
-            UsagePattern::Optional(list) => {
+            DocoptUsagePattern::Options => self.ops.push(DocoptMatcherInstruction::Options),
+            DocoptUsagePattern::Sequence(list) => list.iter().for_each(|p| self.emit(p, elements)),
+            DocoptUsagePattern::Optional(list) => {
                 for item in list {
                     let split = self.reserve();
                     self.emit(item, elements);
-                    self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
+                    self.set(split, DocoptMatcherInstruction::Split(split + 1, self.ops.len()));
                 }
             }
-            UsagePattern::Alternatives(list) => self.emit_alternatives(list, elements),
-            UsagePattern::Repeat(inner) => self.emit_repeat(inner, elements),
+            DocoptUsagePattern::Alternatives(list) => self.emit_alternatives(list, elements),
+            DocoptUsagePattern::Repeat(inner) => self.emit_repeat(inner, elements),
         }
     }
 
-    fn emit_alternatives(&mut self, list: &[UsagePattern], elements: &UsageElements) {
+    fn emit_alternatives(&mut self, list: &[DocoptUsagePattern], elements: &DocoptElementTable) {
         let mut exits = Vec::new();
         for (n, branch) in list.iter().enumerate() {
             if n + 1 == list.len() {
@@ -123,32 +123,32 @@ impl UsageProgram {
             let split = self.reserve();
             self.emit(branch, elements);
             exits.push(self.reserve());
-            self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
+            self.set(split, DocoptMatcherInstruction::Split(split + 1, self.ops.len()));
         }
         for exit in exits {
-            self.set(exit, MatchInstruction::Jump(self.ops.len()));
+            self.set(exit, DocoptMatcherInstruction::Jump(self.ops.len()));
         }
     }
 
     /// Emits a loop that matches `inner` once and then repeats it for as long as it consumes input.
-    fn emit_repeat(&mut self, inner: &UsagePattern, elements: &UsageElements) {
+    fn emit_repeat(&mut self, inner: &DocoptUsagePattern, elements: &DocoptElementTable) {
         let slot = self.mark_slots;
         self.mark_slots += 1;
         let start = self.ops.len();
-        self.ops.push(MatchInstruction::Mark(slot));
+        self.ops.push(DocoptMatcherInstruction::Mark(slot));
         self.emit(inner, elements);
         let split = self.reserve();
-        self.ops.push(MatchInstruction::Progress(slot));
-        self.ops.push(MatchInstruction::Jump(start));
-        self.set(split, MatchInstruction::Split(split + 1, self.ops.len()));
+        self.ops.push(DocoptMatcherInstruction::Progress(slot));
+        self.ops.push(DocoptMatcherInstruction::Jump(start));
+        self.set(split, DocoptMatcherInstruction::Split(split + 1, self.ops.len()));
     }
 
     fn reserve(&mut self) -> usize {
-        self.ops.push(MatchInstruction::End);
+        self.ops.push(DocoptMatcherInstruction::End);
         self.ops.len() - 1
     }
 
-    fn set(&mut self, at: usize, op: MatchInstruction) {
+    fn set(&mut self, at: usize, op: DocoptMatcherInstruction) {
         if let Some(slot) = self.ops.get_mut(at) {
             *slot = op;
         }
@@ -160,17 +160,17 @@ impl UsageProgram {
     /// `--` in the usage pattern.
     pub fn run(
         &self,
-        elements: &UsageElements,
+        elements: &DocoptElementTable,
         words: &[Option<&str>],
-        given: &ProvidedOptions,
+        given: &ProvidedDocoptOptions,
     ) -> Option<Vec<(usize, usize)>> {
-        let mut matcher = UsageMatcher {
+        let mut matcher = DocoptUsageMatcher {
             program: self,
             elements,
             words,
             remaining: (0..elements.0.len()).map(|id| given.count(id)).collect(),
             marks: vec![0; self.mark_slots],
-            state: MatcherState::default(),
+            state: DocoptMatcherState::default(),
             captures: Vec::new(),
             undo: Vec::new(),
         };
@@ -179,7 +179,7 @@ impl UsageProgram {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct MatcherState {
+struct DocoptMatcherState {
     pc: usize,
     /// Index of the next word.
     word: usize,
@@ -187,41 +187,41 @@ struct MatcherState {
     consumed: usize,
 }
 
-enum MatcherUndoEntry {
+enum DocoptMatcherUndoEntry {
     Options(usize, usize),
     Mark(usize, usize),
 }
 
-struct UsageMatcher<'a> {
-    program: &'a UsageProgram,
-    elements: &'a UsageElements,
+struct DocoptUsageMatcher<'a> {
+    program: &'a CompiledDocoptUsage,
+    elements: &'a DocoptElementTable,
     words: &'a [Option<&'a str>],
     /// Number of unmatched occurrences of each option.
     remaining: Vec<usize>,
     marks: Vec<usize>,
-    state: MatcherState,
+    state: DocoptMatcherState,
     captures: Vec<(usize, usize)>,
-    undo: Vec<MatcherUndoEntry>,
+    undo: Vec<DocoptMatcherUndoEntry>,
 }
 
 /// A saved matcher state from which matching resumes after a failure.
-struct BacktrackPoint {
-    state: MatcherState,
+struct DocoptBacktrackPoint {
+    state: DocoptMatcherState,
     captures: usize,
     undo: usize,
 }
 
-impl UsageMatcher<'_> {
+impl DocoptUsageMatcher<'_> {
     fn run(&mut self) -> Option<Vec<(usize, usize)>> {
-        let mut choices: Vec<BacktrackPoint> = Vec::new();
+        let mut choices: Vec<DocoptBacktrackPoint> = Vec::new();
         for _ in 0..MAX_STEPS + STEPS_PER_WORD * self.words.len() {
             let op = self.program.ops.get(self.state.pc).copied()?;
-            if op == MatchInstruction::End && self.is_complete() {
+            if op == DocoptMatcherInstruction::End && self.is_complete() {
                 return Some(std::mem::take(&mut self.captures));
             }
-            if let MatchInstruction::Split(first, second) = op {
-                choices.push(BacktrackPoint {
-                    state: MatcherState {
+            if let DocoptMatcherInstruction::Split(first, second) = op {
+                choices.push(DocoptBacktrackPoint {
+                    state: DocoptMatcherState {
                         pc: second,
                         ..self.state
                     },
@@ -241,36 +241,36 @@ impl UsageMatcher<'_> {
     }
 
     /// Executes one instruction. Returns `false` if it does not match.
-    fn step(&mut self, op: MatchInstruction) -> bool {
+    fn step(&mut self, op: DocoptMatcherInstruction) -> bool {
         let word = self.words.get(self.state.word).copied();
         let matched = match op {
-            MatchInstruction::Word(id) => match self.elements.0.get(id).map(|e| &e.kind) {
-                Some(UsageElementKind::Word(text)) => {
+            DocoptMatcherInstruction::Word(id) => match self.elements.0.get(id).map(|e| &e.kind) {
+                Some(DocoptElementKind::Word(text)) => {
                     word.is_some_and(|w| w.unwrap_or("--") == text.as_str()) && self.take_word(id)
                 }
                 _ => false,
             },
-            MatchInstruction::Positional(id) => word.flatten().is_some() && self.take_word(id),
-            MatchInstruction::Option(id) => self.take_option(id, 1),
-            MatchInstruction::Options => {
+            DocoptMatcherInstruction::Positional(id) => word.flatten().is_some() && self.take_word(id),
+            DocoptMatcherInstruction::Option(id) => self.take_option(id, 1),
+            DocoptMatcherInstruction::Options => {
                 self.take_shortcut();
                 true
             }
-            MatchInstruction::Mark(slot) => {
+            DocoptMatcherInstruction::Mark(slot) => {
                 if let Some(mark) = self.marks.get_mut(slot) {
-                    self.undo.push(MatcherUndoEntry::Mark(slot, *mark));
+                    self.undo.push(DocoptMatcherUndoEntry::Mark(slot, *mark));
                     *mark = self.state.consumed;
                 }
                 true
             }
-            MatchInstruction::Progress(slot) => {
+            DocoptMatcherInstruction::Progress(slot) => {
                 self.marks.get(slot).is_some_and(|m| *m < self.state.consumed)
             }
-            MatchInstruction::Jump(_) => true,
-            MatchInstruction::Split(..) | MatchInstruction::End => false,
+            DocoptMatcherInstruction::Jump(_) => true,
+            DocoptMatcherInstruction::Split(..) | DocoptMatcherInstruction::End => false,
         };
         self.state.pc = match op {
-            MatchInstruction::Jump(target) => target,
+            DocoptMatcherInstruction::Jump(target) => target,
             _ => self.state.pc + 1,
         };
         matched
@@ -288,7 +288,7 @@ impl UsageMatcher<'_> {
             Some(remaining) if *remaining >= n => {
                 *remaining -= n;
                 self.state.consumed += n;
-                self.undo.push(MatcherUndoEntry::Options(id, n));
+                self.undo.push(DocoptMatcherUndoEntry::Options(id, n));
                 true
             }
             _ => false,
@@ -310,15 +310,15 @@ impl UsageMatcher<'_> {
         }
     }
 
-    fn backtrack(&mut self, choice: &BacktrackPoint) {
+    fn backtrack(&mut self, choice: &DocoptBacktrackPoint) {
         while self.undo.len() > choice.undo {
             match self.undo.pop() {
-                Some(MatcherUndoEntry::Options(id, n)) => {
+                Some(DocoptMatcherUndoEntry::Options(id, n)) => {
                     if let Some(remaining) = self.remaining.get_mut(id) {
                         *remaining += n;
                     }
                 }
-                Some(MatcherUndoEntry::Mark(slot, old)) => {
+                Some(DocoptMatcherUndoEntry::Mark(slot, old)) => {
                     if let Some(mark) = self.marks.get_mut(slot) {
                         *mark = old;
                     }

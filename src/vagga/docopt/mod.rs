@@ -17,9 +17,9 @@ mod pattern;
 mod tests;
 mod variables;
 
-use self::element::UsageElements;
-use self::matcher::{ProvidedOptions, UsageProgram};
-use self::pattern::UsagePattern;
+use self::element::DocoptElementTable;
+use self::matcher::{CompiledDocoptUsage, ProvidedDocoptOptions};
+use self::pattern::DocoptUsagePattern;
 
 /// Maximum length of a docopt text.
 const MAX_TEXT_BYTES: usize = 32 * 1024;
@@ -55,14 +55,14 @@ pub struct DocoptSpec {
     help: String,
     /// The usage section, printed when the arguments are invalid.
     usage: String,
-    elements: UsageElements,
+    elements: DocoptElementTable,
     /// One compiled pattern for each usage line.
-    programs: Vec<UsageProgram>,
+    programs: Vec<CompiledDocoptUsage>,
 }
 
 /// The result of successfully parsing a command's arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DocoptOutcome {
+pub enum DocoptParseOutcome {
     /// `--help` was given. Contains the help text.
     Help(String),
     /// The parsed values to pass to the command.
@@ -92,14 +92,14 @@ impl DocoptSpec {
             return Err(format!("the text is longer than {MAX_TEXT_BYTES} bytes"));
         }
         let parts = split_text(text)?;
-        let mut elements = UsageElements::default();
+        let mut elements = DocoptElementTable::default();
         descriptions::parse_descriptions(&mut elements, parts.before)?;
         descriptions::parse_descriptions(&mut elements, parts.after)?;
         descriptions::add_builtin(&mut elements, section.text())?;
         let patterns = pattern::usage_lines(parts.usage)?
             .iter()
             .map(|line| pattern::parse(line, &mut elements))
-            .collect::<Result<Vec<UsagePattern>, String>>()?;
+            .collect::<Result<Vec<DocoptUsagePattern>, String>>()?;
         pattern::mark_repeatable(&patterns, &mut elements);
         let title = match description {
             Some(text) => text.trim_end().to_string(),
@@ -110,7 +110,7 @@ impl DocoptSpec {
             usage: format!("{}{}", parts.head, parts.usage),
             programs: patterns
                 .iter()
-                .map(|p| UsageProgram::compile(p, &elements))
+                .map(|p| CompiledDocoptUsage::compile(p, &elements))
                 .collect(),
             elements,
         })
@@ -138,10 +138,10 @@ impl DocoptSpec {
 
     /// Parses the arguments that follow the command name. On error, returns the message to print before the
     /// usage section.
-    pub fn parse_args(&self, name: &str, args: &[String]) -> Result<DocoptOutcome, String> {
+    pub fn parse_args(&self, name: &str, args: &[String]) -> Result<DocoptParseOutcome, String> {
         let split = options::split(&self.elements, args)?;
         if self.wants_help(&split.given) {
-            return Ok(DocoptOutcome::Help(self.help.clone()));
+            return Ok(DocoptParseOutcome::Help(self.help.clone()));
         }
         let matched_words = self.match_usage(name, &split).ok_or("Invalid arguments.")?;
         let values = self.elements.values(&split.given, &matched_words);
@@ -149,7 +149,7 @@ impl DocoptSpec {
             Some(id) => values.get(id).cloned().unwrap_or_default(),
             None => Vec::new(),
         };
-        Ok(DocoptOutcome::Values(DocoptValues {
+        Ok(DocoptParseOutcome::Values(DocoptValues {
             variables: variables::variables(&self.elements, &values),
             only: builtin_values("only"),
             exclude: builtin_values("exclude"),
@@ -157,7 +157,7 @@ impl DocoptSpec {
     }
 
     /// Returns `true` if `--help` was given and a usage line accepts it.
-    fn wants_help(&self, given: &ProvidedOptions) -> bool {
+    fn wants_help(&self, given: &ProvidedDocoptOptions) -> bool {
         match self.elements.find_long("help") {
             Some(id) => {
                 self.elements.is_flag(id)
@@ -173,7 +173,11 @@ impl DocoptSpec {
     ///
     /// If the arguments contain `--`, it is first matched as a positional word, because a usage line may
     /// require it. If that fails, the words are matched without it.
-    fn match_usage(&self, name: &str, split: &options::SplitArguments) -> Option<Vec<(usize, String)>> {
+    fn match_usage(
+        &self,
+        name: &str,
+        split: &options::OptionsAndPositionalArgs,
+    ) -> Option<Vec<(usize, String)>> {
         let mut words: Vec<Option<&str>> = vec![Some(name)];
         words.extend(split.words.iter().map(|w| Some(w.as_str())));
         let mut with_dashes = words.clone();
@@ -186,7 +190,11 @@ impl DocoptSpec {
         self.match_words(&words, &split.given)
     }
 
-    fn match_words(&self, words: &[Option<&str>], given: &ProvidedOptions) -> Option<Vec<(usize, String)>> {
+    fn match_words(
+        &self,
+        words: &[Option<&str>],
+        given: &ProvidedDocoptOptions,
+    ) -> Option<Vec<(usize, String)>> {
         let captures = self
             .programs
             .iter()

@@ -2,14 +2,14 @@
 
 use getopts::{Fail, HasArg, Matches, Occur, Options};
 
-use super::element::{UsageElement, UsageElementKind, UsageElements};
-use super::matcher::ProvidedOptions;
+use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
+use super::matcher::ProvidedDocoptOptions;
 use crate::config::suggest;
 
 /// Command-line arguments separated into options and positional words.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SplitArguments {
-    pub given: ProvidedOptions,
+pub(super) struct OptionsAndPositionalArgs {
+    pub given: ProvidedDocoptOptions,
     /// All arguments that are not options.
     pub words: Vec<String>,
     /// Number of words before the `--` that ended the options, if there is one.
@@ -17,10 +17,13 @@ pub(super) struct SplitArguments {
 }
 
 /// Splits `args` into options and words. On error, returns a message for the user.
-pub(super) fn split(elements: &UsageElements, args: &[String]) -> Result<SplitArguments, String> {
+pub(super) fn split(
+    elements: &DocoptElementTable,
+    args: &[String],
+) -> Result<OptionsAndPositionalArgs, String> {
     let mut options = Options::new();
     for (_, element) in elements.options() {
-        if let UsageElementKind::Option {
+        if let DocoptElementKind::Option {
             short,
             long,
             takes_value,
@@ -33,9 +36,9 @@ pub(super) fn split(elements: &UsageElements, args: &[String]) -> Result<SplitAr
         }
     }
     let matches = options.parse(args).map_err(|e| error_message(&e, elements))?;
-    let mut given = ProvidedOptions(vec![Vec::new(); elements.0.len()]);
+    let mut given = ProvidedDocoptOptions(vec![Vec::new(); elements.0.len()]);
     for (id, element) in elements.options() {
-        if let (UsageElementKind::Option { short, long, .. }, Some(slot)) =
+        if let (DocoptElementKind::Option { short, long, .. }, Some(slot)) =
             (&element.kind, given.0.get_mut(id))
         {
             let (short, long) = getopts_names(*short, long.as_deref());
@@ -47,7 +50,7 @@ pub(super) fn split(elements: &UsageElements, args: &[String]) -> Result<SplitAr
         .last()
         .is_some_and(|a| a == "--")
         .then_some(matches.free.len());
-    Ok(SplitArguments {
+    Ok(OptionsAndPositionalArgs {
         given,
         dashes: matches.free_trailing_start().or(trailing_dashes),
         words: matches.free,
@@ -76,7 +79,7 @@ fn getopts_names(short: Option<char>, long: Option<&str>) -> (String, String) {
     (short, long)
 }
 
-fn error_message(fail: &Fail, elements: &UsageElements) -> String {
+fn error_message(fail: &Fail, elements: &DocoptElementTable) -> String {
     match fail {
         Fail::UnrecognizedOption(name) => {
             let known = elements.options().filter_map(|(_, e)| long_name(e));
@@ -92,10 +95,10 @@ fn error_message(fail: &Fail, elements: &UsageElements) -> String {
     }
 }
 
-fn long_name(element: &UsageElement) -> Option<&str> {
+fn long_name(element: &DocoptElement) -> Option<&str> {
     match &element.kind {
-        UsageElementKind::Option { long, .. } => long.as_deref(),
-        UsageElementKind::Positional(_) | UsageElementKind::Word(_) => None,
+        DocoptElementKind::Option { long, .. } => long.as_deref(),
+        DocoptElementKind::Positional(_) | DocoptElementKind::Word(_) => None,
     }
 }
 

@@ -1,41 +1,41 @@
 //! Parses docopt usage lines into syntax trees.
 
 use super::descriptions;
-use super::element::{UsageElement, UsageElementKind, UsageElements};
-use super::lexer::{self, UsageToken};
+use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
+use super::lexer::{self, DocoptUsageToken};
 
 /// Maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 40;
 
 /// The syntax tree of a docopt usage line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum UsagePattern {
+pub(super) enum DocoptUsagePattern {
     /// A single element, by index.
     Element(usize),
     /// `[options]`: any described option that the line does not name explicitly.
     Options,
     /// All subpatterns in order. Options may appear at any position.
-    Sequence(Vec<UsagePattern>),
+    Sequence(Vec<DocoptUsagePattern>),
     /// Subpatterns that are each optional, independently of the others.
-    Optional(Vec<UsagePattern>),
+    Optional(Vec<DocoptUsagePattern>),
     /// Exactly one of the subpatterns.
-    Alternatives(Vec<UsagePattern>),
+    Alternatives(Vec<DocoptUsagePattern>),
     /// One or more repetitions of the subpattern.
-    Repeat(Box<UsagePattern>),
+    Repeat(Box<DocoptUsagePattern>),
 }
 
-impl UsagePattern {
+impl DocoptUsagePattern {
     /// Calls `f` with the index of every element in the tree.
     pub fn each_element(&self, f: &mut dyn FnMut(usize)) {
         match self {
-            UsagePattern::Element(id) => f(*id),
-            UsagePattern::Options => {}
-            UsagePattern::Sequence(list)
-            | UsagePattern::Optional(list)
-            | UsagePattern::Alternatives(list) => {
+            DocoptUsagePattern::Element(id) => f(*id),
+            DocoptUsagePattern::Options => {}
+            DocoptUsagePattern::Sequence(list)
+            | DocoptUsagePattern::Optional(list)
+            | DocoptUsagePattern::Alternatives(list) => {
                 list.iter().for_each(|p| p.each_element(f));
             }
-            UsagePattern::Repeat(inner) => inner.each_element(f),
+            DocoptUsagePattern::Repeat(inner) => inner.each_element(f),
         }
     }
 }
@@ -67,9 +67,9 @@ fn strip_program<'a>(line: &'a str, program: &str) -> Option<&'a str> {
 }
 
 /// Parses one usage line. Adds the line's arguments, words and undescribed options to `elements`.
-pub(super) fn parse(line: &str, elements: &mut UsageElements) -> Result<UsagePattern, String> {
+pub(super) fn parse(line: &str, elements: &mut DocoptElementTable) -> Result<DocoptUsagePattern, String> {
     let tokens = lexer::tokenize(line)?;
-    let mut parser = UsageLineParser {
+    let mut parser = DocoptUsageLineParser {
         tokens: &tokens,
         position: 0,
         elements,
@@ -81,32 +81,32 @@ pub(super) fn parse(line: &str, elements: &mut UsageElements) -> Result<UsagePat
     }
 }
 
-struct UsageLineParser<'a> {
-    tokens: &'a [UsageToken<'a>],
+struct DocoptUsageLineParser<'a> {
+    tokens: &'a [DocoptUsageToken<'a>],
     position: usize,
-    elements: &'a mut UsageElements,
+    elements: &'a mut DocoptElementTable,
 }
 
-impl<'a> UsageLineParser<'a> {
-    fn peek(&self) -> Option<UsageToken<'a>> {
+impl<'a> DocoptUsageLineParser<'a> {
+    fn peek(&self) -> Option<DocoptUsageToken<'a>> {
         self.tokens.get(self.position).copied()
     }
 
-    fn next(&mut self) -> Option<UsageToken<'a>> {
+    fn next(&mut self) -> Option<DocoptUsageToken<'a>> {
         let token = self.peek();
         self.position += 1;
         token
     }
 
     /// Parses sequences separated by `|`, up to a closing bracket or the end of the line.
-    fn alternatives(&mut self, depth: usize) -> Result<UsagePattern, String> {
+    fn alternatives(&mut self, depth: usize) -> Result<DocoptUsagePattern, String> {
         if depth > MAX_DEPTH {
             return Err(format!(
                 "brackets are nested more than {MAX_DEPTH} levels deep; simplify the usage line"
             ));
         }
         let mut list = vec![self.sequence(depth)?];
-        while self.peek() == Some(UsageToken::Bar) {
+        while self.peek() == Some(DocoptUsageToken::Bar) {
             self.position += 1;
             list.push(self.sequence(depth)?);
         }
@@ -114,33 +114,36 @@ impl<'a> UsageLineParser<'a> {
             Some(only) if list.is_empty() => only,
             Some(last) => {
                 list.push(last);
-                UsagePattern::Alternatives(list)
+                DocoptUsagePattern::Alternatives(list)
             }
-            None => UsagePattern::Sequence(Vec::new()),
+            None => DocoptUsagePattern::Sequence(Vec::new()),
         })
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<UsagePattern, String> {
+    fn sequence(&mut self, depth: usize) -> Result<DocoptUsagePattern, String> {
         let mut list = Vec::new();
         loop {
             let item = match self.peek() {
-                None | Some(UsageToken::CloseBracket | UsageToken::CloseGroup | UsageToken::Bar) => {
-                    return Ok(UsagePattern::Sequence(list));
+                None
+                | Some(
+                    DocoptUsageToken::CloseBracket | DocoptUsageToken::CloseGroup | DocoptUsageToken::Bar,
+                ) => {
+                    return Ok(DocoptUsagePattern::Sequence(list));
                 }
-                Some(UsageToken::Dots) => {
+                Some(DocoptUsageToken::Dots) => {
                     return Err("`...` must follow an argument, an option or a group".to_string())
                 }
-                Some(UsageToken::OpenBracket) => {
+                Some(DocoptUsageToken::OpenBracket) => {
                     self.position += 1;
                     self.optional(depth)?
                 }
-                Some(UsageToken::OpenGroup) => {
+                Some(DocoptUsageToken::OpenGroup) => {
                     self.position += 1;
                     let group = self.alternatives(depth + 1)?;
-                    self.expect(UsageToken::CloseGroup, ")")?;
+                    self.expect(DocoptUsageToken::CloseGroup, ")")?;
                     group
                 }
-                Some(UsageToken::Word(word)) => {
+                Some(DocoptUsageToken::Word(word)) => {
                     self.position += 1;
                     self.word(word)?
                 }
@@ -150,40 +153,40 @@ impl<'a> UsageLineParser<'a> {
     }
 
     /// Parses the rest of an optional group after its `[`.
-    fn optional(&mut self, depth: usize) -> Result<UsagePattern, String> {
-        if let [UsageToken::Word("options"), UsageToken::CloseBracket, ..] =
+    fn optional(&mut self, depth: usize) -> Result<DocoptUsagePattern, String> {
+        if let [DocoptUsageToken::Word("options"), DocoptUsageToken::CloseBracket, ..] =
             self.tokens.get(self.position..).unwrap_or_default()
         {
             self.position += 2;
-            return Ok(UsagePattern::Options);
+            return Ok(DocoptUsagePattern::Options);
         }
         let inner = self.alternatives(depth + 1)?;
-        self.expect(UsageToken::CloseBracket, "]")?;
+        self.expect(DocoptUsageToken::CloseBracket, "]")?;
         Ok(match inner {
-            UsagePattern::Sequence(list) => UsagePattern::Optional(list),
-            other => UsagePattern::Optional(vec![other]),
+            DocoptUsagePattern::Sequence(list) => DocoptUsagePattern::Optional(list),
+            other => DocoptUsagePattern::Optional(vec![other]),
         })
     }
 
-    fn expect(&mut self, token: UsageToken<'_>, shown: &str) -> Result<(), String> {
+    fn expect(&mut self, token: DocoptUsageToken<'_>, shown: &str) -> Result<(), String> {
         if self.next() == Some(token) {
             return Ok(());
         }
         Err(format!("`{shown}` is missing"))
     }
 
-    fn repeated(&mut self, item: UsagePattern) -> UsagePattern {
+    fn repeated(&mut self, item: DocoptUsagePattern) -> DocoptUsagePattern {
         let mut item = item;
-        while self.peek() == Some(UsageToken::Dots) {
+        while self.peek() == Some(DocoptUsageToken::Dots) {
             self.position += 1;
-            if !matches!(item, UsagePattern::Repeat(_)) {
-                item = UsagePattern::Repeat(Box::new(item));
+            if !matches!(item, DocoptUsagePattern::Repeat(_)) {
+                item = DocoptUsagePattern::Repeat(Box::new(item));
             }
         }
         item
     }
 
-    fn word(&mut self, word: &str) -> Result<UsagePattern, String> {
+    fn word(&mut self, word: &str) -> Result<DocoptUsagePattern, String> {
         if let Some(rest) = word.strip_prefix("--").filter(|r| !r.is_empty()) {
             return self.long_option(rest);
         }
@@ -197,14 +200,14 @@ impl<'a> UsageLineParser<'a> {
             ));
         }
         let kind = match lexer::positional_name(word) {
-            Some(name) => UsageElementKind::Positional(name.to_string()),
-            None => UsageElementKind::Word(word.to_string()),
+            Some(name) => DocoptElementKind::Positional(name.to_string()),
+            None => DocoptElementKind::Word(word.to_string()),
         };
-        Ok(UsagePattern::Element(self.elements.intern(kind)))
+        Ok(DocoptUsagePattern::Element(self.elements.intern(kind)))
     }
 
     /// Parses a long option: `--name`, `--name=<x>`, or `--name <x>` if its description declares a value.
-    fn long_option(&mut self, rest: &str) -> Result<UsagePattern, String> {
+    fn long_option(&mut self, rest: &str) -> Result<DocoptUsagePattern, String> {
         let (name, value) = descriptions::split_value(rest);
         if name.is_empty() {
             return Err(format!(
@@ -213,7 +216,7 @@ impl<'a> UsageLineParser<'a> {
         }
         let id = match self.elements.find_long(name) {
             Some(id) => id,
-            None => self.elements.add(UsageElement::option(
+            None => self.elements.add(DocoptElement::option(
                 None,
                 Some(name.to_string()),
                 value.is_some(),
@@ -228,11 +231,11 @@ impl<'a> UsageLineParser<'a> {
         if value.is_none() && self.elements.takes_value(id) {
             self.expect_value(&format!("--{name}"))?;
         }
-        Ok(UsagePattern::Element(id))
+        Ok(DocoptUsagePattern::Element(id))
     }
 
     /// Parses short options: `-abc`, `-a<x>`, or `-aX` and `-a X` if the description declares a value.
-    fn short_options(&mut self, letters: &str) -> Result<UsagePattern, String> {
+    fn short_options(&mut self, letters: &str) -> Result<DocoptUsagePattern, String> {
         let mut list = Vec::new();
         for (at, letter) in letters.char_indices() {
             descriptions::check_letter(letter)?;
@@ -244,9 +247,9 @@ impl<'a> UsageLineParser<'a> {
                 Some(id) => id,
                 None => self
                     .elements
-                    .add(UsageElement::option(Some(letter), None, has_inline_value)),
+                    .add(DocoptElement::option(Some(letter), None, has_inline_value)),
             };
-            list.push(UsagePattern::Element(id));
+            list.push(DocoptUsagePattern::Element(id));
             if self.elements.takes_value(id) {
                 if rest.is_empty() {
                     self.expect_value(&format!("-{letter}"))?;
@@ -264,15 +267,15 @@ impl<'a> UsageLineParser<'a> {
             Some(only) if list.is_empty() => only,
             Some(last) => {
                 list.push(last);
-                UsagePattern::Sequence(list)
+                DocoptUsagePattern::Sequence(list)
             }
-            None => UsagePattern::Sequence(list),
+            None => DocoptUsagePattern::Sequence(list),
         })
     }
 
     fn expect_value(&mut self, option: &str) -> Result<(), String> {
         match self.peek() {
-            Some(UsageToken::Word(word)) if lexer::positional_name(word).is_some() => {
+            Some(DocoptUsageToken::Word(word)) if lexer::positional_name(word).is_some() => {
                 self.position += 1;
                 Ok(())
             }
@@ -285,7 +288,7 @@ impl<'a> UsageLineParser<'a> {
 }
 
 /// Marks every element that can occur more than once in any usage line.
-pub(super) fn mark_repeatable(lines: &[UsagePattern], elements: &mut UsageElements) {
+pub(super) fn mark_repeatable(lines: &[DocoptUsagePattern], elements: &mut DocoptElementTable) {
     let described: Vec<usize> = elements
         .options()
         .filter(|(_, e)| e.described)
@@ -313,20 +316,20 @@ pub(super) fn mark_repeatable(lines: &[UsagePattern], elements: &mut UsageElemen
 
 /// Adds to `counts` how many times `pattern` can match each element, capped at 2. For alternatives, the
 /// largest count of any branch is used.
-fn count_occurrences(pattern: &UsagePattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
+fn count_occurrences(pattern: &DocoptUsagePattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
     let mut bump = |id: usize| {
         if let Some(n) = counts.get_mut(id) {
             *n = n.saturating_add(times).min(2);
         }
     };
     match pattern {
-        UsagePattern::Element(id) => bump(*id),
-        UsagePattern::Options => shortcut.iter().for_each(|id| bump(*id)),
-        UsagePattern::Sequence(list) | UsagePattern::Optional(list) => {
+        DocoptUsagePattern::Element(id) => bump(*id),
+        DocoptUsagePattern::Options => shortcut.iter().for_each(|id| bump(*id)),
+        DocoptUsagePattern::Sequence(list) | DocoptUsagePattern::Optional(list) => {
             list.iter()
                 .for_each(|p| count_occurrences(p, shortcut, times, counts));
         }
-        UsagePattern::Alternatives(list) => {
+        DocoptUsagePattern::Alternatives(list) => {
             let before = counts.to_vec();
             for branch in list {
                 let mut branch_counts = before.clone();
@@ -336,6 +339,6 @@ fn count_occurrences(pattern: &UsagePattern, shortcut: &[usize], times: u8, coun
                 }
             }
         }
-        UsagePattern::Repeat(inner) => count_occurrences(inner, shortcut, 2, counts),
+        DocoptUsagePattern::Repeat(inner) => count_occurrences(inner, shortcut, 2, counts),
     }
 }

@@ -15,8 +15,8 @@ fn document(text: &str) -> DocoptSpec {
 
 fn read(text: &str, line: &str) -> Result<DocoptValues, String> {
     match document(text).parse_args("t", &words(line))? {
-        DocoptOutcome::Values(values) => Ok(values),
-        DocoptOutcome::Help(_) => Err("help".to_string()),
+        DocoptParseOutcome::Values(values) => Ok(values),
+        DocoptParseOutcome::Help(_) => Err("help".to_string()),
     }
 }
 
@@ -42,7 +42,7 @@ Options:
 #[test]
 fn documented_example_sets_expected_variables() {
     let args = ["-v".to_string(), "a b.py".to_string()];
-    let Ok(DocoptOutcome::Values(v)) = document(EXAMPLE_USAGE).parse_args("t", &args) else {
+    let Ok(DocoptParseOutcome::Values(v)) = document(EXAMPLE_USAGE).parse_args("t", &args) else {
         panic!("does not fit");
     };
     for (name, value) in [
@@ -132,7 +132,7 @@ fn words_are_escaped_for_the_shell() {
 fn help_needs_options_in_some_usage_line() {
     for arg in ["--help", "-h"] {
         match document(EXAMPLE_USAGE).parse_args("t", &words(arg)) {
-            Ok(DocoptOutcome::Help(text)) => {
+            Ok(DocoptParseOutcome::Help(text)) => {
                 assert!(text.starts_with("vagga t\n\nUsage: vagga t [options]"), "{text}");
                 assert!(
                     text.ends_with("Common options:\n  -h, --help  Show this help and exit\n"),
@@ -144,7 +144,7 @@ fn help_needs_options_in_some_usage_line() {
     }
     assert!(matches!(
         document("Usage: vagga t [options] <x>").parse_args("t", &words("-h")),
-        Ok(DocoptOutcome::Help(_))
+        Ok(DocoptParseOutcome::Help(_))
     ));
     assert_eq!(
         read("Usage: vagga t [<x>]", "--help").unwrap_err(),
@@ -183,7 +183,8 @@ fn parses_builtin_supervise_options() {
         BuiltinOptionSet::Supervise,
     )
     .unwrap();
-    let Ok(DocoptOutcome::Values(v)) = d.parse_args("t", &words("--only a --only b --exclude=c x")) else {
+    let Ok(DocoptParseOutcome::Values(v)) = d.parse_args("t", &words("--only a --only b --exclude=c x"))
+    else {
         panic!("does not fit");
     };
     assert_eq!(v.only, ["a", "b"]);

@@ -1,10 +1,10 @@
 //! Converts parsed arguments into environment variables for the command.
 
-use super::element::{UsageElement, UsageElementKind, UsageElements};
+use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
 
 /// Returns the environment variables `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every option, argument and
 /// literal word of the docopt text. If two of them map to the same `NAME`, the one that has a value wins.
-pub(super) fn variables(elements: &UsageElements, values: &[Vec<String>]) -> Vec<(String, String)> {
+pub(super) fn variables(elements: &DocoptElementTable, values: &[Vec<String>]) -> Vec<(String, String)> {
     let mut entries: Vec<(String, String, String)> = Vec::new();
     for (element, values) in elements.0.iter().zip(values) {
         let name = variable_name(element);
@@ -26,30 +26,30 @@ pub(super) fn variables(elements: &UsageElements, values: &[Vec<String>]) -> Vec
 
 /// Returns the element's name in upper case. Dashes and characters that are invalid in environment variable
 /// names become underscores.
-fn variable_name(element: &UsageElement) -> String {
+fn variable_name(element: &DocoptElement) -> String {
     let name = match &element.kind {
-        UsageElementKind::Option { long: Some(long), .. } => long.clone(),
-        UsageElementKind::Option { short, .. } => short.map(String::from).unwrap_or_default(),
-        UsageElementKind::Positional(name) | UsageElementKind::Word(name) => name.clone(),
+        DocoptElementKind::Option { long: Some(long), .. } => long.clone(),
+        DocoptElementKind::Option { short, .. } => short.map(String::from).unwrap_or_default(),
+        DocoptElementKind::Positional(name) | DocoptElementKind::Word(name) => name.clone(),
     };
     name.to_uppercase().replace(['-', '=', '\0'], "_")
 }
 
 /// Returns the long form of an option, or the short form if there is no long one.
-fn canonical_form(element: &UsageElement) -> String {
+fn canonical_form(element: &DocoptElement) -> String {
     element.spellings().pop().unwrap_or_default()
 }
 
 /// Returns the value of `VAGGAOPT_NAME`: the space-separated values, a repetition count or `true`. The value
 /// is empty if the element is absent.
-fn plain_value(element: &UsageElement, values: &[String]) -> String {
+fn plain_value(element: &DocoptElement, values: &[String]) -> String {
     match (&element.kind, values.len()) {
         (_, 0) => String::new(),
         (
-            UsageElementKind::Option {
+            DocoptElementKind::Option {
                 takes_value: true, ..
             }
-            | UsageElementKind::Positional(_),
+            | DocoptElementKind::Positional(_),
             _,
         ) => values.join(" "),
         (_, n) if element.repeatable => n.to_string(),
@@ -58,30 +58,30 @@ fn plain_value(element: &UsageElement, values: &[String]) -> String {
 }
 
 /// Returns the value of `VAGGACLI_NAME`: shell-quoted text that `eval` turns back into the same arguments.
-fn shell_value(element: &UsageElement, values: &[String]) -> String {
+fn shell_value(element: &DocoptElement, values: &[String]) -> String {
     let n = values.len();
     if n == 0 {
         return String::new();
     }
     match &element.kind {
-        UsageElementKind::Option {
+        DocoptElementKind::Option {
             takes_value: true, ..
         } => {
             let name = canonical_form(element);
             let pair = |v: &String| format!("{name} {}", escape(v));
             values.iter().map(pair).collect::<Vec<_>>().join(" ")
         }
-        UsageElementKind::Option {
+        DocoptElementKind::Option {
             long: None, short, ..
         } => {
             format!("-{}", String::from(short.unwrap_or_default()).repeat(n))
         }
-        UsageElementKind::Option { .. } => vec![canonical_form(element); n].join(" "),
-        UsageElementKind::Positional(_) if element.repeatable => {
+        DocoptElementKind::Option { .. } => vec![canonical_form(element); n].join(" "),
+        DocoptElementKind::Positional(_) if element.repeatable => {
             values.iter().map(|v| format!(" {}", escape(v))).collect()
         }
-        UsageElementKind::Positional(_) => values.iter().map(|v| escape(v)).collect(),
-        UsageElementKind::Word(word) => vec![word.clone(); n].join(" "),
+        DocoptElementKind::Positional(_) => values.iter().map(|v| escape(v)).collect(),
+        DocoptElementKind::Word(word) => vec![word.clone(); n].join(" "),
     }
 }
 

@@ -11,14 +11,14 @@ use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
 use crate::vagga::config::range::default_ranges;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::ca_bundle;
-use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelpers};
-use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostRestrictions};
+use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms};
+use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
 
 /// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DoctorHostFacts {
     /// Host settings that can restrict user namespaces and mounts.
-    pub surroundings: HostRestrictions,
+    pub surroundings: HostUserNamespaceRestrictions,
     /// Kernel release, such as `6.12.0-1-amd64`.
     pub kernel: String,
     /// Name of the calling user.
@@ -30,7 +30,7 @@ pub struct DoctorHostFacts {
     /// Host support for services that have their own network.
     pub networks: HostNetworkSupport,
     /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
-    pub helpers: IdMapHelpers,
+    pub helpers: IdMapHelperPrograms,
     /// Value of `fs.inotify.max_user_watches`.
     pub inotify_watches: Option<i64>,
     /// Value of `fs.inotify.max_user_instances`.
@@ -88,7 +88,7 @@ impl DoctorHostFacts {
         let networks = HostNetworkSupport::collect(maps);
         let disk = storage.ancestors().find_map(|path| disk_info(path, maps));
         DoctorHostFacts {
-            surroundings: HostRestrictions::read(),
+            surroundings: HostUserNamespaceRestrictions::read(),
             kernel: read_proc_text("/proc/sys/kernel/osrelease"),
             user: caller.name,
             ids: ids.map(|maps| (maps, warnings)),

@@ -353,20 +353,20 @@ fn check_installed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
+    use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
     use crate::vagga::failure::VaggaError;
-    use crate::vagga::ids::{ContainerIdMaps, IdMapHelpers};
-    use crate::vagga::sandbox::restrictions::HostRestrictions;
+    use crate::vagga::ids::{ContainerIdMaps, IdMapHelperPrograms};
+    use crate::vagga::sandbox::restrictions::HostUserNamespaceRestrictions;
 
     fn healthy() -> DoctorHostFacts {
-        let map = IdMap(vec![IdMapping {
+        let map = UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside: 0,
             count: 65536,
         }]);
         DoctorHostFacts {
-            surroundings: HostRestrictions::default(),
-            helpers: IdMapHelpers {
+            surroundings: HostUserNamespaceRestrictions::default(),
+            helpers: IdMapHelperPrograms {
                 newuidmap: Some("/usr/bin/newuidmap".into()),
                 newgidmap: Some("/usr/bin/newgidmap".into()),
                 fallback: false,
@@ -377,7 +377,7 @@ mod tests {
                 ContainerIdMaps {
                     uid: map.clone(),
                     gid: map,
-                    method: IdMapMethod::Direct,
+                    method: IdMapWriteMethod::Direct,
                 },
                 Vec::new(),
             )),
@@ -472,7 +472,7 @@ mod tests {
         );
         let mut facts = healthy();
         if let Ok((maps, warnings)) = &mut facts.ids {
-            maps.method = IdMapMethod::SingleId;
+            maps.method = IdMapWriteMethod::SingleId;
             warnings.push("cannot find the user".to_string());
         }
         assert!(line(&facts, "subordinate IDs").contains("usermod --add-subuids 100000-165535"));

@@ -7,14 +7,15 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::sys::netlink::nftables::{
-    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
+    NftablesVerdict,
 };
-use crate::sys::netlink::{LinkKind, NetlinkSocket};
+use crate::sys::netlink::{NetlinkSocket, NetworkDeviceKind};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::legacy;
 use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
-use crate::vagga::sandbox::restrictions::{read_proc_number, HostRestrictions};
+use crate::vagga::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};
 
 use super::facts::find_program;
 use super::findings::finding;
@@ -70,28 +71,30 @@ impl HostNetworkSupport {
 /// Runs one probe stage in the current network namespace.
 pub fn run_stage(stage: ContainerSetupStage) -> io::Result<()> {
     match stage {
-        ContainerSetupStage::Bridge => NetlinkSocket::route()?.add_link(PROBE_NAME, LinkKind::Bridge),
+        ContainerSetupStage::Bridge => {
+            NetlinkSocket::route()?.add_link(PROBE_NAME, NetworkDeviceKind::Bridge)
+        }
         ContainerSetupStage::Veth => {
             let (peer, netns) = ("doctor_peer", None);
-            NetlinkSocket::route()?.add_link("doctor_cable", LinkKind::Veth { peer, netns })
+            NetlinkSocket::route()?.add_link("doctor_cable", NetworkDeviceKind::Veth { peer, netns })
         }
         ContainerSetupStage::Filter => install_filter(
             NftablesFamily::Ip,
             NetfilterHook::Postrouting,
-            PacketVerdict::Masquerade,
+            NftablesVerdict::Masquerade,
         ),
         ContainerSetupStage::BridgeFilter => install_filter(
             NftablesFamily::Bridge,
             NetfilterHook::Forward,
-            PacketVerdict::Drop,
+            NftablesVerdict::Drop,
         ),
         _ => Ok(()),
     }
 }
 
-fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: PacketVerdict) -> io::Result<()> {
+fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: NftablesVerdict) -> io::Result<()> {
     let rules = vec![NftablesRule {
-        matches: vec![PacketMatch::OutputDevice(PROBE_NAME.into())],
+        matches: vec![NftablesMatchCondition::OutputDevice(PROBE_NAME.into())],
         verdict,
     }];
     let table = NftablesTable {
@@ -110,7 +113,7 @@ fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: PacketVe
 
 /// Returns one finding per network check. Returns no findings if the ID maps are unusable, which a separate
 /// check reports.
-pub fn evaluate(facts: &HostNetworkSupport, host: &HostRestrictions) -> Vec<DoctorFinding> {
+pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> Vec<DoctorFinding> {
     let Some(probe) = facts.probe.as_ref() else {
         return Vec::new();
     };
@@ -134,7 +137,7 @@ fn stage_failure(
     check: &'static str,
     stage: ContainerSetupStage,
     errno: i32,
-    host: &HostRestrictions,
+    host: &HostUserNamespaceRestrictions,
 ) -> DoctorFinding {
     let e = io::Error::from_raw_os_error(errno);
     let message = format!("{} failed: {e}: {}", stage.description(), consequence(stage));
@@ -156,7 +159,10 @@ fn consequence(stage: ContainerSetupStage) -> &'static str {
     }
 }
 
-fn check_stage((stage, errno): (ContainerSetupStage, i32), host: &HostRestrictions) -> DoctorFinding {
+fn check_stage(
+    (stage, errno): (ContainerSetupStage, i32),
+    host: &HostUserNamespaceRestrictions,
+) -> DoctorFinding {
     let (check, success_message) = match stage {
         ContainerSetupStage::Bridge => ("bridge", "can be created in network namespaces"),
         ContainerSetupStage::Veth => ("veth", "can be created in network namespaces"),
@@ -171,7 +177,7 @@ fn check_stage((stage, errno): (ContainerSetupStage, i32), host: &HostRestrictio
 
 /// Checks the gateway for external access. The gateway is optional, so this warns only if IP forwarding is
 /// off or if `sudo` is missing for the setup.
-fn check_gateway(facts: &HostNetworkSupport, host: &HostRestrictions) -> DoctorFinding {
+fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> DoctorFinding {
     const CHECK: &str = "gateway";
     match (facts.gateway, facts.ip_forward) {
         (true, Some(0)) => finding(
@@ -204,7 +210,7 @@ mod tests {
     use super::*;
 
     fn report(facts: &HostNetworkSupport) -> String {
-        let findings = evaluate(facts, &HostRestrictions::default());
+        let findings = evaluate(facts, &HostUserNamespaceRestrictions::default());
         findings.iter().map(|f| format!("{f}\n")).collect()
     }
 

@@ -11,7 +11,7 @@ use nix::mount::{mount, MsFlags};
 
 use super::networks;
 use crate::sys::netlink;
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::sandbox::ContainerSetupStage;
 
@@ -125,7 +125,7 @@ fn fork_and_probe(
                 File::from(go_write),
                 File::from(report_read),
             );
-            process::wait(Some(child.pid), WaitOptions::default())?;
+            process::wait(Some(child.pid), ChildWaitOptions::default())?;
             outcome.stages = parse_report(stages, &report?);
             Ok(())
         }

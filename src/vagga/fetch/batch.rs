@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 
 use super::client::DownloadClient;
 use super::digest::sha256_of;
-use super::{DownloadProgressCallback, FetchError};
-use crate::sys::process::{self, exit_now, fork, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use super::{DownloadProgressCallback, FileFetchError};
+use crate::sys::process::{
+    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 
 /// Number of parallel download processes.
 const WORKERS: usize = 4;
 
 /// One file to download in a batch, such as a package from a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BatchDownload {
+pub struct BatchDownloadItem {
     pub url: String,
     /// Expected SHA-256 digest as 64 lowercase hex digits. If `None`, the caller must verify the file.
     pub sha256: Option<String>,
@@ -25,7 +27,7 @@ pub struct BatchDownload {
     pub target: PathBuf,
 }
 
-impl BatchDownload {
+impl BatchDownloadItem {
     /// Returns `true` if the target exists and has the expected size. Its digest was verified when it was
     /// written.
     fn is_downloaded(&self) -> bool {
@@ -41,15 +43,15 @@ impl BatchDownload {
 /// The error names the URL of the first failed download. Completed files are kept.
 pub fn fetch_all(
     make_client: &dyn Fn() -> DownloadClient,
-    files: &[BatchDownload],
+    files: &[BatchDownloadItem],
     scratch: &Path,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
-    let missing: Vec<&BatchDownload> = files.iter().filter(|f| !f.is_downloaded()).collect();
+) -> Result<(), FileFetchError> {
+    let missing: Vec<&BatchDownloadItem> = files.iter().filter(|f| !f.is_downloaded()).collect();
     let total: u64 = missing.iter().map(|f| f.size).sum();
     for file in &missing {
         if let Some(dir) = file.target.parent() {
-            fs::create_dir_all(dir).map_err(|e| FetchError(format!("{}: {e}", dir.display())))?;
+            fs::create_dir_all(dir).map_err(|e| FileFetchError(format!("{}: {e}", dir.display())))?;
         }
     }
     if missing.len() <= 2 {
@@ -60,11 +62,11 @@ pub fn fetch_all(
 
 fn fetch_sequentially(
     client: &DownloadClient,
-    files: &[&BatchDownload],
+    files: &[&BatchDownloadItem],
     scratch: &Path,
     total: u64,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
+) -> Result<(), FileFetchError> {
     let mut completed_bytes = 0;
     for file in files {
         fetch_one(client, file, scratch, &mut |done, _| {
@@ -78,22 +80,22 @@ fn fetch_sequentially(
 /// Forks worker processes that each download every n-th file, and polls the targets to report progress.
 fn fetch_in_workers(
     make_client: &dyn Fn() -> DownloadClient,
-    files: &[&BatchDownload],
+    files: &[&BatchDownloadItem],
     scratch: &Path,
     total: u64,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
+) -> Result<(), FileFetchError> {
     let mut running = Vec::new();
     for worker in 0..WORKERS {
         match fork(NamespaceFlags::empty()).map_err(|e| {
-            FetchError(format!(
+            FileFetchError(format!(
                 "cannot start a download process: {e}; check the process limit (`ulimit -u`) and \
                  free memory"
             ))
         })? {
             ForkOutcome::Child => {
                 let _ = process::set_parent_death_signal(libc::SIGKILL);
-                let share: Vec<&BatchDownload> =
+                let share: Vec<&BatchDownloadItem> =
                     files.iter().skip(worker).step_by(WORKERS).copied().collect();
                 let result = fetch_sequentially(&make_client(), &share, scratch, 0, &mut |_, _| ());
                 if let Err(error) = &result {
@@ -110,9 +112,9 @@ fn fetch_in_workers(
             progress(downloaded_bytes(files), Some(total));
             match process::wait(
                 Some(child.pid),
-                WaitOptions {
+                ChildWaitOptions {
                     nohang: true,
-                    ..WaitOptions::default()
+                    ..ChildWaitOptions::default()
                 },
             ) {
                 Ok(Some((_, ChildWaitStatus::Exited(0)))) => break,
@@ -127,29 +129,29 @@ fn fetch_in_workers(
     progress(downloaded_bytes(files), Some(total));
     if failed {
         // Retry the failed downloads in this process to obtain their error.
-        let rest: Vec<&BatchDownload> = files.iter().filter(|f| !f.is_downloaded()).copied().collect();
+        let rest: Vec<&BatchDownloadItem> = files.iter().filter(|f| !f.is_downloaded()).copied().collect();
         return fetch_sequentially(&make_client(), &rest, scratch, total, progress);
     }
     Ok(())
 }
 
-fn downloaded_bytes(files: &[&BatchDownload]) -> u64 {
+fn downloaded_bytes(files: &[&BatchDownloadItem]) -> u64 {
     files.iter().filter(|f| f.is_downloaded()).map(|f| f.size).sum()
 }
 
 fn fetch_one(
     client: &DownloadClient,
-    file: &BatchDownload,
+    file: &BatchDownloadItem,
     scratch: &Path,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
+) -> Result<(), FileFetchError> {
     // Include the PID, because workers share the scratch directory and may download the same file.
     let name = file.target.file_name().unwrap_or_default().to_string_lossy();
     let part = scratch.join(format!("{name}.{}.part", std::process::id()));
     let actual = match file.url.strip_prefix("file://") {
         Some(path) => {
             copy_local(Path::new(path), &part)?;
-            sha256_of(&part).map_err(|e| FetchError(format!("{}: {e}", part.display())))?
+            sha256_of(&part).map_err(|e| FileFetchError(format!("{}: {e}", part.display())))?
         }
         None => {
             client
@@ -161,22 +163,22 @@ fn fetch_one(
     };
     if let Some(expected) = file.sha256.as_ref().filter(|expected| **expected != actual) {
         let _ = fs::remove_file(&part);
-        return Err(FetchError(format!(
+        return Err(FileFetchError(format!(
             "checksum mismatch: expected {expected} but got {actual} ({}); the download is corrupt or the \
              file on the server has changed",
             file.url
         )));
     }
-    fs::rename(&part, &file.target).map_err(|e| FetchError(format!("{}: {e}", file.target.display())))
+    fs::rename(&part, &file.target).map_err(|e| FileFetchError(format!("{}: {e}", file.target.display())))
 }
 
-fn copy_local(from: &Path, to: &Path) -> Result<(), FetchError> {
+fn copy_local(from: &Path, to: &Path) -> Result<(), FileFetchError> {
     match fs::copy(from, to) {
         Ok(_) => Ok(()),
-        Err(e) if e.kind() == ErrorKind::NotFound => Err(FetchError(format!(
+        Err(e) if e.kind() == ErrorKind::NotFound => Err(FileFetchError(format!(
             "cannot download file://{}: no such file",
             from.display()
         ))),
-        Err(e) => Err(FetchError(format!("{}: {e}", from.display()))),
+        Err(e) => Err(FileFetchError(format!("{}: {e}", from.display()))),
     }
 }

@@ -7,7 +7,7 @@ use ureq::Body;
 
 use super::client::{interrupted_message, too_large_message};
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
-use super::FetchError;
+use super::FileFetchError;
 
 /// The status and complete body of a small HTTP response.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub fn read(
     url: &str,
     limit: u64,
     send: impl Fn() -> Result<Response<Body>, DownloadAttemptError>,
-) -> Result<BufferedHttpResponse, FetchError> {
+) -> Result<BufferedHttpResponse, FileFetchError> {
     let mut retries = DownloadRetryBudget::default();
     loop {
         match send().and_then(|response| read_body(response, limit)) {

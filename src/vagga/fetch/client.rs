@@ -16,9 +16,9 @@ use super::buffered::{self, BufferedHttpResponse};
 use super::credentials::{HttpAuthenticator, OriginCredentials};
 use super::digest::hex;
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
-use super::route::{HttpAgentPools, ProxyMode};
+use super::route::{HttpAgentPools, ProxySettingsSource};
 use super::urls::{escape, join, split_userinfo};
-use super::{trust_store, DownloadProgressCallback, FetchError};
+use super::{trust_store, DownloadProgressCallback, FileFetchError};
 
 /// The retry count of a download is reset after this many more bytes have been received. A long download may
 /// therefore be interrupted any number of times as long as it keeps advancing.
@@ -49,7 +49,7 @@ pub struct CompletedDownload {
 }
 
 /// The means of verifying that a partial download still matches the file on the server.
-enum ResumeValidator {
+enum DownloadResumeValidator {
     /// No validator is available, so a retry starts from the first byte.
     None,
     /// The server's `ETag` or `Last-Modified` value, sent as `If-Range`.
@@ -60,12 +60,12 @@ enum ResumeValidator {
 
 impl DownloadClient {
     /// Creates a client that trusts the host's CA certificates.
-    pub fn new(proxies: &ProxyMode) -> DownloadClient {
+    pub fn new(proxies: &ProxySettingsSource) -> DownloadClient {
         DownloadClient::with_extra_certificates(proxies, &[])
     }
 
     /// Creates a client that also trusts the certificates in any `*.crt` files in `directories`.
-    pub fn with_extra_certificates(proxies: &ProxyMode, directories: &[PathBuf]) -> DownloadClient {
+    pub fn with_extra_certificates(proxies: &ProxySettingsSource, directories: &[PathBuf]) -> DownloadClient {
         let mut certificates = trust_store::certificates();
         certificates.extend(
             directories
@@ -107,13 +107,13 @@ impl DownloadClient {
         url: &str,
         accept: &str,
         limit: u64,
-    ) -> Result<BufferedHttpResponse, FetchError> {
+    ) -> Result<BufferedHttpResponse, FileFetchError> {
         let headers = [("Accept", accept.to_owned())];
         buffered::read(url, limit, || self.get_following_redirects(url, &headers))
     }
 
     /// Posts `form` to `url` without following redirects, and buffers the response like `get_buffered`.
-    pub fn post(&self, url: &str, form: &str, limit: u64) -> Result<BufferedHttpResponse, FetchError> {
+    pub fn post(&self, url: &str, form: &str, limit: u64) -> Result<BufferedHttpResponse, FileFetchError> {
         let send = || {
             let request = self.routes.agent_for(url).post(url);
             let request = request.header("Content-Type", "application/x-www-form-urlencoded");
@@ -144,12 +144,13 @@ impl DownloadClient {
         resume: bool,
         limit: Option<u64>,
         progress: DownloadProgressCallback,
-    ) -> Result<CompletedDownload, FetchError> {
-        let mut file = open_part(part, resume).map_err(|e| FetchError(format!("{}: {e}", part.display())))?;
+    ) -> Result<CompletedDownload, FileFetchError> {
+        let mut file =
+            open_part(part, resume).map_err(|e| FileFetchError(format!("{}: {e}", part.display())))?;
         let mut validator = if resume {
-            ResumeValidator::Digest
+            DownloadResumeValidator::Digest
         } else {
-            ResumeValidator::None
+            DownloadResumeValidator::None
         };
         let (mut retries, mut last_reset_offset) = (DownloadRetryBudget::default(), 0);
         loop {
@@ -170,16 +171,16 @@ impl DownloadClient {
         &self,
         url: &str,
         file: &mut File,
-        validator: &mut ResumeValidator,
+        validator: &mut DownloadResumeValidator,
         limit: Option<u64>,
         progress: DownloadProgressCallback,
     ) -> Result<CompletedDownload, DownloadAttemptError> {
         let mut offset = file.metadata().map_or(0, |m| m.len());
         let mut headers = Vec::new();
         match validator {
-            ResumeValidator::None => offset = 0,
-            ResumeValidator::Tag(tag) => headers.push(("If-Range", tag.clone())),
-            ResumeValidator::Digest => {}
+            DownloadResumeValidator::None => offset = 0,
+            DownloadResumeValidator::Tag(tag) => headers.push(("If-Range", tag.clone())),
+            DownloadResumeValidator::Digest => {}
         }
         if offset > 0 {
             headers.push(("Range", format!("bytes={offset}-")));
@@ -199,9 +200,9 @@ impl DownloadClient {
         if response.status() != StatusCode::PARTIAL_CONTENT || !continues_at(response.headers(), offset) {
             offset = 0;
         }
-        if !matches!(validator, ResumeValidator::Digest) {
-            *validator =
-                if_range_value(response.headers()).map_or(ResumeValidator::None, ResumeValidator::Tag);
+        if !matches!(validator, DownloadResumeValidator::Digest) {
+            *validator = if_range_value(response.headers())
+                .map_or(DownloadResumeValidator::None, DownloadResumeValidator::Tag);
         }
         let total = response.body().content_length().map(|n| n + offset);
         if limit.is_some_and(|limit| total.unwrap_or(0) > limit) {

@@ -8,14 +8,14 @@ use rustc_serialize::base64::{ToBase64, STANDARD};
 use ureq::http::header::WWW_AUTHENTICATE;
 use ureq::http::HeaderMap;
 
-use super::FetchError;
+use super::FileFetchError;
 
 /// Responds to HTTP 401 challenges. It is called again whenever the server rejects the credentials, because
 /// tokens can expire during a large download.
 pub trait HttpAuthenticator: Debug + Send + Sync {
     /// Returns the `Authorization` value for `challenges`, which has one entry per `WWW-Authenticate` header.
     /// Returns `None` if no credentials are available.
-    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FetchError>;
+    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FileFetchError>;
 }
 
 /// The credentials for one HTTP origin. Clones in the same process share updated credentials.
@@ -60,7 +60,7 @@ impl OriginCredentials {
     }
 
     /// Handles the challenges of a 401 response. Returns `true` if there are new credentials to retry with.
-    pub fn handle_challenge(&self, headers: &HeaderMap) -> Result<bool, FetchError> {
+    pub fn handle_challenge(&self, headers: &HeaderMap) -> Result<bool, FileFetchError> {
         let Some(authenticator) = &self.authenticator else {
             return Ok(false);
         };

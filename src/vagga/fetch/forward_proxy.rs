@@ -13,7 +13,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error, Proxy};
 
-use super::resolver::CachingResolver;
+use super::resolver::CachingDnsResolver;
 
 /// Creates an agent that sends plain HTTP requests through `proxy`.
 pub fn agent(config: Config, proxy: &Proxy) -> Agent {
@@ -28,7 +28,7 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
     let connector = ().chain(TcpConnector::default()).chain(ForwardProxyConnector { credentials });
     let resolver = ProxyAddressResolver {
         address,
-        resolver: CachingResolver::default(),
+        resolver: CachingDnsResolver::default(),
     };
     Agent::with_parts(config, connector, resolver)
 }
@@ -38,7 +38,7 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
 #[derive(Debug)]
 struct ProxyAddressResolver {
     address: String,
-    resolver: CachingResolver,
+    resolver: CachingDnsResolver,
 }
 
 impl Resolver for ProxyAddressResolver {

@@ -18,11 +18,11 @@ mod tests;
 mod trust_store;
 mod urls;
 
-pub use batch::{fetch_all, BatchDownload};
+pub use batch::{fetch_all, BatchDownloadItem};
 pub use client::DownloadClient;
 pub use credentials::HttpAuthenticator;
-pub use route::{FallbackProxies, ProxyMode};
-pub use source::{fetch, is_cached, local_path, refresh, FetchRequest};
+pub use route::{FallbackProxies, ProxySettingsSource};
+pub use source::{fetch, is_cached, local_path, refresh, FileFetchRequest};
 pub use trust_store::{ca_bundle, ca_bundle_with_metadata};
 pub use urls::split_userinfo;
 
@@ -30,15 +30,15 @@ use std::fmt;
 
 /// An error from fetching a file, as a one-line message that names the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FetchError(pub String);
+pub struct FileFetchError(pub String);
 
-impl fmt::Display for FetchError {
+impl fmt::Display for FileFetchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for FetchError {}
+impl std::error::Error for FileFetchError {}
 
 /// Progress callback. Receives the number of bytes downloaded and the total size, if known.
 pub type DownloadProgressCallback<'a> = &'a mut dyn FnMut(u64, Option<u64>);

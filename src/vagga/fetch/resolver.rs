@@ -18,16 +18,16 @@ const MAX_ADDRESSES: usize = 16;
 
 /// Creates an agent that resolves each host name only once.
 pub fn agent(config: Config) -> Agent {
-    Agent::with_parts(config, DefaultConnector::new(), CachingResolver::default())
+    Agent::with_parts(config, DefaultConnector::new(), CachingDnsResolver::default())
 }
 
 /// A resolver that caches the addresses of each `host:port`.
 #[derive(Debug, Default)]
-pub struct CachingResolver {
+pub struct CachingDnsResolver {
     cache: Mutex<HashMap<String, Vec<SocketAddr>>>,
 }
 
-impl Resolver for CachingResolver {
+impl Resolver for CachingDnsResolver {
     fn resolve(&self, uri: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
         let server = uri.scheme().zip(uri.authority());
         let server = server.and_then(|(scheme, authority)| DefaultResolver::host_and_port(scheme, authority));

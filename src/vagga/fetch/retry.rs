@@ -6,7 +6,7 @@ use std::time::Duration;
 use ureq::http::header::RETRY_AFTER;
 use ureq::http::{HeaderMap, StatusCode};
 
-use super::FetchError;
+use super::FileFetchError;
 use crate::cli::units;
 use crate::sys::calendar;
 
@@ -28,7 +28,7 @@ pub enum DownloadAttemptError {
     Permanent(String),
     /// Another request that the download depends on has failed, such as the request for a token. The error
     /// already names that request.
-    Prerequisite(FetchError),
+    Prerequisite(FileFetchError),
 }
 
 impl DownloadAttemptError {
@@ -66,12 +66,12 @@ pub struct DownloadRetryBudget {
 
 impl DownloadRetryBudget {
     /// Sleeps until the next attempt is due. Fails if `error` is permanent or the budget is exhausted.
-    pub fn wait(&mut self, url: &str, error: DownloadAttemptError) -> Result<(), FetchError> {
+    pub fn wait(&mut self, url: &str, error: DownloadAttemptError) -> Result<(), FileFetchError> {
         let (delay, reason) = match error {
             DownloadAttemptError::Prerequisite(error) => return Err(error),
             error => self
                 .next_delay(error)
-                .map_err(|reason| FetchError(format!("cannot download {url}: {reason}")))?,
+                .map_err(|reason| FileFetchError(format!("cannot download {url}: {reason}")))?,
         };
         match delay >= WARN_DELAY {
             true => log::warn!("{url}: {reason}; retrying in {}", units::duration(delay)),
@@ -91,7 +91,7 @@ impl DownloadRetryBudget {
     fn next_delay(&mut self, error: DownloadAttemptError) -> Result<(Duration, String), String> {
         let (reason, unit) = match error {
             DownloadAttemptError::Permanent(reason)
-            | DownloadAttemptError::Prerequisite(FetchError(reason)) => return Err(reason),
+            | DownloadAttemptError::Prerequisite(FileFetchError(reason)) => return Err(reason),
             DownloadAttemptError::Busy(reason, Some(requested)) => {
                 let delay = requested.max(Duration::from_secs(1));
                 if delay > MAX_TOTAL_RETRY_AFTER.saturating_sub(self.waited) {

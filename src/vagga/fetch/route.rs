@@ -13,7 +13,7 @@ use crate::vagga::proxies;
 
 /// The source of the proxy settings for downloads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProxyMode {
+pub enum ProxySettingsSource {
     /// Uses `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in lower or upper case. See [`proxies`].
     Environment,
     /// Uses the environment variables, and the given proxies where the environment sets none.
@@ -33,12 +33,12 @@ pub struct FallbackProxies {
     pub direct: Vec<String>,
 }
 
-impl ProxyMode {
+impl ProxySettingsSource {
     /// Returns the mode for the value of the `proxy-env-vars` setting.
-    pub fn from_setting(enabled: bool) -> ProxyMode {
+    pub fn from_setting(enabled: bool) -> ProxySettingsSource {
         match enabled {
-            true => ProxyMode::Environment,
-            false => ProxyMode::None,
+            true => ProxySettingsSource::Environment,
+            false => ProxySettingsSource::None,
         }
     }
 }
@@ -59,15 +59,15 @@ pub struct HttpAgentPools {
 
 impl HttpAgentPools {
     /// Creates the pools, reading the proxy variables from the environment.
-    pub fn new(proxies: &ProxyMode, roots: &RootCerts) -> HttpAgentPools {
+    pub fn new(proxies: &ProxySettingsSource, roots: &RootCerts) -> HttpAgentPools {
         let no_fallback = FallbackProxies::default();
         let fallback = match proxies {
-            ProxyMode::EnvironmentWithFallback(fallback) => fallback,
-            ProxyMode::Environment | ProxyMode::None => &no_fallback,
+            ProxySettingsSource::EnvironmentWithFallback(fallback) => fallback,
+            ProxySettingsSource::Environment | ProxySettingsSource::None => &no_fallback,
         };
         let variable = |name: &str| proxies::value(name, &|name| std::env::var(name).ok());
         let proxy = |names: &[&'static str], fallback_url: &Option<String>| match proxies {
-            ProxyMode::None => None,
+            ProxySettingsSource::None => None,
             _ => names
                 .iter()
                 .find_map(|name| parse_proxy(name, &variable(name)?))

@@ -9,10 +9,10 @@ use sha2::{Digest, Sha256};
 
 use super::client::{CompletedDownload, DownloadClient};
 use super::digest::{hex, sha256_of};
-use super::{DownloadProgressCallback, FetchError};
+use super::{DownloadProgressCallback, FileFetchError};
 use crate::config::document::symlink_escape_message;
 use crate::sys::fs::{lock_waiting, FileLock};
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 
 /// Number of hex digits in a SHA-256 digest.
 const DIGEST_LEN: usize = 64;
@@ -23,7 +23,7 @@ const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// Describes a file that a build step needs.
 #[derive(Debug, Clone)]
-pub struct FetchRequest<'a> {
+pub struct FileFetchRequest<'a> {
     /// Alternative URLs of the file, tried in order. The first one determines the name in the cache.
     pub urls: &'a [String],
     /// Expected SHA-256 digest in hex, in either case. The user may give only a prefix of the 64 digits.
@@ -42,10 +42,10 @@ pub struct FetchRequest<'a> {
 /// Errors are one line. A wrong digest is reported as `checksum mismatch: expected X but got Y`.
 pub fn fetch(
     client: &mut Option<DownloadClient>,
-    request: &FetchRequest,
+    request: &FileFetchRequest,
     make_client: impl FnOnce() -> DownloadClient,
     progress: DownloadProgressCallback,
-) -> Result<PathBuf, FetchError> {
+) -> Result<PathBuf, FileFetchError> {
     obtain(client, request, make_client, progress, true)
 }
 
@@ -53,15 +53,15 @@ pub fn fetch(
 /// kept.
 pub fn refresh(
     client: &mut Option<DownloadClient>,
-    request: &FetchRequest,
+    request: &FileFetchRequest,
     make_client: impl FnOnce() -> DownloadClient,
     progress: DownloadProgressCallback,
-) -> Result<PathBuf, FetchError> {
+) -> Result<PathBuf, FileFetchError> {
     obtain(client, request, make_client, progress, false)
 }
 
 /// Returns `true` if the download cache contains the requested file.
-pub fn is_cached(request: &FetchRequest) -> bool {
+pub fn is_cached(request: &FileFetchRequest) -> bool {
     let downloads = request.cache.join("downloads");
     let name = |url: &String| cache_name(url, request.sha256);
     request
@@ -72,16 +72,16 @@ pub fn is_cached(request: &FetchRequest) -> bool {
 
 fn obtain(
     client: &mut Option<DownloadClient>,
-    request: &FetchRequest,
+    request: &FileFetchRequest,
     make_client: impl FnOnce() -> DownloadClient,
     progress: DownloadProgressCallback,
     use_cache: bool,
-) -> Result<PathBuf, FetchError> {
+) -> Result<PathBuf, FileFetchError> {
     let expected = request.sha256.map(check_digest).transpose()?;
     let url = request
         .urls
         .first()
-        .ok_or_else(|| FetchError("no URL specified".into()))?;
+        .ok_or_else(|| FileFetchError("no URL specified".into()))?;
     if let Some(path) = local_path(url, request.project, request.external_volumes) {
         let path = path?;
         verify(&path, expected.as_deref(), url)?;
@@ -95,7 +95,7 @@ fn obtain(
         return Ok(target);
     }
     let dir = request.cache.join("downloads");
-    fs::create_dir_all(&dir).map_err(|e| FetchError(format!("{}: {e}", dir.display())))?;
+    fs::create_dir_all(&dir).map_err(|e| FileFetchError(format!("{}: {e}", dir.display())))?;
     let _lock = lock_for(&target)?;
     if !use_cache || !is_usable(&target, expected.as_deref()) {
         let client = client.get_or_insert_with(make_client);
@@ -111,12 +111,12 @@ fn download(
     target: &Path,
     expected: Option<&str>,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
+) -> Result<(), FileFetchError> {
     let part = with_suffix(target, ".part");
     let mut last_error = None;
     for url in urls {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            last_error = Some(FetchError(format!(
+            last_error = Some(FileFetchError(format!(
                 "{url}: expected an http:// or https:// URL; for a local file, use ./NAME (in the project) \
                  or /volumes/NAME/… (from `external-volumes` in your settings)"
             )));
@@ -125,12 +125,12 @@ fn download(
         match download_one(client, url, &part, expected, progress) {
             Ok(()) => {
                 return fs::rename(&part, target)
-                    .map_err(|e| FetchError(format!("{}: {e}", target.display())))
+                    .map_err(|e| FileFetchError(format!("{}: {e}", target.display())))
             }
             Err(e) => last_error = Some(e),
         }
     }
-    Err(last_error.unwrap_or_else(|| FetchError("no URL specified".into())))
+    Err(last_error.unwrap_or_else(|| FileFetchError("no URL specified".into())))
 }
 
 /// Downloads `url` into `part`.
@@ -143,7 +143,7 @@ fn download_one(
     part: &Path,
     expected: Option<&str>,
     progress: DownloadProgressCallback,
-) -> Result<(), FetchError> {
+) -> Result<(), FileFetchError> {
     let resume = expected.is_some_and(|digest| digest.len() == DIGEST_LEN);
     let resumed = resume && fs::metadata(part).is_ok_and(|m| m.len() > 0);
     let fetched = client
@@ -163,7 +163,11 @@ fn download_one(
     result
 }
 
-fn verify_download(fetched: &CompletedDownload, expected: Option<&str>, url: &str) -> Result<(), FetchError> {
+fn verify_download(
+    fetched: &CompletedDownload,
+    expected: Option<&str>,
+    url: &str,
+) -> Result<(), FileFetchError> {
     match expected {
         Some(expected) if !fetched.sha256.starts_with(expected) => {
             Err(mismatch_error(expected, &fetched.sha256, url))
@@ -172,8 +176,8 @@ fn verify_download(fetched: &CompletedDownload, expected: Option<&str>, url: &st
     }
 }
 
-fn mismatch_error(expected: &str, actual: &str, source: &str) -> FetchError {
-    FetchError(format!(
+fn mismatch_error(expected: &str, actual: &str, source: &str) -> FileFetchError {
+    FileFetchError(format!(
         "checksum mismatch: expected {expected} but got {actual} ({source}); the file is corrupt or has \
          changed, so update `sha256` only if you trust the new contents"
     ))
@@ -199,9 +203,9 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
     }
 }
 
-fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchError> {
+fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FileFetchError> {
     if !path.is_file() {
-        return Err(FetchError(format!(
+        return Err(FileFetchError(format!(
             "cannot read {name:?}: no such file ({})",
             path.display()
         )));
@@ -209,7 +213,7 @@ fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchEr
     let Some(expected) = expected else {
         return Ok(());
     };
-    let actual = sha256_of(path).map_err(|e| FetchError(format!("cannot read {name:?}: {e}")))?;
+    let actual = sha256_of(path).map_err(|e| FileFetchError(format!("cannot read {name:?}: {e}")))?;
     if actual.starts_with(expected) {
         Ok(())
     } else {
@@ -218,13 +222,13 @@ fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchEr
 }
 
 /// Validates a hex SHA-256 digest, or a long enough prefix of one, and returns it in lower case.
-fn check_digest(text: &str) -> Result<String, FetchError> {
+fn check_digest(text: &str) -> Result<String, FileFetchError> {
     let digits = text.to_ascii_lowercase();
     if !digits.bytes().all(|c| c.is_ascii_hexdigit())
         || digits.len() > DIGEST_LEN
         || digits.len() < MIN_DIGEST_LEN
     {
-        return Err(FetchError(format!(
+        return Err(FileFetchError(format!(
             "sha256: {text:?} is not a SHA-256 checksum; expected {DIGEST_LEN} hex digits"
         )));
     }
@@ -240,7 +244,7 @@ pub fn local_path(
     url: &str,
     project: &Path,
     volumes: &BTreeMap<PathBuf, PathBuf>,
-) -> Option<Result<PathBuf, FetchError>> {
+) -> Option<Result<PathBuf, FileFetchError>> {
     if url.starts_with('.') {
         return Some(resolve_beneath(project, Path::new(url), url));
     }
@@ -251,7 +255,7 @@ pub fn local_path(
     Some(match volume {
         Some((host, rest)) if rest.as_os_str().is_empty() => Ok(host.clone()),
         Some((host, rest)) => resolve_beneath(host, rest, url),
-        None => Err(FetchError(format!(
+        None => Err(FileFetchError(format!(
             "{url}: no such volume; add it to `external-volumes` in your settings"
         ))),
     })
@@ -259,14 +263,14 @@ pub fn local_path(
 
 /// Resolves `path` inside `base`. Symlinks that leave `base` are rejected, because the file's contents end up
 /// in a container.
-fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
+fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FileFetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
-        return Err(FetchError(format!("{url}: the path must not contain `..`")));
+        return Err(FileFetchError(format!("{url}: the path must not contain `..`")));
     }
-    let resolved = ConfinedRoot::open(base).and_then(|base| base.canonicalize_inside(path));
+    let resolved = ConfinedRootDir::open(base).and_then(|base| base.canonicalize_inside(path));
     resolved.map_err(|e| match is_escape_error(&e) {
-        true => FetchError(symlink_escape_message(url, base)),
-        false => FetchError(format!("cannot read {url:?}: {e} (in {})", base.display())),
+        true => FileFetchError(symlink_escape_message(url, base)),
+        false => FileFetchError(format!("cannot read {url:?}: {e} (in {})", base.display())),
     })
 }
 
@@ -298,10 +302,10 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
 }
 
 /// Locks `TARGET.lock`, waiting for any concurrent download of the same file.
-fn lock_for(target: &Path) -> Result<FileLock, FetchError> {
+fn lock_for(target: &Path) -> Result<FileLock, FileFetchError> {
     let path = with_suffix(target, ".lock");
     let on_wait = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
-    lock_waiting(&path, on_wait).map_err(|e| FetchError(format!("cannot lock {}: {e}", path.display())))
+    lock_waiting(&path, on_wait).map_err(|e| FileFetchError(format!("cannot lock {}: {e}", path.display())))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

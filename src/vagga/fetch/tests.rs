@@ -74,8 +74,8 @@ fn ok(body: &[u8], content_length: usize, extra: &str) -> Vec<u8> {
     response
 }
 
-fn get(url: &str, sha256: Option<&str>, cache: &Path) -> Result<Vec<u8>, FetchError> {
-    let request = FetchRequest {
+fn get(url: &str, sha256: Option<&str>, cache: &Path) -> Result<Vec<u8>, FileFetchError> {
+    let request = FileFetchRequest {
         urls: &[url.to_owned()],
         sha256,
         cache,
@@ -86,7 +86,7 @@ fn get(url: &str, sha256: Option<&str>, cache: &Path) -> Result<Vec<u8>, FetchEr
     let path = fetch(
         &mut client,
         &request,
-        || DownloadClient::new(&ProxyMode::None),
+        || DownloadClient::new(&ProxySettingsSource::None),
         &mut |_, _| (),
     )?;
     Ok(fs::read(path).unwrap())
@@ -286,14 +286,14 @@ fn falls_back_to_next_url() {
         "/second" => ok(b"payload", 7, ""),
         _ => b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_vec(),
     });
-    let request = FetchRequest {
+    let request = FileFetchRequest {
         urls: &[format!("{url}/first"), format!("{url}/second")],
         sha256: None,
         cache: &temp.0,
         project: Path::new("/nonexistent"),
         external_volumes: &BTreeMap::new(),
     };
-    let make_client = || DownloadClient::new(&ProxyMode::None);
+    let make_client = || DownloadClient::new(&ProxySettingsSource::None);
     let path = fetch(&mut None, &request, make_client, &mut |_, _| ()).unwrap();
     assert!(path.to_string_lossy().ends_with("-first"));
     assert_eq!(fs::read(path).unwrap(), b"payload");
@@ -305,7 +305,7 @@ fn download_leaves_no_threads_that_prevent_fork() {
     let (url, _) = serve(|_, _, _| ok(b"payload", 7, ""));
     // Use a host name so that the resolver runs.
     let url = url.replace("127.0.0.1", "localhost");
-    let client = DownloadClient::new(&ProxyMode::None);
+    let client = DownloadClient::new(&ProxySettingsSource::None);
     let name = format!("fetch-{}", std::process::id());
     let (sender, receiver) = std::sync::mpsc::channel();
     let threads = thread::Builder::new().name(name);
@@ -332,7 +332,7 @@ fn count_threads_with_same_name() -> usize {
 fn batch_download_verifies_digest_and_size() {
     let temp = FetchTestDir::new();
     let (url, _) = serve(|_, _, _| ok(b"payload", 7, ""));
-    let download = |sha256: &str, n: usize| BatchDownload {
+    let download = |sha256: &str, n: usize| BatchDownloadItem {
         url: format!("{url}/{n}"),
         sha256: Some(sha256.into()),
         size: 7,
@@ -342,7 +342,7 @@ fn batch_download_verifies_digest_and_size() {
     let files = [download(PAYLOAD_DIGEST, 1), download(PAYLOAD_DIGEST, 2)];
     let mut seen = 0;
     fetch_all(
-        &|| DownloadClient::new(&ProxyMode::None),
+        &|| DownloadClient::new(&ProxySettingsSource::None),
         &files,
         &temp.0,
         &mut |done, _| seen = done,
@@ -352,7 +352,7 @@ fn batch_download_verifies_digest_and_size() {
     assert_eq!(fs::read(&files[1].target).unwrap(), b"payload");
     let wrong_digest = download(&"0".repeat(64), 3);
     let error = fetch_all(
-        &|| DownloadClient::new(&ProxyMode::None),
+        &|| DownloadClient::new(&ProxySettingsSource::None),
         &[wrong_digest],
         &temp.0,
         &mut |_, _| (),
@@ -361,12 +361,12 @@ fn batch_download_verifies_digest_and_size() {
     .0;
     assert!(error.contains("checksum mismatch"), "{error}");
     assert!(!temp.0.join("store/3").exists());
-    let large = BatchDownload {
+    let large = BatchDownloadItem {
         size: 3,
         ..download(PAYLOAD_DIGEST, 4)
     };
     assert!(fetch_all(
-        &|| DownloadClient::new(&ProxyMode::None),
+        &|| DownloadClient::new(&ProxySettingsSource::None),
         &[large],
         &temp.0,
         &mut |_, _| ()

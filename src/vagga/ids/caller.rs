@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::sys::capability;
 use crate::sys::fs::read_small;
 use crate::sys::hostnames;
-use crate::sys::namespace::IdMap;
+use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::user::{parse_getsubids, parse_passwd, parse_subids};
 
 /// Directory to search for `newuidmap` and `newgidmap` if they are not in `PATH`.
@@ -29,7 +29,7 @@ pub enum SubordinateIdFile {
 
 /// Locations of the setuid programs that write ID maps for unprivileged users.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IdMapHelpers {
+pub struct IdMapHelperPrograms {
     /// Path of `newuidmap(1)`.
     pub newuidmap: Option<PathBuf>,
     /// Path of `newgidmap(1)`.
@@ -52,14 +52,14 @@ pub struct CallingUser {
     /// Contents of `/etc/subgid`.
     pub subgid: SubordinateIdFile,
     /// Contents of `/proc/self/uid_map`. Empty unless the caller is root.
-    pub own_uid_map: IdMap,
+    pub own_uid_map: UserNamespaceIdMap,
     /// Contents of `/proc/self/gid_map`. Empty unless the caller is root.
-    pub own_gid_map: IdMap,
+    pub own_gid_map: UserNamespaceIdMap,
     /// Whether the caller is root with `CAP_SETUID` and `CAP_SETGID`, which are needed to map other IDs. Root
     /// in a container may lack them.
     pub can_map_other_ids: bool,
     /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
-    pub helpers: IdMapHelpers,
+    pub helpers: IdMapHelperPrograms,
 }
 
 impl CallingUser {
@@ -69,9 +69,9 @@ impl CallingUser {
         let gid = nix::unistd::getegid().as_raw();
         let read_own_map = |file: &str| match uid {
             0 => read_small(file)
-                .and_then(|text| IdMap::parse(&String::from_utf8_lossy(&text)))
+                .and_then(|text| UserNamespaceIdMap::parse(&String::from_utf8_lossy(&text)))
                 .unwrap_or_default(),
-            _ => IdMap::default(),
+            _ => UserNamespaceIdMap::default(),
         };
         let name = user_name(uid);
         CallingUser {
@@ -84,7 +84,7 @@ impl CallingUser {
             own_gid_map: read_own_map("/proc/self/gid_map"),
             can_map_other_ids: uid == 0 && capability::can_set_uid_and_gid(),
             helpers: match uid {
-                0 => IdMapHelpers::default(),
+                0 => IdMapHelperPrograms::default(),
                 _ => find_helpers(std::env::var_os("PATH").as_deref().unwrap_or_default()),
             },
         }
@@ -152,7 +152,7 @@ fn user_name(uid: u32) -> String {
         .unwrap_or_else(|| uid.to_string())
 }
 
-fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelpers {
+fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelperPrograms {
     let search = |dirs: &[PathBuf], name: &str| {
         dirs.iter()
             .map(|dir| dir.join(name))
@@ -162,7 +162,7 @@ fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelpers {
         .filter(|dir| dir.is_absolute())
         .collect();
     let fallback_dirs = [PathBuf::from(FALLBACK_HELPER_DIR)];
-    let mut helpers = IdMapHelpers {
+    let mut helpers = IdMapHelperPrograms {
         newuidmap: search(&dirs, "newuidmap"),
         newgidmap: search(&dirs, "newgidmap"),
         fallback: false,

@@ -18,9 +18,9 @@ use std::cell::RefCell;
 
 use super::config::range::ConfiguredIdRange;
 use super::failure::VaggaError;
-use crate::sys::namespace::{self, IdMap, IdMapMethod, IdMapping};
+use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 
-pub use caller::{CallingUser, IdMapHelpers, SubordinateIdFile};
+pub use caller::{CallingUser, IdMapHelperPrograms, SubordinateIdFile};
 pub use mounts::{lock_mounts, vfork_with_locked_mounts};
 pub use nested::{method_inside, translate_to_namespace};
 pub use privileges::CommandCredentials;
@@ -46,17 +46,17 @@ pub const MISSING_SETFCAP_HINT: &str =
 /// The UID and GID maps of a container, and the method used to write them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerIdMaps {
-    pub uid: IdMap,
-    pub gid: IdMap,
+    pub uid: UserNamespaceIdMap,
+    pub gid: UserNamespaceIdMap,
     /// The mechanism that writes the maps to the kernel.
-    pub method: IdMapMethod,
+    pub method: IdMapWriteMethod,
 }
 
 impl ContainerIdMaps {
     /// Returns `true` if only ID 0 is mapped, so that `chown(2)` and `setuid(2)` to other IDs cannot work.
     /// See [`crate::sys::seccomp::fake_ownership`].
     pub fn is_single_id(&self) -> bool {
-        self.method == IdMapMethod::SingleId
+        self.method == IdMapWriteMethod::SingleId
     }
 
     /// Returns `true` if a container user maps to the host's root and can therefore access root's files.
@@ -80,11 +80,11 @@ impl ContainerIdMaps {
     pub fn write(&self, pid: i32) -> Result<(), VaggaError> {
         namespace::write_maps(pid, &self.uid, &self.gid, &self.method).map_err(|e| {
             fail(format!("cannot set the uid/gid mappings: {e}")).with_hint(match self.method {
-                IdMapMethod::Helpers { .. } => {
+                IdMapWriteMethod::Helpers { .. } => {
                     "newuidmap and newgidmap must be setuid root or have file capabilities, and their \
                      file system must not be mounted nosuid; `vagga _doctor` checks this"
                 }
-                IdMapMethod::SingleId if self.maps_host_root() => MISSING_SETFCAP_HINT,
+                IdMapWriteMethod::SingleId if self.maps_host_root() => MISSING_SETFCAP_HINT,
                 _ => "run `vagga _doctor`",
             })
         })
@@ -131,7 +131,7 @@ pub fn maximal_maps() -> Result<ContainerIdMaps, VaggaError> {
 
 /// Returns the UID and GID maps of `maps`, with their outside IDs translated to the parent of the current
 /// user namespace. The result is the same whether vagga runs on the host or inside a capsule container.
-pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (IdMap, IdMap) {
+pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (UserNamespaceIdMap, UserNamespaceIdMap) {
     with_caller(|caller| {
         (
             translate_outside(&maps.uid, &caller.own_uid_map),
@@ -142,7 +142,7 @@ pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (IdMap, IdMap) {
 
 /// Translates the outside IDs of `map` to the next outer user namespace. `namespace_map` is the ID map of the
 /// namespace that those outside IDs belong to.
-fn translate_outside(map: &IdMap, namespace_map: &IdMap) -> IdMap {
+fn translate_outside(map: &UserNamespaceIdMap, namespace_map: &UserNamespaceIdMap) -> UserNamespaceIdMap {
     let mut map = map.split_by(namespace_map);
     for line in &mut map.0 {
         line.outside = namespace_map.to_outside(line.outside).unwrap_or(line.outside);
@@ -196,14 +196,14 @@ impl SubordinateIdKind {
 }
 
 /// The IDs that the caller may map in addition to its own.
-enum MappableIds {
+enum MappableSubordinateIds {
     /// No other IDs, which results in single-ID mode.
     Nothing,
     /// The available ranges, in allocation order.
     Ranges {
         uids: Vec<ConfiguredIdRange>,
         gids: Vec<ConfiguredIdRange>,
-        method: IdMapMethod,
+        method: IdMapWriteMethod,
     },
 }
 
@@ -215,7 +215,7 @@ pub fn compute_maps(
     warnings: &mut Vec<String>,
 ) -> Result<ContainerIdMaps, VaggaError> {
     let maps = match mappable_ids(caller, warnings)? {
-        MappableIds::Nothing => {
+        MappableSubordinateIds::Nothing => {
             for (kind, ranges) in [(SubordinateIdKind::User, uids), (SubordinateIdKind::Group, gids)] {
                 if ranges.iter().any(|r| r.end > DEFAULT_RANGE_END) {
                     return Err(too_few_ids_error(caller, kind, ranges, &[]));
@@ -223,7 +223,7 @@ pub fn compute_maps(
             }
             return Ok(single_id_maps(caller));
         }
-        MappableIds::Ranges {
+        MappableSubordinateIds::Ranges {
             uids: available_uids,
             gids: available_gids,
             method,
@@ -246,8 +246,8 @@ pub fn compute_maximal_maps(
     warnings: &mut Vec<String>,
 ) -> Result<ContainerIdMaps, VaggaError> {
     let maps = match mappable_ids(caller, warnings)? {
-        MappableIds::Nothing => single_id_maps(caller),
-        MappableIds::Ranges { uids, gids, method } => ContainerIdMaps {
+        MappableSubordinateIds::Nothing => single_id_maps(caller),
+        MappableSubordinateIds::Ranges { uids, gids, method } => ContainerIdMaps {
             uid: ranges::identity(caller.uid, &uids),
             gid: ranges::identity(caller.gid, &gids),
             method,
@@ -263,7 +263,7 @@ pub fn compute_maximal_maps(
 /// unchanged, because those programs run in the host's namespace.
 fn split_for_current_namespace(caller: &CallingUser, maps: ContainerIdMaps) -> ContainerIdMaps {
     match maps.method {
-        IdMapMethod::Direct => ContainerIdMaps {
+        IdMapWriteMethod::Direct => ContainerIdMaps {
             uid: maps.uid.split_by(&caller.own_uid_map),
             gid: maps.gid.split_by(&caller.own_gid_map),
             ..maps
@@ -275,7 +275,7 @@ fn split_for_current_namespace(caller: &CallingUser, maps: ContainerIdMaps) -> C
 /// Returns maps that contain only ID 0, mapped to the caller.
 fn single_id_maps(caller: &CallingUser) -> ContainerIdMaps {
     let map = |outside| {
-        IdMap(vec![IdMapping {
+        UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside,
             count: 1,
@@ -284,11 +284,14 @@ fn single_id_maps(caller: &CallingUser) -> ContainerIdMaps {
     ContainerIdMaps {
         uid: map(caller.uid),
         gid: map(caller.gid),
-        method: IdMapMethod::SingleId,
+        method: IdMapWriteMethod::SingleId,
     }
 }
 
-fn mappable_ids(caller: &CallingUser, warnings: &mut Vec<String>) -> Result<MappableIds, VaggaError> {
+fn mappable_ids(
+    caller: &CallingUser,
+    warnings: &mut Vec<String>,
+) -> Result<MappableSubordinateIds, VaggaError> {
     let is_root = caller.uid == 0;
     if is_root && !caller.can_map_other_ids {
         warnings.push(
@@ -296,7 +299,7 @@ fn mappable_ids(caller: &CallingUser, warnings: &mut Vec<String>) -> Result<Mapp
              user ID 0"
                 .to_string(),
         );
-        return Ok(MappableIds::Nothing);
+        return Ok(MappableSubordinateIds::Nothing);
     }
     let lines = subordinate_ranges(caller, warnings)?;
     let Some((uids, gids)) = lines else {
@@ -304,37 +307,37 @@ fn mappable_ids(caller: &CallingUser, warnings: &mut Vec<String>) -> Result<Mapp
             ids_of_current_namespace(caller, warnings)
         } else {
             warnings.push(no_subids_warning(caller));
-            MappableIds::Nothing
+            MappableSubordinateIds::Nothing
         });
     };
     check_ranges(caller, SubordinateIdKind::User, caller.uid, &uids, warnings)?;
     check_ranges(caller, SubordinateIdKind::Group, caller.gid, &gids, warnings)?;
     let method = if is_root {
-        IdMapMethod::Direct
+        IdMapWriteMethod::Direct
     } else {
         match helper_method(&caller.helpers, warnings) {
             Some(method) => method,
-            None => return Ok(MappableIds::Nothing),
+            None => return Ok(MappableSubordinateIds::Nothing),
         }
     };
-    Ok(MappableIds::Ranges { uids, gids, method })
+    Ok(MappableSubordinateIds::Ranges { uids, gids, method })
 }
 
 /// Returns all IDs that are mapped in the current user namespace, except the caller's own. These IDs are used
 /// when root has no subordinate IDs, as in nested containers and CI jobs.
-fn ids_of_current_namespace(caller: &CallingUser, warnings: &mut Vec<String>) -> MappableIds {
+fn ids_of_current_namespace(caller: &CallingUser, warnings: &mut Vec<String>) -> MappableSubordinateIds {
     let uids = ranges::mapped_except(&caller.own_uid_map, caller.uid);
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);
     if uids.is_empty() && gids.is_empty() {
         warnings.push(
             "the current user namespace has only user ID 0, so containers will have no other IDs".to_string(),
         );
-        return MappableIds::Nothing;
+        return MappableSubordinateIds::Nothing;
     }
-    MappableIds::Ranges {
+    MappableSubordinateIds::Ranges {
         uids,
         gids,
-        method: IdMapMethod::Direct,
+        method: IdMapWriteMethod::Direct,
     }
 }
 
@@ -390,12 +393,12 @@ fn check_ranges(
     Ok(())
 }
 
-fn helper_method(helpers: &IdMapHelpers, warnings: &mut Vec<String>) -> Option<IdMapMethod> {
+fn helper_method(helpers: &IdMapHelperPrograms, warnings: &mut Vec<String>) -> Option<IdMapWriteMethod> {
     if helpers.fallback {
         warnings.push("cannot find `newuidmap` or `newgidmap` in PATH".to_string());
     }
     match (&helpers.newuidmap, &helpers.newgidmap) {
-        (Some(newuidmap), Some(newgidmap)) => Some(IdMapMethod::Helpers {
+        (Some(newuidmap), Some(newgidmap)) => Some(IdMapWriteMethod::Helpers {
             newuidmap: newuidmap.clone(),
             newgidmap: newgidmap.clone(),
         }),

@@ -2,29 +2,32 @@
 
 use std::io;
 
-use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
+use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 
 /// Returns the method with which a process in an outer user namespace writes the ID maps of a nested
 /// namespace. Such a process may map all IDs of its own namespace, so it does not need `newuidmap` or
 /// `newgidmap`.
-pub fn method_inside(method: &IdMapMethod) -> IdMapMethod {
+pub fn method_inside(method: &IdMapWriteMethod) -> IdMapWriteMethod {
     match method {
-        IdMapMethod::SingleId => IdMapMethod::SingleId,
-        _ => IdMapMethod::Direct,
+        IdMapWriteMethod::SingleId => IdMapWriteMethod::SingleId,
+        _ => IdMapWriteMethod::Direct,
     }
 }
 
 /// Translates the outside IDs of `map` from host IDs to the IDs of a namespace whose own map is `outer`.
-pub fn translate_to_namespace(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
-    let inverse = IdMap(outer.0.iter().map(swap).collect());
-    let translate = |m: &IdMapping| {
+pub fn translate_to_namespace(
+    map: &UserNamespaceIdMap,
+    outer: &UserNamespaceIdMap,
+) -> io::Result<UserNamespaceIdMap> {
+    let inverse = UserNamespaceIdMap(outer.0.iter().map(swap).collect());
+    let translate = |m: &UidGidMapRange| {
         let first = outer.to_inside(m.outside)?;
         let last = outer.to_inside(m.outside.checked_add(m.count - 1)?)?;
-        (last.checked_sub(first)? == m.count - 1).then_some(IdMapping { outside: first, ..*m })
+        (last.checked_sub(first)? == m.count - 1).then_some(UidGidMapRange { outside: first, ..*m })
     };
     // First split any line of the container's map that spans two lines of `outer`.
     let lines: Option<Vec<_>> = map.split_by(&inverse).0.iter().map(translate).collect();
-    lines.map(IdMap).ok_or_else(|| {
+    lines.map(UserNamespaceIdMap).ok_or_else(|| {
         io::Error::other(format!(
             "the container's IDs are not available in this user namespace; check the container's `uids` \
              and `gids` against /etc/subuid and /etc/subgid. Requested ranges (container ID, host ID, \
@@ -35,8 +38,8 @@ pub fn translate_to_namespace(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
 }
 
 /// Swaps the inside and outside IDs of a mapping.
-fn swap(m: &IdMapping) -> IdMapping {
-    IdMapping {
+fn swap(m: &UidGidMapRange) -> UidGidMapRange {
+    UidGidMapRange {
         inside: m.outside,
         outside: m.inside,
         count: m.count,
@@ -49,7 +52,7 @@ mod tests {
 
     #[test]
     fn maps_are_translated_into_the_outer_namespace() {
-        let map = |text| IdMap::parse(text).unwrap();
+        let map = |text| UserNamespaceIdMap::parse(text).unwrap();
         let outer = map("0 1000 1\n200000 200000 65536\n");
         let inner = map("0 1000 1\n1 200000 65535\n");
         assert_eq!(

@@ -7,8 +7,8 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use super::ContainerIdMaps;
-use crate::sys::namespace::{self, IdMap, IdMapMethod, IdMapping};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::sys::{descriptors, keyring, seccomp};
 use crate::vagga::failure::{exit, VaggaError};
 
@@ -125,7 +125,7 @@ impl CommandCredentials {
     /// Enters a nested user namespace that maps `self.uid` to `external` and leaves group IDs unchanged. A
     /// helper process stays in the outer namespace to write the maps.
     fn enter_nested_namespace(&self, external: u32, maps: &ContainerIdMaps) -> io::Result<()> {
-        let uid = IdMap(vec![IdMapping {
+        let uid = UserNamespaceIdMap(vec![UidGidMapRange {
             inside: self.uid,
             outside: external,
             count: 1,
@@ -141,7 +141,7 @@ impl CommandCredentials {
             ForkOutcome::Child => {
                 drop(start_write);
                 let result = File::from(start_read).read_exact(&mut [0]).and_then(|()| {
-                    namespace::write_maps(command_pid, &uid, &maps.gid.identity(), &IdMapMethod::Direct)
+                    namespace::write_maps(command_pid, &uid, &maps.gid.identity(), &IdMapWriteMethod::Direct)
                 });
                 if let Err(e) = &result {
                     let _ = File::from(error_write).write_all(e.to_string().as_bytes());
@@ -154,7 +154,7 @@ impl CommandCredentials {
                 File::from(start_write).write_all(b"x")?;
                 let mut message = String::new();
                 File::from(error_read).read_to_string(&mut message)?;
-                match process::wait(Some(helper.pid), WaitOptions::default())? {
+                match process::wait(Some(helper.pid), ChildWaitOptions::default())? {
                     Some((_, ChildWaitStatus::Exited(0))) => descriptors::set_non_dumpable(),
                     _ => Err(io::Error::other(message)),
                 }

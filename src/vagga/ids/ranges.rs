@@ -1,7 +1,7 @@
 //! ID range arithmetic: assigns requested IDs to available IDs in order and without overlaps.
 
 use super::{fail, CallingUser, SubordinateIdFile, SubordinateIdKind, VaggaError};
-use crate::sys::namespace::{IdMap, IdMapping};
+use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::sys::user::parse_subids;
 use crate::vagga::config::range::ConfiguredIdRange;
 
@@ -34,7 +34,7 @@ pub(super) fn caller_ranges(
 }
 
 /// Returns the inside IDs of `map` except `caller_id`, in ascending order.
-pub(super) fn mapped_except(map: &IdMap, caller_id: u32) -> Vec<ConfiguredIdRange> {
+pub(super) fn mapped_except(map: &UserNamespaceIdMap, caller_id: u32) -> Vec<ConfiguredIdRange> {
     let mut ranges: Vec<ConfiguredIdRange> = map
         .0
         .iter()
@@ -53,7 +53,7 @@ pub(super) fn allocate(
     caller_id: u32,
     requested: &[ConfiguredIdRange],
     available: &[ConfiguredIdRange],
-) -> Option<IdMap> {
+) -> Option<UserNamespaceIdMap> {
     let mut map = vec![caller_line(caller_id)];
     let mut free = available.iter().copied();
     let mut current = ConfiguredIdRange { start: 0, end: 0 };
@@ -66,7 +66,7 @@ pub(super) fn allocate(
             let count = pending.len().min(current.len());
             push(
                 &mut map,
-                IdMapping {
+                UidGidMapRange {
                     inside: pending.start,
                     outside: current.start,
                     count,
@@ -76,27 +76,27 @@ pub(super) fn allocate(
             current.start += count;
         }
     }
-    Some(IdMap(map))
+    Some(UserNamespaceIdMap(map))
 }
 
 /// Builds a map from ID 0 to `caller_id`, and from every other `available` ID to itself.
-pub(super) fn identity(caller_id: u32, available: &[ConfiguredIdRange]) -> IdMap {
+pub(super) fn identity(caller_id: u32, available: &[ConfiguredIdRange]) -> UserNamespaceIdMap {
     let mut map = vec![caller_line(caller_id)];
     for r in without(available, 0) {
         push(
             &mut map,
-            IdMapping {
+            UidGidMapRange {
                 inside: r.start,
                 outside: r.start,
                 count: r.len(),
             },
         );
     }
-    IdMap(map)
+    UserNamespaceIdMap(map)
 }
 
-fn caller_line(caller_id: u32) -> IdMapping {
-    IdMapping {
+fn caller_line(caller_id: u32) -> UidGidMapRange {
+    UidGidMapRange {
         inside: 0,
         outside: caller_id,
         count: 1,
@@ -105,7 +105,7 @@ fn caller_line(caller_id: u32) -> IdMapping {
 
 /// Appends `line` to `map`, merging it into the last line if both the inside and outside ranges are
 /// contiguous.
-fn push(map: &mut Vec<IdMapping>, line: IdMapping) {
+fn push(map: &mut Vec<UidGidMapRange>, line: UidGidMapRange) {
     if let Some(last) = map.last_mut() {
         let follows = |a: u32, b: u32| a.checked_add(last.count) == Some(b);
         if follows(last.inside, line.inside) && follows(last.outside, line.outside) {

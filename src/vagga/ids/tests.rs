@@ -14,10 +14,10 @@ fn alice(subuid: &str, subgid: &str) -> CallingUser {
         name: "alice".to_string(),
         subuid: SubordinateIdFile::Content(subuid.into()),
         subgid: SubordinateIdFile::Content(subgid.into()),
-        own_uid_map: IdMap::default(),
-        own_gid_map: IdMap::default(),
+        own_uid_map: UserNamespaceIdMap::default(),
+        own_gid_map: UserNamespaceIdMap::default(),
         can_map_other_ids: false,
-        helpers: IdMapHelpers {
+        helpers: IdMapHelperPrograms {
             newuidmap: Some(PathBuf::from("/usr/bin/newuidmap")),
             newgidmap: Some(PathBuf::from("/usr/bin/newgidmap")),
             fallback: false,
@@ -32,10 +32,10 @@ fn root(subuid: SubordinateIdFile, map: &str) -> CallingUser {
         name: "root".to_string(),
         subgid: subuid.clone(),
         subuid,
-        own_uid_map: IdMap::parse(map).unwrap(),
-        own_gid_map: IdMap::parse(map).unwrap(),
+        own_uid_map: UserNamespaceIdMap::parse(map).unwrap(),
+        own_gid_map: UserNamespaceIdMap::parse(map).unwrap(),
         can_map_other_ids: true,
-        helpers: IdMapHelpers::default(),
+        helpers: IdMapHelperPrograms::default(),
     }
 }
 
@@ -160,7 +160,7 @@ fn syntax_errors_name_file_and_line() {
 fn falls_back_to_single_id_without_ranges_or_helpers() {
     let absent = alice("bob:1:1", "");
     let mut no_programs = alice("alice:200000:65536", "alice:200000:65536");
-    no_programs.helpers = IdMapHelpers::default();
+    no_programs.helpers = IdMapHelperPrograms::default();
     for (caller, text) in [
         (&absent, "cannot find the user \"alice\""),
         (&no_programs, "cannot find `newuidmap` or `newgidmap`"),
@@ -197,7 +197,7 @@ fn root_without_subid_entry_uses_current_namespace() {
         let maps = compute_maps(&root(file, "0 0 4294967295"), &DEFAULT, &DEFAULT, &mut warnings).unwrap();
         assert_eq!(
             (maps.uid.to_string().as_str(), maps.method),
-            ("0 0 65536\n", IdMapMethod::Direct)
+            ("0 0 65536\n", IdMapWriteMethod::Direct)
         );
         assert!(warnings.is_empty());
     }
@@ -267,7 +267,7 @@ proptest! {
         let Ok((text, _)) = uid_map(&alice(&file, &file), &requested) else {
             return Ok(());
         };
-        let map = IdMap::parse(&text).unwrap();
+        let map = UserNamespaceIdMap::parse(&text).unwrap();
         prop_assert_eq!(map.to_outside(0), Some(1000));
         let mut outside = std::collections::BTreeSet::new();
         let mut inside = std::collections::BTreeSet::new();

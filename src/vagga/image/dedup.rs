@@ -19,7 +19,7 @@ use super::linker::{HardLinkOutcome, ImageHardLinker, IndexedFileContent, Linkab
 use super::verify::read_index;
 use super::{write_index, INDEX_FILE};
 use crate::cli::units;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{exit, VaggaError};
@@ -210,7 +210,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
     }
     crate::tell!("Indexing container {dir:?}...");
     let status = ImageUserNamespace::for_image(dir)?.run(|| {
-        let root = ConfinedRoot::open(dir).and_then(|dir| dir.subroot("root"));
+        let root = ConfinedRootDir::open(dir).and_then(|dir| dir.subroot("root"));
         match root.and_then(|root| write_index(&root, dir)) {
             Ok(()) => 0,
             // The image was deleted concurrently.
@@ -250,7 +250,7 @@ fn open_with_index(dir: &Path) -> Option<(LinkableImage, ImageIndex)> {
 }
 
 fn open_image(dir: &Path) -> Option<LinkableImage> {
-    let roots = ConfinedRoot::open(dir.parent()?).ok()?;
+    let roots = ConfinedRootDir::open(dir.parent()?).ok()?;
     LinkableImage::open(&roots, dir.file_name()?).ok()
 }
 

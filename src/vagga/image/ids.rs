@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::sys::namespace::IdMap;
+use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids::{self, ContainerIdMaps};
@@ -26,10 +26,12 @@ impl ImageUserNamespace {
     /// missing or unusable.
     pub fn for_image(dir: &Path) -> Result<ImageUserNamespace, VaggaError> {
         let all = ids::maximal_maps()?;
-        let read = |name: &str| -> io::Result<IdMap> {
+        let read = |name: &str| -> io::Result<UserNamespaceIdMap> {
             let path = dir.join(name);
             match fs::symlink_metadata(&path) {
-                Ok(m) if m.is_file() && m.len() <= MAX_MAP_BYTES => IdMap::parse(&fs::read_to_string(&path)?),
+                Ok(m) if m.is_file() && m.len() <= MAX_MAP_BYTES => {
+                    UserNamespaceIdMap::parse(&fs::read_to_string(&path)?)
+                }
                 Ok(_) => Err(io::ErrorKind::InvalidData.into()),
                 Err(e) => Err(e),
             }

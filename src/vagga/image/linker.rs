@@ -12,21 +12,21 @@ use std::path::Path;
 
 use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
 use crate::sys::at;
-use crate::sys::fs::{xattr, FileKind, FileStatus, WalkEntry, WalkEvent};
-use crate::sys::path::{ConfinedRoot, ParentDirAndName};
+use crate::sys::fs::{xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
+use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
 
 /// An open image that is the source or target of hard links.
 #[derive(Debug)]
 pub struct LinkableImage {
     /// The image's directory.
-    pub dir: ConfinedRoot,
+    pub dir: ConfinedRootDir,
     /// The image's root file system.
-    pub root: ConfinedRoot,
+    pub root: ConfinedRootDir,
 }
 
 impl LinkableImage {
     /// Opens the image named `version` in the image directory `roots`.
-    pub fn open(roots: &ConfinedRoot, version: impl AsRef<Path>) -> io::Result<LinkableImage> {
+    pub fn open(roots: &ConfinedRootDir, version: impl AsRef<Path>) -> io::Result<LinkableImage> {
         let dir = roots.subroot(version)?;
         let root = dir.subroot("root")?;
         Ok(LinkableImage { dir, root })
@@ -132,7 +132,7 @@ impl ImageHardLinker {
         &mut self,
         location: &ParentDirAndName<'_>,
         path: &Path,
-        stat: FileStatus,
+        stat: FileStatMetadata,
         content: IndexedFileContent<'_>,
     ) -> io::Result<bool> {
         let key = (stat.dev, stat.ino);
@@ -154,9 +154,9 @@ impl ImageHardLinker {
     }
 }
 
-fn visit<'a>(location: &'a ParentDirAndName<'_>, path: &'a Path, stat: FileStatus) -> WalkEntry<'a> {
-    WalkEntry {
-        event: WalkEvent::NonDir,
+fn visit<'a>(location: &'a ParentDirAndName<'_>, path: &'a Path, stat: FileStatMetadata) -> DirWalkEntry<'a> {
+    DirWalkEntry {
+        event: DirWalkEvent::NonDir,
         dir: location.dir(),
         name: location.name,
         path,
@@ -165,8 +165,8 @@ fn visit<'a>(location: &'a ParentDirAndName<'_>, path: &'a Path, stat: FileStatu
 }
 
 /// Returns `true` for regular files with the same mode, owner, size, modification time and device.
-fn same_metadata(a: &FileStatus, b: &FileStatus) -> bool {
-    let key = |s: &FileStatus| (s.mode, s.uid, s.gid, s.size, s.mtime.sec, s.dev);
+fn same_metadata(a: &FileStatMetadata, b: &FileStatMetadata) -> bool {
+    let key = |s: &FileStatMetadata| (s.mode, s.uid, s.gid, s.size, s.mtime.sec, s.dev);
     a.kind() == FileKind::File && key(a) == key(b)
 }
 
@@ -176,7 +176,7 @@ fn same_metadata(a: &FileStatus, b: &FileStatus) -> bool {
 /// process is killed.
 fn replace_with_link(
     from: &ParentDirAndName<'_>,
-    checked: FileStatus,
+    checked: FileStatMetadata,
     to: &ParentDirAndName<'_>,
     target: &LinkableImage,
 ) -> io::Result<bool> {
@@ -232,7 +232,7 @@ mod tests {
             .unwrap()
             .set_modified(SystemTime::UNIX_EPOCH)
             .unwrap();
-        LinkableImage::open(&ConfinedRoot::open(&t.0).unwrap(), name).unwrap()
+        LinkableImage::open(&ConfinedRootDir::open(&t.0).unwrap(), name).unwrap()
     }
 
     fn link(

@@ -14,7 +14,7 @@ pub mod verify;
 
 use std::path::Path;
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use digest::IndexHashAlgorithm;
 
 pub use crate::image::{digest, index};
@@ -25,7 +25,7 @@ pub const INDEX_FILE: &str = "index.ds1";
 
 /// Indexes the files under `root` and writes the index atomically to `dir`. Must run with the container's ID
 /// maps, so that the recorded owners are correct.
-pub fn write_index(root: &ConfinedRoot, dir: &Path) -> std::io::Result<()> {
+pub fn write_index(root: &ConfinedRootDir, dir: &Path) -> std::io::Result<()> {
     let text = scan::scan(root, IndexHashAlgorithm::Blake2b, index::BLOCK_SIZE_BYTES)?;
     crate::sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)
 }

@@ -18,8 +18,8 @@ use tar::{Builder, EntryType, Header};
 
 use super::ids::ImageUserNamespace;
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::{metadata::read_environ, ContainerImage};
@@ -37,7 +37,7 @@ const ZSTD_LEVEL: i32 = 9;
 
 /// The compression format of a packed image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum PackCompression {
+pub enum PackedImageCompression {
     #[default]
     None,
     Gzip,
@@ -52,7 +52,7 @@ pub enum PackCompression {
 /// Errors have exit code 121 and leave the output incomplete.
 pub fn pack(
     image: &ContainerImage,
-    compression: PackCompression,
+    compression: PackedImageCompression,
     epoch: i64,
     out: &File,
 ) -> Result<(), VaggaError> {
@@ -72,7 +72,7 @@ pub fn pack(
         );
     }
     let status = namespace.run(|| {
-        let written = ConfinedRoot::open(image.root())
+        let written = ConfinedRootDir::open(image.root())
             .and_then(|root| write_compressed(&root, compression, epoch, out));
         match written {
             Ok(()) => 0,
@@ -96,30 +96,30 @@ fn fail(message: String) -> VaggaError {
 }
 
 fn write_compressed(
-    root: &ConfinedRoot,
-    compression: PackCompression,
+    root: &ConfinedRootDir,
+    compression: PackedImageCompression,
     epoch: i64,
     out: &File,
 ) -> io::Result<()> {
     let mut out = io::BufWriter::with_capacity(1 << 17, out);
     match compression {
-        PackCompression::None => write_archive(root, epoch, &mut out)?,
-        PackCompression::Gzip => {
+        PackedImageCompression::None => write_archive(root, epoch, &mut out)?,
+        PackedImageCompression::Gzip => {
             let encoder = flate2::GzBuilder::new().write(&mut out, flate2::Compression::default());
             write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        PackCompression::Bzip2 => {
+        PackedImageCompression::Bzip2 => {
             let encoder = bzip2::write::BzEncoder::new(&mut out, bzip2::Compression::best());
             write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        PackCompression::Xz => {
+        PackedImageCompression::Xz => {
             let encoder = liblzma::write::XzEncoder::new(&mut out, XZ_LEVEL);
             write_archive(root, epoch, encoder)?.finish()?;
             return out.flush();
         }
-        PackCompression::Zstd => {
+        PackedImageCompression::Zstd => {
             let mut encoder = zstd::stream::write::Encoder::new(&mut out, ZSTD_LEVEL)?;
             encoder.include_checksum(true)?;
             write_archive(root, epoch, encoder)?.finish()?;
@@ -130,7 +130,7 @@ fn write_compressed(
 }
 
 /// Writes an uncompressed archive of everything under `root`. Must run with the container's ID maps.
-pub fn write_uncompressed(root: &ConfinedRoot, epoch: i64, out: impl Write) -> io::Result<()> {
+pub fn write_uncompressed(root: &ConfinedRootDir, epoch: i64, out: impl Write) -> io::Result<()> {
     write_archive(root, epoch, out).map(drop)
 }
 
@@ -139,16 +139,16 @@ const HOST_RESOLVER_FILES: [&str; 2] = ["etc/resolv.conf", "etc/hosts"];
 
 /// Writes a cached layer as an OCI layer tar stream and returns `out`. Overlayfs deletion markers become OCI
 /// whiteouts. Must run with the container's ID maps.
-pub fn write_layer<W: Write>(root: &ConfinedRoot, epoch: i64, out: W) -> io::Result<W> {
+pub fn write_layer<W: Write>(root: &ConfinedRootDir, epoch: i64, out: W) -> io::Result<W> {
     write_entries(root, epoch, true, out)
 }
 
 /// Writes an uncompressed archive of everything under `root` and returns `out`.
-fn write_archive<W: Write>(root: &ConfinedRoot, epoch: i64, out: W) -> io::Result<W> {
+fn write_archive<W: Write>(root: &ConfinedRootDir, epoch: i64, out: W) -> io::Result<W> {
     write_entries(root, epoch, false, out)
 }
 
-fn write_entries<W: Write>(root: &ConfinedRoot, epoch: i64, whiteouts: bool, out: W) -> io::Result<W> {
+fn write_entries<W: Write>(root: &ConfinedRootDir, epoch: i64, whiteouts: bool, out: W) -> io::Result<W> {
     let mut packer = ImageTarWriter {
         whiteouts,
         tar: Builder::new(out),
@@ -156,7 +156,7 @@ fn write_entries<W: Write>(root: &ConfinedRoot, epoch: i64, whiteouts: bool, out
         hard_links: HashMap::new(),
     };
     walk(root, &mut |visit| match visit.event {
-        WalkEvent::LeaveDir => Ok(()),
+        DirWalkEvent::LeaveDir => Ok(()),
         _ => packer
             .append_entry(visit)
             .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path))),
@@ -174,7 +174,7 @@ struct ImageTarWriter<W: Write> {
 }
 
 impl<W: Write> ImageTarWriter<W> {
-    fn append_entry(&mut self, visit: &WalkEntry<'_>) -> io::Result<()> {
+    fn append_entry(&mut self, visit: &DirWalkEntry<'_>) -> io::Result<()> {
         let stat = &visit.stat;
         let mut name = [b"./", visit.path.as_os_str().as_bytes()].concat();
         if stat.kind() == FileKind::Dir && name.last() != Some(&b'/') {
@@ -263,7 +263,7 @@ impl<W: Write> ImageTarWriter<W> {
         self.append(&mut header, path.as_os_str().as_bytes(), b"", &mut io::empty())
     }
 
-    fn header(&self, visit: &WalkEntry<'_>) -> Header {
+    fn header(&self, visit: &DirWalkEntry<'_>) -> Header {
         let stat = &visit.stat;
         let mut header = Header::new_gnu();
         header.set_entry_type(match stat.kind() {
@@ -394,7 +394,7 @@ impl Read for ExactSizeFileReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, UnpackOptions};
+    use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
     use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
@@ -407,7 +407,7 @@ mod tests {
         fs::hard_link(deep.join("file"), dir.join("again")).unwrap();
         symlink("t".repeat(300), dir.join("link")).unwrap();
         fs::set_permissions(dir.join("again"), fs::Permissions::from_mode(0o4751)).unwrap();
-        let root = ConfinedRoot::open(dir).unwrap();
+        let root = ConfinedRootDir::open(dir).unwrap();
         let name = std::ffi::OsStr::new("user.test");
         // Ignore errors, because some file systems do not support extended attributes.
         let _ = root.set_xattr("again", name, &[b'='; 90]);
@@ -424,14 +424,14 @@ mod tests {
             fs::create_dir(dir).unwrap();
         }
         create_sample_tree(&from);
-        let root = ConfinedRoot::open(&from).unwrap();
+        let root = ConfinedRootDir::open(&from).unwrap();
         let bytes = write_archive(&root, 1000, Vec::new()).unwrap();
         assert_eq!(write_archive(&root, 1000, Vec::new()).unwrap(), bytes);
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             apply_root_metadata: true,
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
-        let target = ConfinedRoot::open(&to).unwrap();
+        let target = ConfinedRootDir::open(&to).unwrap();
         let writer = ArchiveEntryWriter::new(&target, Path::new("/"), &options).unwrap();
         unpack_tar(bytes.as_slice(), writer).unwrap();
         assert_eq!(write_archive(&target, 1000, Vec::new()).unwrap(), bytes);
@@ -450,13 +450,13 @@ mod tests {
     fn every_compression_format_round_trips() {
         let t = StorageTestDir::new("pack");
         fs::write(t.0.join("f"), "text").unwrap();
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         let plain = write_archive(&root, 0, Vec::new()).unwrap();
         for (compression, magic) in [
-            (PackCompression::Gzip, &b"\x1f\x8b"[..]),
-            (PackCompression::Bzip2, b"BZh"),
-            (PackCompression::Xz, b"\xfd7zXZ"),
-            (PackCompression::Zstd, b"\x28\xb5\x2f\xfd"),
+            (PackedImageCompression::Gzip, &b"\x1f\x8b"[..]),
+            (PackedImageCompression::Bzip2, b"BZh"),
+            (PackedImageCompression::Xz, b"\xfd7zXZ"),
+            (PackedImageCompression::Zstd, b"\x28\xb5\x2f\xfd"),
         ] {
             let path = std::env::temp_dir().join(format!("vagga-pack-{}", std::process::id()));
             write_compressed(&root, compression, 0, &File::create(&path).unwrap()).unwrap();

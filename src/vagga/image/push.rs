@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::manifest::PackedImageManifest;
-use super::pack::{pack, PackCompression};
+use super::pack::{pack, PackedImageCompression};
 use crate::sys::fs::lock_waiting;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::digest::sha256_of;
@@ -18,9 +18,9 @@ use crate::vagga::version;
 const ARCHIVE_FILE: &str = "image.tar.xz";
 
 /// Deletes files when dropped, ignoring missing ones.
-struct RemoveFilesOnDrop(Vec<PathBuf>);
+struct FileRemovalGuard(Vec<PathBuf>);
 
-impl Drop for RemoveFilesOnDrop {
+impl Drop for FileRemovalGuard {
     fn drop(&mut self) {
         for path in &self.0 {
             match fs::remove_file(path) {
@@ -48,7 +48,7 @@ pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), Vagg
     let lock = lock_waiting(&path, on_wait).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
     // The cleanup guard is dropped before the lock is released, so it cannot delete the archive of another
     // process.
-    let _cleanup = RemoveFilesOnDrop(vec![
+    let _cleanup = FileRemovalGuard(vec![
         path.clone(),
         manifest_path.clone(),
         with_suffix(&manifest_path, ".asc"),
@@ -61,7 +61,7 @@ pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), Vagg
         "Packing and compressing the image of {}, this may take a while...",
         image.name
     );
-    pack(image, PackCompression::Xz, epoch, lock.file())?;
+    pack(image, PackedImageCompression::Xz, epoch, lock.file())?;
     let manifest = manifest(image, &path)?;
     fs::write(&manifest_path, manifest.to_text())
         .map_err(|e| fail(format!("cannot write {manifest_path:?}: {e}")))?;

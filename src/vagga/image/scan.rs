@@ -12,14 +12,14 @@ use blake2::{Blake2b, Digest as _};
 use super::digest::{self, IndexHashAlgorithm};
 use super::index::ImageIndexWriter;
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, FileKind, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::fetch::digest::hex;
 
 /// Returns the serialized index of everything under `root`, with digests computed by `hash`.
 ///
 /// Devices, FIFOs and sockets are not listed. Errors name the affected path.
-pub fn scan(root: &ConfinedRoot, hash: IndexHashAlgorithm, block_size: u64) -> io::Result<String> {
+pub fn scan(root: &ConfinedRootDir, hash: IndexHashAlgorithm, block_size: u64) -> io::Result<String> {
     let mut scan = ImageIndexScanner {
         hash,
         index: ImageIndexWriter::new(hash, block_size),
@@ -28,7 +28,7 @@ pub fn scan(root: &ConfinedRoot, hash: IndexHashAlgorithm, block_size: u64) -> i
     };
     walk(root, &mut |visit| {
         let result = match visit.event {
-            WalkEvent::LeaveDir => Ok(()),
+            DirWalkEvent::LeaveDir => Ok(()),
             _ => scan.visit(visit),
         };
         result.map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
@@ -44,7 +44,7 @@ struct ImageIndexScanner {
 }
 
 impl ImageIndexScanner {
-    fn visit(&mut self, visit: &WalkEntry<'_>) -> io::Result<()> {
+    fn visit(&mut self, visit: &DirWalkEntry<'_>) -> io::Result<()> {
         let stat = &visit.stat;
         let mut xattrs = Vec::new();
         match stat.kind() {
@@ -77,7 +77,7 @@ impl ImageIndexScanner {
 
     /// Hashes the metadata that the index format omits: type, mode, owner, modification time in seconds,
     /// device number and extended attributes.
-    fn hash_attributes(&mut self, visit: &WalkEntry<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) {
+    fn hash_attributes(&mut self, visit: &DirWalkEntry<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) {
         let s = &visit.stat;
         self.attributes.update(visit.path.as_os_str().as_bytes());
         // Symlink permissions are meaningless, so use a fixed mode.
@@ -104,7 +104,7 @@ mod tests {
     use std::os::unix::fs::{symlink, PermissionsExt};
 
     /// Creates the directory tree of the example in the index format's documentation.
-    fn example(t: &StorageTestDir) -> ConfinedRoot {
+    fn example(t: &StorageTestDir) -> ConfinedRootDir {
         for dir in ["bin", "data", "data/empty dir"] {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
@@ -115,7 +115,7 @@ mod tests {
         fs::write(t.0.join("data/big"), big).unwrap();
         fs::set_permissions(t.0.join("bin/run"), fs::Permissions::from_mode(0o755)).unwrap();
         symlink("../notes.txt", t.0.join("bin/my link")).unwrap();
-        ConfinedRoot::open(&t.0).unwrap()
+        ConfinedRootDir::open(&t.0).unwrap()
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::ids::ImageUserNamespace;
 use super::index::ImageIndex;
 use super::scan::scan;
 use super::INDEX_FILE;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
@@ -215,7 +215,7 @@ fn compare(
     index: &mut ImageIndex,
     check_attributes: bool,
 ) -> Result<ImageIndexDiff, String> {
-    let root = ConfinedRoot::open(image.root()).map_err(|e| e.to_string())?;
+    let root = ConfinedRootDir::open(image.root()).map_err(|e| e.to_string())?;
     let text = scan(&root, index.hash, index.block_size).map_err(|e| e.to_string())?;
     if !check_attributes {
         index.attributes = None;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::interpolate::{interpolate_variables, InterpolatedText, VariableSource};
-use crate::vagga::expansion::ExpansionBudget;
+use super::interpolate::{interpolate_variables, InterpolatedText, InterpolationVariableSource};
+use crate::vagga::expansion::InputExpansionByteBudget;
 
 /// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub struct DotenvAssignment {
 
 /// The variables visible while a `.env` file is parsed. Assignments on earlier lines take precedence over
 /// `parent`.
-struct DotenvScope<'a> {
+struct DotenvVariableScope<'a> {
     assigned: BTreeMap<String, String>,
-    parent: &'a dyn VariableSource,
+    parent: &'a dyn InterpolationVariableSource,
 }
 
-impl VariableSource for DotenvScope<'_> {
+impl InterpolationVariableSource for DotenvVariableScope<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.assigned
             .get(name)
@@ -33,7 +33,7 @@ impl VariableSource for DotenvScope<'_> {
             .or_else(|| self.parent.get(name))
     }
 
-    fn budget(&self) -> &ExpansionBudget {
+    fn budget(&self) -> &InputExpansionByteBudget {
         self.parent.budget()
     }
 }
@@ -41,12 +41,15 @@ impl VariableSource for DotenvScope<'_> {
 /// Parses a `.env` file. Values can refer to variables from earlier lines and from `parent`.
 ///
 /// An error consists of the line number and a message.
-pub fn parse(text: &str, parent: &dyn VariableSource) -> Result<Vec<DotenvAssignment>, (usize, String)> {
+pub fn parse(
+    text: &str,
+    parent: &dyn InterpolationVariableSource,
+) -> Result<Vec<DotenvAssignment>, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut rest = text.as_str();
     let mut line = 1;
     let mut assignments = Vec::new();
-    let mut scope = DotenvScope {
+    let mut scope = DotenvVariableScope {
         assigned: BTreeMap::new(),
         parent,
     };
@@ -98,7 +101,7 @@ pub fn parse(text: &str, parent: &dyn VariableSource) -> Result<Vec<DotenvAssign
 }
 
 /// Parses the quoted value at the start of `text`. Returns the value and the number of lines that it spans.
-fn parse_quoted(text: &str, scope: &DotenvScope<'_>) -> Result<(InterpolatedText, usize), String> {
+fn parse_quoted(text: &str, scope: &DotenvVariableScope<'_>) -> Result<(InterpolatedText, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };
     let text = text.get(1..).unwrap_or_default();
     let end = find_closing_quote(text, quote).ok_or_else(|| format!("the closing {quote} is missing"))?;
@@ -161,10 +164,10 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::import::interpolate::VariableMap;
+    use crate::vagga::import::interpolate::InterpolationVariableMap;
 
     fn read(text: &str) -> Vec<(usize, String, Option<String>)> {
-        let mut variables = VariableMap::default();
+        let mut variables = InterpolationVariableMap::default();
         variables.values.insert("OUT".into(), "side".into());
         let all = parse(text, &variables).unwrap().into_iter();
         all.map(|a| (a.line, a.name, a.value)).collect()
@@ -193,7 +196,7 @@ mod tests {
 
     #[test]
     fn errors_report_line_number() {
-        let variables = VariableMap::default();
+        let variables = InterpolationVariableMap::default();
         for (text, line, part) in [
             ("A=1\nB=\"x\nC=1\n", 2, "of B: the closing \" is missing"),
             ("\nA B=1\n", 2, "NAME=VALUE"),

@@ -2,31 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use crate::vagga::expansion::{nest, ExpansionBudget};
+use crate::vagga::expansion::{nest, InputExpansionByteBudget};
 
 /// A source of variable values for interpolation.
-pub trait VariableSource {
+pub trait InterpolationVariableSource {
     /// Returns the value of the variable `name`, or `None` if it is not set.
     fn get(&self, name: &str) -> Option<&str>;
 
     /// Returns the budget that limits the total size of all expansions of these variables.
-    fn budget(&self) -> &ExpansionBudget;
+    fn budget(&self) -> &InputExpansionByteBudget;
 }
 
 /// A variable source backed by a map.
 #[derive(Debug, Default)]
-pub struct VariableMap {
+pub struct InterpolationVariableMap {
     /// Variable values, keyed by name.
     pub values: BTreeMap<String, String>,
-    budget: ExpansionBudget,
+    budget: InputExpansionByteBudget,
 }
 
-impl VariableSource for VariableMap {
+impl InterpolationVariableSource for InterpolationVariableMap {
     fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    fn budget(&self) -> &ExpansionBudget {
+    fn budget(&self) -> &InputExpansionByteBudget {
         &self.budget
     }
 }
@@ -48,7 +48,10 @@ pub struct InterpolatedText {
 /// Replaces the variable references in `text`. `$$` produces a literal dollar sign.
 ///
 /// Fails on a syntax error, or with the message of a `${NAME:?…}` whose variable is not set.
-pub fn interpolate_variables(text: &str, variables: &dyn VariableSource) -> Result<InterpolatedText, String> {
+pub fn interpolate_variables(
+    text: &str,
+    variables: &dyn InterpolationVariableSource,
+) -> Result<InterpolatedText, String> {
     let mut reader = InterpolationParser {
         rest: text,
         depth: 0,
@@ -63,7 +66,7 @@ struct InterpolationParser<'a> {
     rest: &'a str,
     /// Number of `${` expressions that are currently open.
     depth: u32,
-    variables: &'a dyn VariableSource,
+    variables: &'a dyn InterpolationVariableSource,
     out: InterpolatedText,
 }
 
@@ -182,11 +185,11 @@ impl<'a> InterpolationParser<'a> {
 mod tests {
     use super::*;
 
-    fn variables() -> VariableMap {
+    fn variables() -> InterpolationVariableMap {
         let values = [("A", "one"), ("EMPTY", ""), ("B", "two")].map(|(k, v)| (k.into(), v.into()));
-        VariableMap {
+        InterpolationVariableMap {
             values: values.into(),
-            budget: ExpansionBudget::default(),
+            budget: InputExpansionByteBudget::default(),
         }
     }
 

@@ -15,7 +15,7 @@ mod yaml;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::failure::{exit, VaggaError};
 
 /// Size limit for an imported file.
@@ -23,17 +23,17 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A warning about an imported setting that vagga does not support or handles differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImportWarning {
+pub struct ConfigImportWarning {
     /// Source location as `FILE:LINE`.
     pub location: String,
     /// Description of the difference and the suggested action.
     pub text: String,
 }
 
-impl ImportWarning {
+impl ConfigImportWarning {
     /// Creates a warning for the source line at `location`.
-    pub fn new(location: &str, text: impl Into<String>) -> ImportWarning {
-        ImportWarning {
+    pub fn new(location: &str, text: impl Into<String>) -> ConfigImportWarning {
+        ConfigImportWarning {
             location: location.into(),
             text: text.into(),
         }
@@ -98,7 +98,7 @@ pub fn detect_source(dir: &Path) -> Option<ImportSourceFile> {
 ///
 /// Fails with exit code 121 if there is nothing to import or a file cannot be read.
 pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
-    let project = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let project = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let is_procfile = |name: &str| {
         let name = name.rsplit('/').next().unwrap_or_default();
         name.starts_with("Procfile")
@@ -128,7 +128,7 @@ pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, Vagg
 ///
 /// Fails with exit code 121 if no language is recognized.
 pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
-    let project = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let project = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     language::translate(&project).map_err(|reason| match detect_source(dir) {
         Some(ImportSourceFile::Compose(name) | ImportSourceFile::Procfile(name)) => {
             fail(reason).with_hint(format!("run `vagga _import` to convert {name}"))
@@ -141,7 +141,7 @@ pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
 /// written.
 pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
     const NAME: &str = "vagga.yaml";
-    let root = ConfinedRoot::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let root = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
             .with_hint("use `--stdout` to print the generated file instead"),
@@ -158,7 +158,7 @@ fn fail(message: String) -> VaggaError {
 }
 
 /// Reads a UTF-8 file inside the project. Returns `None` if it does not exist.
-fn read_project_file(project: &ConfinedRoot, path: &str) -> Result<Option<String>, String> {
+fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option<String>, String> {
     use io::Read;
     let mut bytes = Vec::new();
     let file = match project.read_inside(path) {

@@ -1,10 +1,10 @@
 //! Translates a Procfile into a service group with one service per line. The services run in the container
 //! for the project's language.
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::import::interpolate::VariableMap;
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::{dotenv, language, read_project_file, GeneratedVaggaConfig, ImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::import::interpolate::InterpolationVariableMap;
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::{dotenv, language, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
 use crate::vagga::run::planning::environ_file;
 
 /// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
@@ -19,7 +19,7 @@ const RELEASE_PROCESS: &str = "release";
 /// Generates a `vagga.yaml` from a Procfile.
 ///
 /// An error is a single line that starts with the location of the problem.
-pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaConfig, String> {
+pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVaggaConfig, String> {
     let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let processes = parse(&text).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
     let mut draft = language::detect(project)?.ok_or_else(|| {
@@ -38,18 +38,21 @@ pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaCon
     let name = container
         .as_ref()
         .map_or(String::new(), |entry| entry.key.clone());
-    if let Some(YamlValue::Map(keys)) = container.map(|entry| &mut entry.value) {
+    if let Some(GeneratedYamlValue::Map(keys)) = container.map(|entry| &mut entry.value) {
         keys.extend(environ_file_entry);
     }
     let process = |text: &str, process_environ: Vec<(String, String)>| {
         let mut keys = vec![
-            YamlEntry::new("container", YamlValue::text(&name)),
-            YamlEntry::new("run", YamlValue::text(text)),
+            GeneratedYamlMappingEntry::new("container", GeneratedYamlValue::text(&name)),
+            GeneratedYamlMappingEntry::new("run", GeneratedYamlValue::text(text)),
         ];
         if !process_environ.is_empty() {
-            keys.push(YamlEntry::new("environ", YamlValue::pairs(process_environ)));
+            keys.push(GeneratedYamlMappingEntry::new(
+                "environ",
+                GeneratedYamlValue::pairs(process_environ),
+            ));
         }
-        YamlValue::tagged("Command", YamlValue::Map(keys))
+        GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys))
     };
     let has_port = environ.iter().any(|(name, _)| name == "PORT");
     let children = running.iter().zip(0..).map(|((name, text), number)| {
@@ -62,27 +65,30 @@ pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaCon
             .cloned()
             .chain((!has_port).then_some(port))
             .collect();
-        YamlEntry::new(name, process(text, process_environ))
+        GeneratedYamlMappingEntry::new(name, process(text, process_environ))
     });
-    let mut group = vec![YamlEntry::new(
+    let mut group = vec![GeneratedYamlMappingEntry::new(
         "description",
-        YamlValue::text(format!("Run the processes of {file}")),
+        GeneratedYamlValue::text(format!("Run the processes of {file}")),
     )];
     if !draft.prerequisites.is_empty() {
-        group.push(YamlEntry::new(
+        group.push(GeneratedYamlMappingEntry::new(
             "prerequisites",
-            YamlValue::texts(&draft.prerequisites),
+            GeneratedYamlValue::texts(&draft.prerequisites),
         ));
     }
-    group.push(YamlEntry::new("children", YamlValue::Map(children.collect())));
-    let mut commands = vec![YamlEntry::new(
+    group.push(GeneratedYamlMappingEntry::new(
+        "children",
+        GeneratedYamlValue::Map(children.collect()),
+    ));
+    let mut commands = vec![GeneratedYamlMappingEntry::new(
         "up",
-        YamlValue::tagged("Supervise", YamlValue::Map(group)),
+        GeneratedYamlValue::tagged("Supervise", GeneratedYamlValue::Map(group)),
     )];
     commands.extend(
         release_processes
             .iter()
-            .map(|(name, text)| YamlEntry::new(name, process(text, environ.clone()))),
+            .map(|(name, text)| GeneratedYamlMappingEntry::new(name, process(text, environ.clone()))),
     );
     let used_names: Vec<String> = commands.iter().map(|entry| entry.key.clone()).collect();
     draft.commands.retain(|entry| !used_names.contains(&entry.key));
@@ -91,10 +97,10 @@ pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaCon
         format!("Generated from {file} by `vagga _import`. You can edit this file freely."),
         "`vagga up` runs all processes. Each gets its own PORT environment variable, as with foreman.".into(),
     ];
-    comments.extend(notes.iter().map(ImportWarning::to_line));
+    comments.extend(notes.iter().map(ConfigImportWarning::to_line));
     Ok(GeneratedVaggaConfig {
         text: draft.render(comments),
-        notes: notes.iter().map(ImportWarning::to_line).collect(),
+        notes: notes.iter().map(ConfigImportWarning::to_line).collect(),
         first_command: "vagga up".into(),
         unqualified_image: None,
     })
@@ -103,20 +109,21 @@ pub fn translate(project: &ConfinedRoot, file: &str) -> Result<GeneratedVaggaCon
 /// Loads the project's `.env` file. If vagga would parse the file as Foreman does, returns an `environ-file`
 /// entry that refers to it. Otherwise returns the variables that the file defines.
 fn load_dotenv(
-    project: &ConfinedRoot,
-    notes: &mut Vec<ImportWarning>,
-) -> Result<(Option<YamlEntry>, NameValuePairs), String> {
+    project: &ConfinedRootDir,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Result<(Option<GeneratedYamlMappingEntry>, NameValuePairs), String> {
     const FILE: &str = ".env";
     let Some(text) = read_project_file(project, FILE)? else {
         return Ok((None, Vec::new()));
     };
-    let assignments = dotenv::parse(&text, &VariableMap::default())
+    let assignments = dotenv::parse(&text, &InterpolationVariableMap::default())
         .map_err(|(line, reason)| format!("{FILE}:{line}: {reason}"))?;
     if !text.contains('$') && environ_file::parse(text.as_bytes()).is_ok() {
-        let environ_file_entry = YamlEntry::new("environ-file", YamlValue::text(format!("/work/{FILE}")));
+        let environ_file_entry =
+            GeneratedYamlMappingEntry::new("environ-file", GeneratedYamlValue::text(format!("/work/{FILE}")));
         return Ok((Some(environ_file_entry), Vec::new()));
     }
-    notes.push(ImportWarning::new(
+    notes.push(ConfigImportWarning::new(
         FILE,
         "its values were copied here; if you change that file, update them too",
     ));

@@ -8,34 +8,34 @@ const MAX_INLINE_WIDTH: usize = 96;
 
 /// A YAML value to be written to a generated `vagga.yaml`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum YamlValue {
+pub enum GeneratedYamlValue {
     /// A string scalar.
     Text(String),
     /// A sequence.
-    List(Vec<YamlValue>),
+    List(Vec<GeneratedYamlValue>),
     /// A mapping, whose entries are written in order.
-    Map(Vec<YamlEntry>),
+    Map(Vec<GeneratedYamlMappingEntry>),
     /// A value with a `!Tag`.
-    Tagged(&'static str, Box<YamlValue>),
+    Tagged(&'static str, Box<GeneratedYamlValue>),
     /// An alias (`*NAME`) that refers to an anchor.
     Alias(&'static str),
 }
 
 /// One key and value of a YAML mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct YamlEntry {
+pub struct GeneratedYamlMappingEntry {
     /// Comment lines written above the key.
     pub comments: Vec<String>,
     pub key: String,
     /// The anchor (`&NAME`) written after the key.
     pub anchor: Option<String>,
-    pub value: YamlValue,
+    pub value: GeneratedYamlValue,
 }
 
-impl YamlEntry {
+impl GeneratedYamlMappingEntry {
     /// Creates an entry without comments or an anchor.
-    pub fn new(key: impl Into<String>, value: YamlValue) -> YamlEntry {
-        YamlEntry {
+    pub fn new(key: impl Into<String>, value: GeneratedYamlValue) -> GeneratedYamlMappingEntry {
+        GeneratedYamlMappingEntry {
             comments: Vec::new(),
             key: key.into(),
             anchor: None,
@@ -44,49 +44,49 @@ impl YamlEntry {
     }
 }
 
-impl YamlValue {
+impl GeneratedYamlValue {
     /// Creates a string scalar.
-    pub fn text(text: impl Into<String>) -> YamlValue {
-        YamlValue::Text(text.into())
+    pub fn text(text: impl Into<String>) -> GeneratedYamlValue {
+        GeneratedYamlValue::Text(text.into())
     }
 
     /// Creates a sequence of strings.
-    pub fn texts(list: impl IntoIterator<Item = impl Into<String>>) -> YamlValue {
-        YamlValue::List(list.into_iter().map(YamlValue::text).collect())
+    pub fn texts(list: impl IntoIterator<Item = impl Into<String>>) -> GeneratedYamlValue {
+        GeneratedYamlValue::List(list.into_iter().map(GeneratedYamlValue::text).collect())
     }
 
     /// Creates a mapping with string values.
-    pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> YamlValue {
-        YamlValue::Map(
+    pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> GeneratedYamlValue {
+        GeneratedYamlValue::Map(
             pairs
                 .into_iter()
-                .map(|(key, value)| YamlEntry::new(key, YamlValue::Text(value)))
+                .map(|(key, value)| GeneratedYamlMappingEntry::new(key, GeneratedYamlValue::Text(value)))
                 .collect(),
         )
     }
 
     /// Creates a value with the tag `!tag`.
-    pub fn tagged(tag: &'static str, value: YamlValue) -> YamlValue {
-        YamlValue::Tagged(tag, Box::new(value))
+    pub fn tagged(tag: &'static str, value: GeneratedYamlValue) -> GeneratedYamlValue {
+        GeneratedYamlValue::Tagged(tag, Box::new(value))
     }
 
     fn is_empty(&self) -> bool {
         match self {
-            YamlValue::List(list) => list.is_empty(),
-            YamlValue::Map(map) => map.is_empty(),
+            GeneratedYamlValue::List(list) => list.is_empty(),
+            GeneratedYamlValue::Map(map) => map.is_empty(),
             _ => false,
         }
     }
 }
 
 /// Renders `entries` as the top-level mapping of a YAML document.
-pub fn render_document(entries: &[YamlEntry]) -> String {
+pub fn render_document(entries: &[GeneratedYamlMappingEntry]) -> String {
     let mut out = String::new();
     write_map(&mut out, entries, 0);
     out
 }
 
-fn write_map(out: &mut String, entries: &[YamlEntry], depth: usize) {
+fn write_map(out: &mut String, entries: &[GeneratedYamlMappingEntry], depth: usize) {
     let indent = "  ".repeat(depth);
     for entry in entries {
         for line in entry.comments.iter().flat_map(|comment| comment.lines()) {
@@ -94,7 +94,7 @@ fn write_map(out: &mut String, entries: &[YamlEntry], depth: usize) {
         }
         let key = match entry.value {
             // A quoted merge key (`<<`) would be read as an ordinary key.
-            YamlValue::Alias(_) => entry.key.clone(),
+            GeneratedYamlValue::Alias(_) => entry.key.clone(),
             _ => format_scalar(&entry.key, true),
         };
         let _ = write!(out, "{indent}{key}:");
@@ -107,7 +107,7 @@ fn write_map(out: &mut String, entries: &[YamlEntry], depth: usize) {
 
 /// Writes the value that follows a colon or a dash, including the final newline. List items are indented to
 /// the level of their key.
-fn write_value(out: &mut String, yaml: &YamlValue, list_depth: usize, depth: usize) {
+fn write_value(out: &mut String, yaml: &GeneratedYamlValue, list_depth: usize, depth: usize) {
     if let Some(line) =
         format_inline(yaml, false).filter(|line| line.chars().count() + 2 * depth <= MAX_INLINE_WIDTH)
     {
@@ -116,22 +116,22 @@ fn write_value(out: &mut String, yaml: &YamlValue, list_depth: usize, depth: usi
         return;
     }
     match yaml {
-        YamlValue::Tagged(tag, inner) => {
+        GeneratedYamlValue::Tagged(tag, inner) => {
             let _ = write!(out, " !{tag}");
             write_value(out, inner, list_depth, depth);
         }
-        YamlValue::Map(entries) => {
+        GeneratedYamlValue::Map(entries) => {
             out.push('\n');
             write_map(out, entries, depth);
         }
-        YamlValue::List(items) => {
+        GeneratedYamlValue::List(items) => {
             out.push('\n');
             for item in items {
                 let _ = write!(out, "{}-", "  ".repeat(list_depth));
                 write_value(out, item, list_depth + 1, list_depth + 1);
             }
         }
-        YamlValue::Text(text) if block_scalar(text).is_some() => {
+        GeneratedYamlValue::Text(text) if block_scalar(text).is_some() => {
             let (indicator, lines) = block_scalar(text).unwrap_or_default();
             let _ = writeln!(out, " {indicator}");
             let indent = "  ".repeat(depth);
@@ -150,32 +150,32 @@ fn write_value(out: &mut String, yaml: &YamlValue, list_depth: usize, depth: usi
 
 /// Formats a value on one line, or returns `None` if block style suits it better. `in_flow` is true inside
 /// brackets or braces.
-fn format_inline(yaml: &YamlValue, in_flow: bool) -> Option<String> {
+fn format_inline(yaml: &GeneratedYamlValue, in_flow: bool) -> Option<String> {
     Some(match yaml {
-        YamlValue::Alias(name) => format!("*{name}"),
-        YamlValue::Text(text) if block_scalar(text).is_some() => return None,
-        YamlValue::Text(text) => format_scalar(text, in_flow),
-        YamlValue::Tagged(tag, inner) if inner.is_empty() && !in_flow => format!("!{tag}"),
-        YamlValue::Tagged(tag, inner) => format!("!{tag} {}", format_inline(inner, in_flow)?)
+        GeneratedYamlValue::Alias(name) => format!("*{name}"),
+        GeneratedYamlValue::Text(text) if block_scalar(text).is_some() => return None,
+        GeneratedYamlValue::Text(text) => format_scalar(text, in_flow),
+        GeneratedYamlValue::Tagged(tag, inner) if inner.is_empty() && !in_flow => format!("!{tag}"),
+        GeneratedYamlValue::Tagged(tag, inner) => format!("!{tag} {}", format_inline(inner, in_flow)?)
             .trim_end()
             .to_string(),
-        YamlValue::List(items) => {
+        GeneratedYamlValue::List(items) => {
             let items: Option<Vec<String>> = items
                 .iter()
                 .map(|item| match item {
-                    YamlValue::Text(_) => format_inline(item, true),
+                    GeneratedYamlValue::Text(_) => format_inline(item, true),
                     _ => None,
                 })
                 .collect();
             format!("[{}]", items?.join(", "))
         }
-        YamlValue::Map(entries) => {
+        GeneratedYamlValue::Map(entries) => {
             let small = entries.len() <= 4
                 && entries
                     .iter()
                     .all(|e| e.comments.is_empty() && e.anchor.is_none());
-            let pair = |entry: &YamlEntry| {
-                let is_flat = !matches!(entry.value, YamlValue::Tagged(..));
+            let pair = |entry: &GeneratedYamlMappingEntry| {
+                let is_flat = !matches!(entry.value, GeneratedYamlValue::Tagged(..));
                 let value = format_inline(&entry.value, true).filter(|_| is_flat)?;
                 Some(format!("{}: {value}", format_scalar(&entry.key, true)))
             };
@@ -227,32 +227,41 @@ mod tests {
     #[test]
     fn short_values_are_inline_and_long_values_are_blocks() {
         let long = "x".repeat(60);
-        let mut web = YamlEntry::new(
+        let mut web = GeneratedYamlMappingEntry::new(
             "web",
-            YamlValue::tagged(
+            GeneratedYamlValue::tagged(
                 "Command",
-                YamlValue::Map(vec![
-                    YamlEntry::new("run", YamlValue::tagged("Image", YamlValue::Map(vec![]))),
-                    YamlEntry::new(
+                GeneratedYamlValue::Map(vec![
+                    GeneratedYamlMappingEntry::new(
+                        "run",
+                        GeneratedYamlValue::tagged("Image", GeneratedYamlValue::Map(vec![])),
+                    ),
+                    GeneratedYamlMappingEntry::new(
                         "a",
-                        YamlValue::pairs([("B".into(), "5 $ \"x\"".into()), ("C".into(), "".into())]),
+                        GeneratedYamlValue::pairs([
+                            ("B".into(), "5 $ \"x\"".into()),
+                            ("C".into(), "".into()),
+                        ]),
                     ),
-                    YamlEntry::new("b", YamlValue::texts([long.clone(), long.clone()])),
-                    YamlEntry::new(
+                    GeneratedYamlMappingEntry::new(
+                        "b",
+                        GeneratedYamlValue::texts([long.clone(), long.clone()]),
+                    ),
+                    GeneratedYamlMappingEntry::new(
                         "c",
-                        YamlValue::pairs([("D".into(), long.clone()), ("E".into(), long.clone())]),
+                        GeneratedYamlValue::pairs([("D".into(), long.clone()), ("E".into(), long.clone())]),
                     ),
-                    YamlEntry::new("d", YamlValue::text("postgres:16")),
+                    GeneratedYamlMappingEntry::new("d", GeneratedYamlValue::text("postgres:16")),
                 ]),
             ),
         );
         web.comments.push("why\n\nnot".into());
         web.anchor = Some("w".into());
-        let steps = YamlValue::List(vec![
-            YamlValue::tagged("FromImage", YamlValue::text("a:b")),
-            YamlValue::text("-x"),
+        let steps = GeneratedYamlValue::List(vec![
+            GeneratedYamlValue::tagged("FromImage", GeneratedYamlValue::text("a:b")),
+            GeneratedYamlValue::text("-x"),
         ]);
-        let text = render_document(&[YamlEntry::new("setup", steps), web]);
+        let text = render_document(&[GeneratedYamlMappingEntry::new("setup", steps), web]);
         assert_eq!(
             text,
             format!(
@@ -266,10 +275,10 @@ mod tests {
     #[test]
     fn multiline_strings_become_block_scalars() {
         let script = "set -e\nif a; then\n  b # c\n\nfi\n";
-        let command = YamlValue::texts(["sh", "-c", script, "x\ny", " a\nb", "a\n\n"]);
+        let command = GeneratedYamlValue::texts(["sh", "-c", script, "x\ny", " a\nb", "a\n\n"]);
         let text = render_document(&[
-            YamlEntry::new("run", command),
-            YamlEntry::new("x", YamlValue::text("a\nb")),
+            GeneratedYamlMappingEntry::new("run", command),
+            GeneratedYamlMappingEntry::new("x", GeneratedYamlValue::text("a\nb")),
         ]);
         assert_eq!(
             text,

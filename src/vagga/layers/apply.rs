@@ -9,16 +9,16 @@ use std::io;
 use std::path::Path;
 
 use crate::sys::fs::{
-    copy_selected, supports_reflink, CopyFilterDecision, FileCopyMethod, FileKind, FileStatus,
-    TreeCopyOptions,
+    copy_selected, supports_reflink, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
+    FileStatMetadata,
 };
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 const OPAQUE_XATTR: &str = "user.overlay.opaque";
 
 /// Chooses how to copy files from a layer to an image: by reflink if the file system supports it, otherwise
 /// by hard link.
-pub fn copy_method(dir: &ConfinedRoot) -> FileCopyMethod {
+pub fn copy_method(dir: &ConfinedRootDir) -> FileCopyMethod {
     match supports_reflink(dir) {
         true => FileCopyMethod::Copy,
         false => FileCopyMethod::HardLink,
@@ -28,17 +28,17 @@ pub fn copy_method(dir: &ConfinedRoot) -> FileCopyMethod {
 /// Applies the changes in a layer's `diff` directory to `target`. Set `lowest` for the bottom layer, in which
 /// case `target` must be empty.
 pub fn apply(
-    diff: &ConfinedRoot,
-    target: &ConfinedRoot,
+    diff: &ConfinedRootDir,
+    target: &ConfinedRootDir,
     lowest: bool,
     method: FileCopyMethod,
 ) -> io::Result<()> {
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         method,
         overwrite_dir_attributes: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
-    let mut select = |path: &Path, stat: &FileStatus| {
+    let mut select = |path: &Path, stat: &FileStatMetadata| {
         if is_whiteout(stat) {
             target.remove_all(path)?;
             return Ok(CopyFilterDecision::NONE);
@@ -52,7 +52,7 @@ pub fn apply(
 }
 
 /// Returns `true` for an overlayfs whiteout, which marks a removed file.
-fn is_whiteout(stat: &FileStatus) -> bool {
+fn is_whiteout(stat: &FileStatMetadata) -> bool {
     stat.kind() == FileKind::CharDevice && stat.rdev == 0
 }
 
@@ -60,10 +60,10 @@ fn is_whiteout(stat: &FileStatus) -> bool {
 /// replaces it entirely and a copy cannot overwrite it. A directory that is merged with the layer's directory
 /// is kept.
 fn remove_replaced_entry(
-    diff: &ConfinedRoot,
-    target: &ConfinedRoot,
+    diff: &ConfinedRootDir,
+    target: &ConfinedRootDir,
     path: &Path,
-    stat: &FileStatus,
+    stat: &FileStatMetadata,
 ) -> io::Result<()> {
     let old = match target.lstat(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -81,7 +81,7 @@ fn remove_replaced_entry(
     }
 }
 
-fn is_opaque(diff: &ConfinedRoot, path: &Path) -> io::Result<bool> {
+fn is_opaque(diff: &ConfinedRootDir, path: &Path) -> io::Result<bool> {
     Ok(diff.get_xattr(path, OsStr::new(OPAQUE_XATTR))?.as_deref() == Some(b"y"))
 }
 
@@ -114,11 +114,11 @@ mod tests {
         }
         fs::set_permissions(two.join("merged"), fs::Permissions::from_mode(0o2750)).unwrap();
         fs::write(two.join("was-dir"), "2").unwrap();
-        let upper = ConfinedRoot::open(&two).unwrap();
+        let upper = ConfinedRootDir::open(&two).unwrap();
         upper.set_xattr("hidden", OsStr::new(OPAQUE_XATTR), b"y").unwrap();
-        let target = ConfinedRoot::open(&out).unwrap();
+        let target = ConfinedRootDir::open(&out).unwrap();
         apply(
-            &ConfinedRoot::open(&one).unwrap(),
+            &ConfinedRootDir::open(&one).unwrap(),
             &target,
             true,
             FileCopyMethod::HardLink,

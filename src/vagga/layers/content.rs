@@ -8,12 +8,12 @@ use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::{for_each_entry, FileKind, FileStatus};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{for_each_entry, FileKind, FileStatMetadata};
+use crate::sys::path::ConfinedRootDir;
 
 /// The fingerprint and total size of a layer's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LayerFingerprint {
+pub struct BuildLayerFingerprint {
     /// Number of files, directories, links and whiteouts.
     pub entries: u64,
     /// Total size of the regular files, in bytes.
@@ -22,9 +22,9 @@ pub struct LayerFingerprint {
     pub digest: String,
 }
 
-impl LayerFingerprint {
+impl BuildLayerFingerprint {
     /// Computes the fingerprint of the directory `root` and of every entry below it.
-    pub fn compute(root: &ConfinedRoot) -> io::Result<LayerFingerprint> {
+    pub fn compute(root: &ConfinedRootDir) -> io::Result<BuildLayerFingerprint> {
         let mut hasher = Blake2b512::new();
         let (mut entries, mut bytes) = (0, 0);
         hash_entry(&mut hasher, b"", &root.stat("/")?);
@@ -38,7 +38,7 @@ impl LayerFingerprint {
         })?;
         let mut digest = hasher.finalize().as_slice().to_hex();
         digest.truncate(32);
-        Ok(LayerFingerprint {
+        Ok(BuildLayerFingerprint {
             entries,
             bytes,
             digest,
@@ -46,7 +46,7 @@ impl LayerFingerprint {
     }
 }
 
-fn hash_entry(hasher: &mut Blake2b512, path: &[u8], stat: &FileStatus) {
+fn hash_entry(hasher: &mut Blake2b512, path: &[u8], stat: &FileStatMetadata) {
     let size = (path.len() as u64).to_le_bytes();
     hasher.update(size);
     hasher.update(path);
@@ -74,7 +74,7 @@ mod tests {
         let dir = t.0.join("diff");
         fs::create_dir(&dir).unwrap();
         fs::write(dir.join("f"), "one").unwrap();
-        let fingerprint = || LayerFingerprint::compute(&ConfinedRoot::open(&dir).unwrap()).unwrap();
+        let fingerprint = || BuildLayerFingerprint::compute(&ConfinedRootDir::open(&dir).unwrap()).unwrap();
         let before = fingerprint();
         assert_eq!((before.entries, before.bytes), (1, 3));
         fs::hard_link(dir.join("f"), t.0.join("elsewhere")).unwrap();

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::LayerId;
+use super::BuildLayerId;
 
 /// Name of the file that lists an image's layers.
 const LAYERS_FILE: &str = "layers.json";
@@ -17,7 +17,7 @@ const LAYERS_FILE: &str = "layers.json";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageLayerList {
     /// The layers that contain the image's files, lowest first.
-    pub stack: Vec<LayerId>,
+    pub stack: Vec<BuildLayerId>,
     /// The keys of all build steps, including steps that changed no files.
     pub records: Vec<String>,
 }
@@ -30,7 +30,7 @@ impl ImageLayerList {
 }
 
 /// Writes `layers.json` into the image directory `dir`.
-pub fn write(dir: &Path, stack: &[LayerId], records: &[String]) -> io::Result<()> {
+pub fn write(dir: &Path, stack: &[BuildLayerId], records: &[String]) -> io::Result<()> {
     let layers = ImageLayerList {
         stack: stack.to_vec(),
         records: records.to_vec(),
@@ -45,7 +45,7 @@ pub fn read(dir: &Path) -> Option<ImageLayerList> {
 }
 
 /// Returns the layers that contain an image's files, or `None` if there are none.
-pub fn stack(dir: &Path) -> Option<Vec<LayerId>> {
+pub fn stack(dir: &Path) -> Option<Vec<BuildLayerId>> {
     read(dir).map(|layers| layers.stack).filter(|all| !all.is_empty())
 }
 

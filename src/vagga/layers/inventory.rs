@@ -9,16 +9,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_derive::Serialize;
 
 use super::image_layers;
-use super::key::LayerKey;
-use super::marker::LayerMarker;
+use super::key::BuildLayerCacheKey;
+use super::marker::BuildLayerMetadata;
 use super::store::{self, MARKER_FILE};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 use crate::vagga::storage::ProjectStorage;
 
 /// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct LayerSummary {
+pub struct CachedBuildLayerSummary {
     /// The layer's cache key.
     pub key: String,
     /// The container that the layer was built for. Empty if no container can use the layer.
@@ -35,7 +35,7 @@ pub struct LayerSummary {
     pub images: Vec<String>,
 }
 
-impl LayerSummary {
+impl CachedBuildLayerSummary {
     /// Returns the time since a build last used the layer.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(self.idle)
@@ -46,13 +46,13 @@ impl LayerSummary {
 pub fn inventory(
     storage: &ProjectStorage,
     excluded_images: &BTreeSet<String>,
-) -> io::Result<Vec<LayerSummary>> {
-    let root = match ConfinedRoot::open(storage.layers()) {
+) -> io::Result<Vec<CachedBuildLayerSummary>> {
+    let root = match ConfinedRootDir::open(storage.layers()) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         root => root?,
     };
     let images = images_by_layer(&storage.roots(), excluded_images)?;
-    let mut layers: Vec<LayerSummary> = store::keys(&root)?
+    let mut layers: Vec<CachedBuildLayerSummary> = store::keys(&root)?
         .iter()
         .map(|key| summarize_layer(&root, key, &images))
         .collect();
@@ -61,13 +61,13 @@ pub fn inventory(
 }
 
 fn summarize_layer(
-    root: &ConfinedRoot,
-    key: &LayerKey,
+    root: &ConfinedRootDir,
+    key: &BuildLayerCacheKey,
     images: &BTreeMap<String, Vec<String>>,
-) -> LayerSummary {
-    let marker: Option<LayerMarker> = store::load(root, key.as_str());
+) -> CachedBuildLayerSummary {
+    let marker: Option<BuildLayerMetadata> = store::load(root, key.as_str());
     let content = marker.as_ref().and_then(|m| m.content.as_ref());
-    LayerSummary {
+    CachedBuildLayerSummary {
         key: key.to_string(),
         bytes: content.map_or(0, |c| c.bytes),
         entries: content.map_or(0, |c| c.entries),
@@ -79,7 +79,7 @@ fn summarize_layer(
 }
 
 /// Returns the time since the layer was last used, or `Duration::MAX` if its marker cannot be read.
-fn idle_time(root: &ConfinedRoot, key: &LayerKey) -> Duration {
+fn idle_time(root: &ConfinedRootDir, key: &BuildLayerCacheKey) -> Duration {
     let Ok(stat) = root.lstat(Path::new(key.as_str()).join(MARKER_FILE)) else {
         return Duration::MAX;
     };
@@ -114,7 +114,7 @@ fn images_by_layer(
 
 /// Criteria for selecting the layers to remove from the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LayerPrunePolicy {
+pub struct LayerCachePrunePolicy {
     /// Whether to also remove layers that are part of an image. The images themselves stay intact.
     pub include_in_use: bool,
     /// If set, only layers unused for at least this long are removed.
@@ -126,7 +126,7 @@ pub struct LayerPrunePolicy {
 
 /// Returns the keys of the layers that `policy` selects for removal. `layers` must be sorted with the most
 /// recently used first.
-pub fn select_for_pruning(layers: &[LayerSummary], policy: LayerPrunePolicy) -> Vec<&str> {
+pub fn select_for_pruning(layers: &[CachedBuildLayerSummary], policy: LayerCachePrunePolicy) -> Vec<&str> {
     let mut total = 0u64;
     layers
         .iter()
@@ -150,8 +150,8 @@ pub fn select_for_pruning(layers: &[LayerSummary], policy: LayerPrunePolicy) -> 
 mod tests {
     use super::*;
 
-    fn layer(key: &str, bytes: u64, idle: u64, images: &[&str]) -> LayerSummary {
-        LayerSummary {
+    fn layer(key: &str, bytes: u64, idle: u64, images: &[&str]) -> CachedBuildLayerSummary {
+        CachedBuildLayerSummary {
             key: key.into(),
             container: "c".into(),
             step: "!Sh".into(),
@@ -170,19 +170,19 @@ mod tests {
             layer("old", 30, 100, &["c.2"]),
             layer("older", 5, 200, &[]),
         ];
-        let rule = LayerPrunePolicy::default();
+        let rule = LayerCachePrunePolicy::default();
         assert_eq!(select_for_pruning(&layers, rule), ["loose", "older"]);
-        let aged = LayerPrunePolicy {
+        let aged = LayerCachePrunePolicy {
             min_idle: Some(Duration::from_secs(50)),
             ..rule
         };
         assert_eq!(select_for_pruning(&layers, aged), ["older"]);
-        let needed = LayerPrunePolicy {
+        let needed = LayerCachePrunePolicy {
             include_in_use: true,
             ..aged
         };
         assert_eq!(select_for_pruning(&layers, needed), ["old", "older"]);
-        let sized = |max_size| LayerPrunePolicy {
+        let sized = |max_size| LayerCachePrunePolicy {
             include_in_use: true,
             min_idle: None,
             max_size: Some(max_size),

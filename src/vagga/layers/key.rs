@@ -10,9 +10,9 @@ use std::fmt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use crate::vagga::config::{ContainerConfig, Step, VaggaSettings};
+use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::version::VersionHasher;
+use crate::vagga::version::ContainerVersionHasher;
 
 /// Prefix hashed into layer keys. It must not change between releases, or every layer would be rebuilt. If a
 /// step's output changes, raise its [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision)
@@ -24,13 +24,13 @@ const KEY_LENGTH: usize = 32;
 
 /// The cache key of a layer, which is also its directory name: 32 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LayerKey(String);
+pub struct BuildLayerCacheKey(String);
 
-impl LayerKey {
+impl BuildLayerCacheKey {
     /// Parses a directory name. Returns `None` if the name is not a layer key.
-    pub fn parse(name: &str) -> Option<LayerKey> {
+    pub fn parse(name: &str) -> Option<BuildLayerCacheKey> {
         let digits = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-        (name.len() == KEY_LENGTH && name.bytes().all(digits)).then(|| LayerKey(name.to_string()))
+        (name.len() == KEY_LENGTH && name.bytes().all(digits)).then(|| BuildLayerCacheKey(name.to_string()))
     }
 
     /// Returns the key's hex digits.
@@ -39,7 +39,7 @@ impl LayerKey {
     }
 }
 
-impl fmt::Display for LayerKey {
+impl fmt::Display for BuildLayerCacheKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -47,7 +47,7 @@ impl fmt::Display for LayerKey {
 
 /// The inputs to layer keys that are the same for all steps of a build.
 #[derive(Debug, Clone, Copy)]
-pub struct LayerKeyContext<'a> {
+pub struct LayerCacheKeyInputs<'a> {
     /// The ID mappings, which determine the owners of files on disk.
     pub ids: &'a ContainerIdMaps,
     /// The user's settings. Mirrors and signing keys are written into the files of base systems.
@@ -58,23 +58,23 @@ pub struct LayerKeyContext<'a> {
 
 /// The cache keys of all layers of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LayerKeyChain {
+pub struct LayerCacheKeyChain {
     /// The key of the empty root, followed by the key after each step.
-    pub steps: Vec<LayerKey>,
+    pub steps: Vec<BuildLayerCacheKey>,
     /// The key of the finished image.
-    pub finished: LayerKey,
+    pub finished: BuildLayerCacheKey,
 }
 
-impl LayerKeyChain {
+impl LayerCacheKeyChain {
     /// Computes the layer cache keys of the container `name`. `boundaries` holds the version digest before
     /// the first step and after each step. If `boundaries` covers only the first steps, keys are computed
     /// only for those steps.
     pub fn new(
-        context: LayerKeyContext,
+        context: LayerCacheKeyInputs,
         name: &str,
-        container: &ContainerConfig,
-        boundaries: &[VersionHasher],
-    ) -> LayerKeyChain {
+        container: &VaggaContainerConfig,
+        boundaries: &[ContainerVersionHasher],
+    ) -> LayerCacheKeyChain {
         let first = boundaries.first().cloned().unwrap_or_default();
         let mut steps = vec![root_key(context, &first)];
         let mut last = steps
@@ -86,18 +86,18 @@ impl LayerKeyChain {
             steps.push(last.clone());
         }
         let finished = finished_key(&last, name, container);
-        LayerKeyChain { steps, finished }
+        LayerCacheKeyChain { steps, finished }
     }
 
     /// Appends the layer key for one more `step` of `container`. `after` is the container's version digest
     /// after that step.
     pub fn extend(
         &mut self,
-        context: LayerKeyContext,
+        context: LayerCacheKeyInputs,
         name: &str,
-        container: &ContainerConfig,
-        step: &Step,
-        after: &VersionHasher,
+        container: &VaggaContainerConfig,
+        step: &SetupStep,
+        after: &ContainerVersionHasher,
     ) {
         if let Some(last) = self
             .steps
@@ -112,25 +112,25 @@ impl LayerKeyChain {
 
 /// Hashes length-prefixed fields, so that different sequences of fields never produce the same input.
 #[derive(Default)]
-struct LayerKeyHasher(Blake2b512);
+struct LayerCacheKeyHasher(Blake2b512);
 
-impl LayerKeyHasher {
-    fn field(mut self, bytes: impl AsRef<[u8]>) -> LayerKeyHasher {
+impl LayerCacheKeyHasher {
+    fn field(mut self, bytes: impl AsRef<[u8]>) -> LayerCacheKeyHasher {
         let bytes = bytes.as_ref();
         self.0.update((bytes.len() as u64).to_le_bytes());
         self.0.update(bytes);
         self
     }
 
-    fn finish(self) -> LayerKey {
+    fn finish(self) -> BuildLayerCacheKey {
         let mut hex = self.0.finalize().as_slice().to_hex();
         hex.truncate(KEY_LENGTH);
-        LayerKey(hex)
+        BuildLayerCacheKey(hex)
     }
 }
 
-fn root_key(context: LayerKeyContext, before: &VersionHasher) -> LayerKey {
-    let LayerKeyContext { ids, settings, .. } = context;
+fn root_key(context: LayerCacheKeyInputs, before: &ContainerVersionHasher) -> BuildLayerCacheKey {
+    let LayerCacheKeyInputs { ids, settings, .. } = context;
     let keys = settings
         .alpine_keys
         .as_ref()
@@ -142,7 +142,7 @@ fn root_key(context: LayerKeyContext, before: &VersionHasher) -> LayerKey {
         &settings.image_registry,
         &keys,
     ];
-    let mut hasher = LayerKeyHasher::default()
+    let mut hasher = LayerCacheKeyHasher::default()
         .field(KEY_FORMAT_TAG)
         .field(std::env::consts::ARCH)
         .field(ids.uid.to_string())
@@ -160,21 +160,26 @@ fn root_key(context: LayerKeyContext, before: &VersionHasher) -> LayerKey {
 }
 
 fn step_key(
-    context: LayerKeyContext,
-    parent: &LayerKey,
-    step: &Step,
+    context: LayerCacheKeyInputs,
+    parent: &BuildLayerCacheKey,
+    step: &SetupStep,
     revision: u32,
-    after: &VersionHasher,
-) -> LayerKey {
+    after: &ContainerVersionHasher,
+) -> BuildLayerCacheKey {
     // A step that was parsed from YAML can be serialized as JSON, unless it contains a non-UTF-8 name. In
     // that case, the key omits the step's options but still covers the other inputs.
     let options = serde_json::to_vec(step).unwrap_or_default();
-    let mut hasher = LayerKeyHasher::default()
+    let mut hasher = LayerCacheKeyHasher::default()
         .field(&parent.0)
         .field(after.clone().finish().0)
         .field(options);
-    let copies_from_image = |step: &Step| matches!(step, Step::Instruction(_)) && step.container().is_some();
-    if matches!(step, Step::Container(_) | Step::Build(_) | Step::SubConfig(_)) || copies_from_image(step) {
+    let copies_from_image =
+        |step: &SetupStep| matches!(step, SetupStep::Instruction(_)) && step.container().is_some();
+    if matches!(
+        step,
+        SetupStep::Container(_) | SetupStep::Build(_) | SetupStep::SubConfig(_)
+    ) || copies_from_image(step)
+    {
         for (name, build) in context.images {
             hasher = hasher.field(name).field(build);
         }
@@ -190,14 +195,18 @@ fn step_key(
 
 /// Returns the key of the finished image. Finalization depends on the container's own options and on its
 /// name, from which the machine ID is derived.
-fn finished_key(last: &LayerKey, name: &str, container: &ContainerConfig) -> LayerKey {
+fn finished_key(
+    last: &BuildLayerCacheKey,
+    name: &str,
+    container: &VaggaContainerConfig,
+) -> BuildLayerCacheKey {
     let options = (
         name,
         &container.data_dirs,
         &container.resolv_conf_path,
         &container.hosts_file_path,
     );
-    LayerKeyHasher::default()
+    LayerCacheKeyHasher::default()
         .field(&last.0)
         .field("finished")
         .field(serde_json::to_vec(&options).unwrap_or_default())
@@ -206,8 +215,10 @@ fn finished_key(last: &LayerKey, name: &str, container: &ContainerConfig) -> Lay
 
 /// Returns the cache key of the layer that holds the toolchain packages for `features`. `layers` are the
 /// layers below it, and `system` is the serialized state of the base system that installs the packages.
-pub fn tools_key(layers: &[super::LayerId], system: &[u8], features: &str) -> LayerKey {
-    let hasher = LayerKeyHasher::default().field(KEY_FORMAT_TAG).field("tools");
+pub fn tools_key(layers: &[super::BuildLayerId], system: &[u8], features: &str) -> BuildLayerCacheKey {
+    let hasher = LayerCacheKeyHasher::default()
+        .field(KEY_FORMAT_TAG)
+        .field("tools");
     let all = layers.iter().fold(hasher, |h, id| {
         h.field(id.key.as_bytes()).field(id.build_id.as_bytes())
     });
@@ -215,10 +226,10 @@ pub fn tools_key(layers: &[super::LayerId], system: &[u8], features: &str) -> La
 }
 
 /// Returns the key of the single layer that results from merging `layers`.
-pub fn merged_key(layers: &[super::LayerId]) -> LayerKey {
+pub fn merged_key(layers: &[super::BuildLayerId]) -> BuildLayerCacheKey {
     let all = layers
         .iter()
-        .fold(LayerKeyHasher::default().field("merged"), |h, id| {
+        .fold(LayerCacheKeyHasher::default().field("merged"), |h, id| {
             h.field(id.key.as_bytes()).field(id.build_id.as_bytes())
         });
     all.finish()
@@ -227,12 +238,12 @@ pub fn merged_key(layers: &[super::LayerId]) -> LayerKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
-    use crate::vagga::build::step::{Container as Base, Sh};
-    use crate::vagga::version::VersionSink;
+    use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+    use crate::vagga::build::step::{BaseContainerStep as Base, ShStep};
+    use crate::vagga::version::VersionHashInputSink;
 
     fn ids(outside: u32) -> ContainerIdMaps {
-        let map = IdMap(vec![IdMapping {
+        let map = UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside,
             count: 1,
@@ -240,36 +251,36 @@ mod tests {
         ContainerIdMaps {
             uid: map.clone(),
             gid: map,
-            method: IdMapMethod::SingleId,
+            method: IdMapWriteMethod::SingleId,
         }
     }
 
     fn chain(
-        setup: &[Step],
+        setup: &[SetupStep],
         ids: &ContainerIdMaps,
         settings: &VaggaSettings,
         images: &[(String, String)],
-    ) -> LayerKeyChain {
-        let container = ContainerConfig {
+    ) -> LayerCacheKeyChain {
+        let container = VaggaContainerConfig {
             setup: setup.to_vec(),
             ..crate::vagga::config::samples::container()
         };
-        let mut digest = VersionHasher::new();
+        let mut digest = ContainerVersionHasher::new();
         let mut boundaries = vec![digest.clone()];
         for step in setup {
             digest.item(format!("{}\0", step.name()).as_bytes());
             boundaries.push(digest.clone());
         }
-        let context = LayerKeyContext {
+        let context = LayerCacheKeyInputs {
             ids,
             settings,
             images,
         };
-        LayerKeyChain::new(context, "c", &container, &boundaries)
+        LayerCacheKeyChain::new(context, "c", &container, &boundaries)
     }
 
-    fn sh(text: &str) -> Step {
-        Step::Sh(Sh(text.into()))
+    fn sh(text: &str) -> SetupStep {
+        SetupStep::Sh(ShStep(text.into()))
     }
 
     #[test]
@@ -291,14 +302,14 @@ mod tests {
     #[cfg(target_arch = "x86_64")]
     fn keys_match_release_0_9_0() {
         let images = [("base".to_string(), "build".to_string())];
-        let setup = [Step::Container(Base("base".into())), sh("a")];
+        let setup = [SetupStep::Container(Base("base".into())), sh("a")];
         let chain = chain(&setup, &ids(1000), &VaggaSettings::default(), &images);
         let tools = tools_key(&[], b"system", "[Python3]");
         let keys: Vec<&str> = chain
             .steps
             .iter()
             .chain([&chain.finished, &tools])
-            .map(LayerKey::as_str)
+            .map(BuildLayerCacheKey::as_str)
             .collect();
         let released = [
             "7a2aad2fb40f6cd36b592a09879ad71f",
@@ -313,14 +324,15 @@ mod tests {
     #[test]
     fn raising_revision_changes_keys_from_that_step_on() {
         let (ids, settings) = (ids(1000), VaggaSettings::default());
-        let context = LayerKeyContext {
+        let context = LayerCacheKeyInputs {
             ids: &ids,
             settings: &settings,
             images: &[],
         };
-        let below = root_key(context, &VersionHasher::new());
-        let step =
-            |below: &LayerKey, revision| step_key(context, below, &sh("a"), revision, &VersionHasher::new());
+        let below = root_key(context, &ContainerVersionHasher::new());
+        let step = |below: &BuildLayerCacheKey, revision| {
+            step_key(context, below, &sh("a"), revision, &ContainerVersionHasher::new())
+        };
         let (old, one, two) = (step(&below, 0), step(&below, 1), step(&below, 2));
         assert!(old != one && one != two && two != old);
         assert_ne!(step(&old, 0), step(&one, 0));
@@ -339,7 +351,7 @@ mod tests {
         let base = |build: &str| {
             let images = [("base".to_string(), build.to_string())];
             chain(
-                &[Step::Container(Base("base".into())), sh("a")],
+                &[SetupStep::Container(Base("base".into())), sh("a")],
                 &ids(0),
                 &settings,
                 &images,
@@ -352,9 +364,9 @@ mod tests {
     #[test]
     fn parses_only_valid_keys() {
         let key = chain(&[], &ids(0), &VaggaSettings::default(), &[]).finished;
-        assert_eq!(LayerKey::parse(key.as_str()), Some(key));
+        assert_eq!(BuildLayerCacheKey::parse(key.as_str()), Some(key));
         for bad in ["", "..", ".lock", ".tmp.0", "ABCDEF"] {
-            assert_eq!(LayerKey::parse(bad), None);
+            assert_eq!(BuildLayerCacheKey::parse(bad), None);
         }
     }
 }

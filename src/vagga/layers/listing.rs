@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::inventory::LayerSummary;
+use super::inventory::CachedBuildLayerSummary;
 use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::units::{duration, size};
@@ -11,7 +11,7 @@ use crate::cli::units::{duration, size};
 const SHORT_KEY_LENGTH: usize = 12;
 
 /// Formats a table with two lines per layer, most recently used first, followed by a total.
-pub fn listing(layers: &[LayerSummary]) -> String {
+pub fn listing(layers: &[CachedBuildLayerSummary]) -> String {
     let mut rows = vec![["LAYER", "SIZE", "STEP"].map(String::from)];
     for layer in layers {
         let usage = describe_usage(&layer.images);
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn lists_layers_with_their_images() {
-        let layer = LayerSummary {
+        let layer = CachedBuildLayerSummary {
             key: "0123456789abcdef0123456789abcdef".into(),
             container: "app".into(),
             step: "!Sh make".into(),

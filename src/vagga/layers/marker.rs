@@ -6,12 +6,12 @@ use std::hash::{BuildHasher, Hasher};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::content::LayerFingerprint;
+use super::content::BuildLayerFingerprint;
 
 /// Identifies one specific build of a layer. The key alone is not enough, because upper layers depend on the
 /// exact files that they were built on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct LayerId {
+pub struct BuildLayerId {
     /// The layer's cache key.
     pub key: String,
     /// The `build_id` from the layer's marker.
@@ -21,7 +21,7 @@ pub struct LayerId {
 
 /// The contents of a layer's `layer.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct LayerMarker {
+pub struct BuildLayerMetadata {
     /// The layer's cache key. It must equal the name of the layer's directory, so a layer whose directory was
     /// renamed or copied is rejected.
     pub key: String,
@@ -33,15 +33,15 @@ pub struct LayerMarker {
     /// An abbreviated description of the build step.
     pub step: String,
     /// The layers that this layer was built on, lowest first.
-    pub below: Vec<LayerId>,
+    pub below: Vec<BuildLayerId>,
     /// The fingerprint of the layer's files. `None` if the step did not change the root file system.
-    pub content: Option<LayerFingerprint>,
+    pub content: Option<BuildLayerFingerprint>,
     /// The build state that later steps need (see `build::snapshot`). `None` if a build cannot resume from
     /// this layer.
     pub state: Option<serde_json::Value>,
 }
 
-impl LayerMarker {
+impl BuildLayerMetadata {
     /// Generates a random value for the `build_id` field.
     pub fn new_build_id() -> String {
         // `RandomState` is seeded randomly, so it can serve as a source of random numbers.
@@ -49,8 +49,8 @@ impl LayerMarker {
     }
 
     /// Returns the layers below this one, lowest first, followed by this layer if it has files.
-    pub fn stack(&self) -> Vec<LayerId> {
-        let this_layer = self.content.as_ref().map(|_| LayerId {
+    pub fn stack(&self) -> Vec<BuildLayerId> {
+        let this_layer = self.content.as_ref().map(|_| BuildLayerId {
             key: self.key.clone(),
             build_id: self.build_id.clone(),
         });

@@ -23,9 +23,9 @@ mod marker;
 mod store;
 
 pub use apply::{apply, copy_method};
-pub use content::LayerFingerprint;
-pub use inventory::{inventory, select_for_pruning, LayerPrunePolicy};
-pub use key::{merged_key, tools_key, LayerKey, LayerKeyChain, LayerKeyContext};
+pub use content::BuildLayerFingerprint;
+pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
+pub use key::{merged_key, tools_key, BuildLayerCacheKey, LayerCacheKeyChain, LayerCacheKeyInputs};
 pub use listing::listing;
-pub use marker::{LayerId, LayerMarker};
-pub use store::{LayerStagingDir, LayerStore, DIFF_DIR, MARKER_FILE};
+pub use marker::{BuildLayerId, BuildLayerMetadata};
+pub use store::{BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};

@@ -6,11 +6,11 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::content::LayerFingerprint;
-use super::key::LayerKey;
-use super::marker::{LayerId, LayerMarker};
-use crate::sys::fs::{lock, FileKind, FileLock, FileStatus, FileTimestamp};
-use crate::sys::path::ConfinedRoot;
+use super::content::BuildLayerFingerprint;
+use super::key::BuildLayerCacheKey;
+use super::marker::{BuildLayerId, BuildLayerMetadata};
+use crate::sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
 
 /// Name of the marker file in a layer's directory.
 pub const MARKER_FILE: &str = "layer.json";
@@ -23,30 +23,30 @@ const TEMP_PREFIX: &str = ".tmp.";
 
 /// An open layer cache. It holds a shared lock, so no process removes a layer while this value exists.
 #[derive(Debug)]
-pub struct LayerStore {
+pub struct BuildLayerCache {
     dir: PathBuf,
-    root: ConfinedRoot,
+    root: ConfinedRootDir,
     /// Layers that failed verification. They are remembered so that they are not checked again.
-    broken: RefCell<BTreeSet<LayerId>>,
+    broken: RefCell<BTreeSet<BuildLayerId>>,
     _lock: FileLock,
 }
 
 /// The temporary directory of one build, inside the layer cache.
 #[derive(Debug)]
-pub struct LayerStagingDir {
+pub struct BuildLayerStagingDir {
     name: PathBuf,
     /// Handle to the temporary directory.
-    pub root: ConfinedRoot,
+    pub root: ConfinedRootDir,
 }
 
-impl LayerStore {
+impl BuildLayerCache {
     /// Opens the layer cache in `dir`, which must exist. If no other build is running, removes the leftovers
     /// of killed builds.
     ///
     /// Fails with `PermissionDenied` if another user owns the directory, because its contents cannot be
     /// trusted.
-    pub fn open(dir: &Path) -> io::Result<LayerStore> {
-        let root = ConfinedRoot::open(dir)?;
+    pub fn open(dir: &Path) -> io::Result<BuildLayerCache> {
+        let root = ConfinedRootDir::open(dir)?;
         if !is_trusted(&root.stat("/")?) {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
@@ -58,7 +58,7 @@ impl LayerStore {
             remove_leftovers(&root);
         }
         let held = lock(&file, false, true)?.ok_or(io::ErrorKind::WouldBlock)?;
-        Ok(LayerStore {
+        Ok(BuildLayerCache {
             dir: dir.to_path_buf(),
             root,
             broken: RefCell::default(),
@@ -68,12 +68,12 @@ impl LayerStore {
 
     /// Loads a layer's marker if the current user owns the layer and the marker is valid. The layer's files
     /// are not verified.
-    pub fn load(&self, key: &str) -> Option<LayerMarker> {
+    pub fn load(&self, key: &str) -> Option<BuildLayerMetadata> {
         load(&self.root, key)
     }
 
     /// Opens a layer's `diff` directory if its files still match the fingerprint in its marker.
-    pub fn open_verified(&self, id: &LayerId) -> Option<ConfinedRoot> {
+    pub fn open_verified(&self, id: &BuildLayerId) -> Option<ConfinedRootDir> {
         if self.broken.borrow().contains(id) {
             return None;
         }
@@ -85,13 +85,13 @@ impl LayerStore {
         None
     }
 
-    fn matches_fingerprint(&self, id: &LayerId, diff: &ConfinedRoot) -> bool {
+    fn matches_fingerprint(&self, id: &BuildLayerId, diff: &ConfinedRootDir) -> bool {
         let marker = self.load(&id.key).filter(|marker| marker.build_id == id.build_id);
         let Some(expected) = marker.and_then(|marker| marker.content) else {
             return false;
         };
         let dir = self.dir.join(&id.key);
-        match LayerFingerprint::compute(diff) {
+        match BuildLayerFingerprint::compute(diff) {
             Ok(actual) if actual == expected => true,
             Ok(_) => {
                 log::warn!(
@@ -108,7 +108,7 @@ impl LayerStore {
     }
 
     /// Opens the `diff` directory of a layer that this build has just created, without verifying it.
-    pub fn open_unverified(&self, key: &str) -> io::Result<ConfinedRoot> {
+    pub fn open_unverified(&self, key: &str) -> io::Result<ConfinedRootDir> {
         self.root.subroot(Path::new(key).join(DIFF_DIR))
     }
 
@@ -129,10 +129,10 @@ impl LayerStore {
     }
 
     /// Creates an empty temporary directory for this build.
-    pub fn create_staging_dir(&self) -> io::Result<LayerStagingDir> {
+    pub fn create_staging_dir(&self) -> io::Result<BuildLayerStagingDir> {
         let name = self.claim_temp_name(|name| self.root.mkdir(name, 0o700))?;
         let root = self.root.subroot(&name)?;
-        Ok(LayerStagingDir { name, root })
+        Ok(BuildLayerStagingDir { name, root })
     }
 
     /// Turns the subdirectory `part` of `draft` into a layer by writing its marker and renaming it
@@ -144,11 +144,11 @@ impl LayerStore {
     /// new layer are not verified again.
     pub fn commit(
         &self,
-        draft: &LayerStagingDir,
+        draft: &BuildLayerStagingDir,
         part: &str,
-        marker: &LayerMarker,
+        marker: &BuildLayerMetadata,
         replace: bool,
-    ) -> io::Result<LayerMarker> {
+    ) -> io::Result<BuildLayerMetadata> {
         let text = serde_json::to_vec(marker).map_err(io::Error::other)?;
         let from = draft.name.join(part);
         let mut file = draft.root.create(Path::new(part).join(MARKER_FILE), 0o644)?;
@@ -158,7 +158,7 @@ impl LayerStore {
             Err(e) if is_name_taken(&e) => {}
             result => return result.map(|()| marker.clone()),
         }
-        let is_valid = |id: &LayerId| marker.below.contains(id) || self.open_verified(id).is_some();
+        let is_valid = |id: &BuildLayerId| marker.below.contains(id) || self.open_verified(id).is_some();
         let existing = self.load(&marker.key);
         let existing = existing.filter(|existing| !replace && existing.stack().iter().all(is_valid));
         if let Some(existing) = existing {
@@ -172,7 +172,7 @@ impl LayerStore {
     }
 
     /// Removes a build's temporary directory.
-    pub fn discard(&self, draft: &LayerStagingDir) -> io::Result<()> {
+    pub fn discard(&self, draft: &BuildLayerStagingDir) -> io::Result<()> {
         self.root.remove_all(&draft.name)
     }
 
@@ -189,19 +189,19 @@ impl LayerStore {
 }
 
 /// Returns the keys of all layers in `root`, sorted.
-pub fn keys(root: &ConfinedRoot) -> io::Result<Vec<LayerKey>> {
-    let mut all: Vec<LayerKey> = root
+pub fn keys(root: &ConfinedRootDir) -> io::Result<Vec<BuildLayerCacheKey>> {
+    let mut all: Vec<BuildLayerCacheKey> = root
         .read_dir("/")?
         .into_iter()
         .filter(|entry| entry.kind == FileKind::Dir)
-        .filter_map(|entry| LayerKey::parse(entry.name.to_str()?))
+        .filter_map(|entry| BuildLayerCacheKey::parse(entry.name.to_str()?))
         .collect();
     all.sort_unstable();
     Ok(all)
 }
 
 /// Loads the marker of the layer `key` in `root`, if the current user owns the layer and the marker is valid.
-pub fn load(root: &ConfinedRoot, key: &str) -> Option<LayerMarker> {
+pub fn load(root: &ConfinedRootDir, key: &str) -> Option<BuildLayerMetadata> {
     let dir = root.lstat(key).ok()?;
     if dir.kind() != FileKind::Dir || !is_trusted(&dir) {
         return None;
@@ -213,12 +213,12 @@ pub fn load(root: &ConfinedRoot, key: &str) -> Option<LayerMarker> {
     let mut text = Vec::new();
     let file = root.open_read(&path).ok()?;
     file.take(MAX_MARKER_BYTES).read_to_end(&mut text).ok()?;
-    let marker: LayerMarker = serde_json::from_slice(&text).ok()?;
+    let marker: BuildLayerMetadata = serde_json::from_slice(&text).ok()?;
     (marker.key == key).then_some(marker)
 }
 
 /// Returns `true` if the current user owns the file and no other user can write to it.
-fn is_trusted(stat: &FileStatus) -> bool {
+fn is_trusted(stat: &FileStatMetadata) -> bool {
     stat.uid == nix::unistd::geteuid().as_raw() && stat.mode & 0o022 == 0
 }
 
@@ -228,7 +228,7 @@ fn is_name_taken(error: &io::Error) -> bool {
 
 /// Removes leftover temporary directories. Directories that this build's ID mapping cannot remove are left
 /// for `vagga _clean`.
-fn remove_leftovers(root: &ConfinedRoot) {
+fn remove_leftovers(root: &ConfinedRootDir) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMP_PREFIX) {
             if let Err(e) = root.remove_all(Path::new(&entry.name)) {
@@ -250,21 +250,21 @@ mod tests {
 
     const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-    fn marker(dir: &Path) -> LayerMarker {
-        LayerMarker {
+    fn marker(dir: &Path) -> BuildLayerMetadata {
+        BuildLayerMetadata {
             key: KEY.into(),
-            build_id: LayerMarker::new_build_id(),
+            build_id: BuildLayerMetadata::new_build_id(),
             container: "c".into(),
             step: "!Sh true".into(),
             below: Vec::new(),
             content: Some(
-                LayerFingerprint::compute(&ConfinedRoot::open(dir.join(DIFF_DIR)).unwrap()).unwrap(),
+                BuildLayerFingerprint::compute(&ConfinedRootDir::open(dir.join(DIFF_DIR)).unwrap()).unwrap(),
             ),
             state: None,
         }
     }
 
-    fn stage_layer(draft: &LayerStagingDir, text: &str) -> LayerMarker {
+    fn stage_layer(draft: &BuildLayerStagingDir, text: &str) -> BuildLayerMetadata {
         fs::create_dir_all(draft.root.path().join("1/diff")).unwrap();
         fs::write(draft.root.path().join("1/diff/f"), text).unwrap();
         marker(&draft.root.path().join("1"))
@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn first_commit_wins_unless_its_files_were_modified() {
         let t = StorageTestDir::new("layers");
-        let store = LayerStore::open(&t.0).unwrap();
+        let store = BuildLayerCache::open(&t.0).unwrap();
         let (one, two) = (
             store.create_staging_dir().unwrap(),
             store.create_staging_dir().unwrap(),
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn truncated_and_renamed_layers_are_ignored() {
         let t = StorageTestDir::new("layers");
-        let store = LayerStore::open(&t.0).unwrap();
+        let store = BuildLayerCache::open(&t.0).unwrap();
         let draft = store.create_staging_dir().unwrap();
         let complete = stage_layer(&draft, "x");
         store.commit(&draft, "1", &complete, false).unwrap();
@@ -317,13 +317,13 @@ mod tests {
     fn leftovers_are_removed_only_when_no_build_is_running() {
         let t = StorageTestDir::new("layers");
         fs::create_dir_all(t.0.join(".tmp.0/1")).unwrap();
-        let store = LayerStore::open(&t.0).unwrap();
+        let store = BuildLayerCache::open(&t.0).unwrap();
         let draft = store.create_staging_dir().unwrap();
         assert_eq!(fs::read_dir(draft.root.path()).unwrap().count(), 0);
-        let second = LayerStore::open(&t.0).unwrap();
+        let second = BuildLayerCache::open(&t.0).unwrap();
         assert!(draft.root.path().exists(), "a build is going on");
         drop((store, second));
-        LayerStore::open(&t.0).unwrap();
+        BuildLayerCache::open(&t.0).unwrap();
         assert!(!draft.root.path().exists());
     }
 }

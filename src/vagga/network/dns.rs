@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use super::steps::HOST_ADDRESS;
-use crate::sys::listeners::{self, ListenerOwner};
-use crate::sys::proc::ProcReader;
+use crate::sys::listeners::{self, ListenSocketOwnership};
+use crate::sys::proc::ProcfsReader;
 
 /// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
 const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
@@ -18,7 +18,7 @@ const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The way in which services resolve host names.
 #[derive(Debug, PartialEq, Eq)]
-enum DnsStrategy {
+enum ServiceDnsStrategy {
     /// Use the host's `/etc/resolv.conf` unchanged.
     Host,
     /// The gateway redirects queries to a resolver that only listens on this loopback address of the host.
@@ -30,7 +30,7 @@ enum DnsStrategy {
 /// Returns the address of the host's resolver if the gateway has to redirect DNS queries to it.
 pub fn local_resolver() -> Option<Ipv4Addr> {
     match detect_strategy(&read("/etc/resolv.conf")) {
-        DnsStrategy::Redirect(resolver) => Some(resolver),
+        ServiceDnsStrategy::Redirect(resolver) => Some(resolver),
         _ => None,
     }
 }
@@ -39,9 +39,9 @@ pub fn local_resolver() -> Option<Ipv4Addr> {
 pub fn resolv_conf() -> Option<Vec<u8>> {
     let text = read("/etc/resolv.conf");
     match detect_strategy(&text) {
-        DnsStrategy::Host => None,
-        DnsStrategy::Redirect(_) => Some(with_servers(&text, &[HOST_ADDRESS.into()])),
-        DnsStrategy::Servers(servers) => Some(with_servers(&text, &servers)),
+        ServiceDnsStrategy::Host => None,
+        ServiceDnsStrategy::Redirect(_) => Some(with_servers(&text, &[HOST_ADDRESS.into()])),
+        ServiceDnsStrategy::Servers(servers) => Some(with_servers(&text, &servers)),
     }
 }
 
@@ -49,15 +49,15 @@ fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn detect_strategy(text: &str) -> DnsStrategy {
+fn detect_strategy(text: &str) -> ServiceDnsStrategy {
     choose_strategy(text, &has_proxy, &|| read(RESOLVED_UPSTREAM_CONF))
 }
 
 /// Returns `true` if a process listens on port 53 of `RESOLVED_PROXY`.
 fn has_proxy() -> bool {
     let find_listener = |mut proc| listeners::listener_owner(&mut proc, &(RESOLVED_PROXY, 53).into(), &[]);
-    let holder = ProcReader::open(Path::new("/proc")).and_then(find_listener);
-    holder.is_ok_and(|holder| holder != ListenerOwner::NoListener)
+    let holder = ProcfsReader::open(Path::new("/proc")).and_then(find_listener);
+    holder.is_ok_and(|holder| holder != ListenSocketOwnership::NoListener)
 }
 
 /// Chooses the DNS strategy from `text`, the contents of the host's `resolv.conf`.
@@ -65,21 +65,21 @@ fn choose_strategy(
     text: &str,
     has_proxy: &dyn Fn() -> bool,
     upstream_conf: &dyn Fn() -> String,
-) -> DnsStrategy {
+) -> ServiceDnsStrategy {
     let (local, routable): (Vec<IpAddr>, Vec<IpAddr>) = servers(text).partition(IpAddr::is_loopback);
     match (local[..].first(), routable.is_empty()) {
-        (None, _) => DnsStrategy::Host,
-        (Some(_), false) => DnsStrategy::Servers(routable),
+        (None, _) => ServiceDnsStrategy::Host,
+        (Some(_), false) => ServiceDnsStrategy::Servers(routable),
         (Some(IpAddr::V4(RESOLVED_STUB)), true) if !has_proxy() => {
             let upstream: Vec<IpAddr> = servers(&upstream_conf()).filter(|ip| !ip.is_loopback()).collect();
             match upstream.is_empty() {
-                true => DnsStrategy::Redirect(RESOLVED_PROXY),
-                false => DnsStrategy::Servers(upstream),
+                true => ServiceDnsStrategy::Redirect(RESOLVED_PROXY),
+                false => ServiceDnsStrategy::Servers(upstream),
             }
         }
-        (Some(IpAddr::V4(RESOLVED_STUB)), true) => DnsStrategy::Redirect(RESOLVED_PROXY),
-        (Some(IpAddr::V4(ip)), true) => DnsStrategy::Redirect(*ip),
-        (Some(IpAddr::V6(_)), true) => DnsStrategy::Host,
+        (Some(IpAddr::V4(RESOLVED_STUB)), true) => ServiceDnsStrategy::Redirect(RESOLVED_PROXY),
+        (Some(IpAddr::V4(ip)), true) => ServiceDnsStrategy::Redirect(*ip),
+        (Some(IpAddr::V6(_)), true) => ServiceDnsStrategy::Host,
     }
 }
 
@@ -105,7 +105,7 @@ fn with_servers(text: &str, servers: &[IpAddr]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn strategy_for(text: &str, proxy: bool, upstream_conf: &str) -> DnsStrategy {
+    fn strategy_for(text: &str, proxy: bool, upstream_conf: &str) -> ServiceDnsStrategy {
         choose_strategy(text, &|| proxy, &|| upstream_conf.to_string())
     }
 
@@ -114,14 +114,17 @@ mod tests {
         let ips = |list: &[&str]| list.iter().map(|ip| ip.parse().unwrap()).collect();
         let local = Ipv4Addr::LOCALHOST;
         for (text, expected) in [
-            ("", DnsStrategy::Host),
-            ("nameserver", DnsStrategy::Host),
-            ("nameserver 10.0.0.1\n", DnsStrategy::Host),
-            ("nameserver ::1", DnsStrategy::Host),
-            ("# dnsmasq\nnameserver 127.0.0.1\n", DnsStrategy::Redirect(local)),
+            ("", ServiceDnsStrategy::Host),
+            ("nameserver", ServiceDnsStrategy::Host),
+            ("nameserver 10.0.0.1\n", ServiceDnsStrategy::Host),
+            ("nameserver ::1", ServiceDnsStrategy::Host),
+            (
+                "# dnsmasq\nnameserver 127.0.0.1\n",
+                ServiceDnsStrategy::Redirect(local),
+            ),
             (
                 "nameserver 127.0.0.1\nnameserver 10.0.0.1",
-                DnsStrategy::Servers(ips(&["10.0.0.1"])),
+                ServiceDnsStrategy::Servers(ips(&["10.0.0.1"])),
             ),
         ] {
             assert_eq!(strategy_for(text, false, ""), expected, "{text}");
@@ -133,13 +136,13 @@ mod tests {
         let text = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch corp.example\n";
         assert_eq!(
             strategy_for(text, true, "nameserver 10.0.0.1"),
-            DnsStrategy::Redirect(RESOLVED_PROXY)
+            ServiceDnsStrategy::Redirect(RESOLVED_PROXY)
         );
         assert_eq!(
             strategy_for(text, false, ""),
-            DnsStrategy::Redirect(RESOLVED_PROXY)
+            ServiceDnsStrategy::Redirect(RESOLVED_PROXY)
         );
-        let DnsStrategy::Servers(servers) =
+        let ServiceDnsStrategy::Servers(servers) =
             strategy_for(text, false, "nameserver 10.0.0.1\nnameserver 10.0.0.2\n")
         else {
             panic!("older ones have no second address");

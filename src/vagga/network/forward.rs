@@ -10,12 +10,12 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
 use super::namespaces::NetworkNamespaces;
-use super::topology::NetworkTopology;
+use super::topology::ServiceNetworkTopology;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 500;
@@ -40,7 +40,7 @@ pub struct PortForwarder(ChildProcess);
 impl PublishedPorts {
     /// Listens on the published ports of all services in a group. A port that cannot be bound is logged and
     /// skipped, because the other ports are still useful.
-    pub fn open(topology: &NetworkTopology) -> PublishedPorts {
+    pub fn open(topology: &ServiceNetworkTopology) -> PublishedPorts {
         let mut listeners = Vec::new();
         for node in &topology.nodes {
             for (host_port, service_port) in &node.ports {
@@ -62,7 +62,7 @@ impl PublishedPorts {
         match process::fork(NamespaceFlags::empty())? {
             ForkOutcome::Parent(child) => Ok(Some(PortForwarder(child))),
             ForkOutcome::Child => {
-                let result = enter_bridge(bridge, &self).and_then(|()| PortRelay::new(self)?.run());
+                let result = enter_bridge(bridge, &self).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
                     crate::tell!(
                         "vagga: port forwarding to the services has stopped: {e}; restart the \
@@ -78,7 +78,7 @@ impl PublishedPorts {
 impl Drop for PortForwarder {
     fn drop(&mut self) {
         let _ = self.0.signal(libc::SIGKILL);
-        let _ = process::wait(Some(self.0.pid), WaitOptions::default());
+        let _ = process::wait(Some(self.0.pid), ChildWaitOptions::default());
     }
 }
 
@@ -113,7 +113,7 @@ fn enter_bridge(bridge: &NetworkNamespaces, ports: &PublishedPorts) -> io::Resul
 
 /// The buffer and state for one direction of a relayed connection.
 #[derive(Debug)]
-struct RelayBuffer {
+struct PortRelayBuffer {
     bytes: Vec<u8>,
     /// Start of the range of `bytes` that has not been written yet.
     start: usize,
@@ -124,9 +124,9 @@ struct RelayBuffer {
     shutdown_sent: bool,
 }
 
-impl RelayBuffer {
-    fn new() -> RelayBuffer {
-        RelayBuffer {
+impl PortRelayBuffer {
+    fn new() -> PortRelayBuffer {
+        PortRelayBuffer {
             bytes: vec![0; BUFFER_BYTES],
             start: 0,
             end: 0,
@@ -176,11 +176,11 @@ struct RelayedConnection {
     client: TcpStream,
     upstream: TcpStream,
     connected: bool,
-    to_service: RelayBuffer,
-    to_client: RelayBuffer,
+    to_service: PortRelayBuffer,
+    to_client: PortRelayBuffer,
     /// The events that each of the two sockets is registered for in the poller. A socket that needs no events
     /// is deregistered, because the poller would otherwise report its hang-up forever.
-    registered: [PollInterest; 2],
+    registered: [EpollInterest; 2],
 }
 
 impl RelayedConnection {
@@ -192,9 +192,9 @@ impl RelayedConnection {
             client,
             upstream,
             connected: false,
-            to_service: RelayBuffer::new(),
-            to_client: RelayBuffer::new(),
-            registered: [PollInterest::Nothing; 2],
+            to_service: PortRelayBuffer::new(),
+            to_client: PortRelayBuffer::new(),
+            registered: [EpollInterest::Nothing; 2],
         })
     }
 
@@ -210,12 +210,12 @@ impl RelayedConnection {
         Ok(!(self.to_service.shutdown_sent && self.to_client.shutdown_sent))
     }
 
-    fn interests(&self) -> [PollInterest; 2] {
+    fn interests(&self) -> [EpollInterest; 2] {
         match self.connected {
-            false => [PollInterest::Nothing, PollInterest::Write],
+            false => [EpollInterest::Nothing, EpollInterest::Write],
             true => [
-                PollInterest::from_flags(self.to_service.wants_to_read(), !self.to_client.is_empty()),
-                PollInterest::from_flags(self.to_client.wants_to_read(), !self.to_service.is_empty()),
+                EpollInterest::from_flags(self.to_service.wants_to_read(), !self.to_client.is_empty()),
+                EpollInterest::from_flags(self.to_client.wants_to_read(), !self.to_service.is_empty()),
             ],
         }
     }
@@ -226,8 +226,8 @@ impl RelayedConnection {
         for ((socket, interest), registered) in sockets.into_iter().zip(desired).zip(&mut self.registered) {
             match (*registered, interest) {
                 (old, new) if old == new => {}
-                (PollInterest::Nothing, new) => poller.add(socket, token, new)?,
-                (_, PollInterest::Nothing) => poller.remove(socket)?,
+                (EpollInterest::Nothing, new) => poller.add(socket, token, new)?,
+                (_, EpollInterest::Nothing) => poller.remove(socket)?,
                 (_, new) => poller.modify(socket, token, new)?,
             }
             *registered = interest;
@@ -238,7 +238,7 @@ impl RelayedConnection {
 
 /// The event loop that relays connections from published host ports to services. The poller token of a
 /// listener is its index in `ports`. Connections use higher tokens.
-struct PortRelay {
+struct PortRelayEventLoop {
     poller: EpollPoller,
     ports: PublishedPorts,
     connections: BTreeMap<u64, RelayedConnection>,
@@ -247,13 +247,13 @@ struct PortRelay {
     full: bool,
 }
 
-impl PortRelay {
-    fn new(ports: PublishedPorts) -> io::Result<PortRelay> {
+impl PortRelayEventLoop {
+    fn new(ports: PublishedPorts) -> io::Result<PortRelayEventLoop> {
         let poller = EpollPoller::new()?;
         for (token, (listener, _)) in (0..).zip(&ports.0) {
-            poller.add(listener, token, PollInterest::Read)?;
+            poller.add(listener, token, EpollInterest::Read)?;
         }
-        Ok(PortRelay {
+        Ok(PortRelayEventLoop {
             next_token: ports.0.len() as u64,
             poller,
             ports,
@@ -308,7 +308,7 @@ impl PortRelay {
         let full = self.connections.len() >= MAX_CONNECTIONS;
         if full != self.full {
             self.full = full;
-            let interest = PollInterest::from_flags(!full, false);
+            let interest = EpollInterest::from_flags(!full, false);
             for (token, (listener, _)) in (0..).zip(&self.ports.0) {
                 self.poller.modify(listener, token, interest)?;
             }
@@ -329,7 +329,11 @@ mod tests {
         let outside = TcpListener::from(fd);
         let at = outside.local_addr().unwrap();
         let to = server.local_addr().unwrap();
-        thread::spawn(move || PortRelay::new(PublishedPorts(vec![(outside, to)])).unwrap().run());
+        thread::spawn(move || {
+            PortRelayEventLoop::new(PublishedPorts(vec![(outside, to)]))
+                .unwrap()
+                .run()
+        });
         (server, at)
     }
 

@@ -4,7 +4,7 @@
 //! and needs root (through `sudo`, unless vagga already runs as root). Without the gateway, services can
 //! reach each other, but there is no route between them and the outside.
 //!
-//! The changes to the host are a list of `GatewayStep` values, which is printed before it is applied.
+//! The changes to the host are a list of `GatewaySetupStep` values, which is printed before it is applied.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,16 +19,17 @@ use nix::sys::statfs::{fstatfs, FsType};
 use crate::cli::output::print;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::netlink::nftables::{
-    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
+    NftablesVerdict,
 };
-use crate::sys::netlink::{CidrAddress, Ipv4Option, NetlinkSocket, NetworkRoute};
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::sandbox::namespaces_refused;
 
 use super::steps::{
-    GatewayStep, FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, HOST_ADDRESS, HOST_DEVICE,
+    GatewaySetupStep, FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, HOST_ADDRESS, HOST_DEVICE,
     IP_FORWARD,
 };
 use super::{dns, format_rules, install_rules};
@@ -55,7 +56,7 @@ pub struct GatewayNamespaces {
 
 /// Options of `_create_netns` and `_destroy_netns`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct GatewayOptions {
+pub struct NetworkGatewayOptions {
     /// Print the steps without applying them.
     pub dry_run: bool,
     /// Do not change the host's packet filter rules.
@@ -107,31 +108,32 @@ impl NetworkGateway {
     }
 
     /// Returns the host changes that create the gateway. `pid` is the process that holds the namespaces.
-    fn creation_steps(&self, pid: i32, no_iptables: bool) -> Vec<GatewayStep> {
+    fn creation_steps(&self, pid: i32, no_iptables: bool) -> Vec<GatewaySetupStep> {
         let mut steps = Vec::new();
         if fs::read_to_string(IP_FORWARD).is_ok_and(|text| text.trim() == "0") {
-            steps.push(GatewayStep::EnableForwarding);
+            steps.push(GatewaySetupStep::EnableForwarding);
         }
         steps.extend([
-            GatewayStep::CreateVeth(pid),
-            GatewayStep::AddHostAddress,
-            GatewayStep::SetHostLinkUp,
-            GatewayStep::RouteLocalnet,
+            GatewaySetupStep::CreateVeth(pid),
+            GatewaySetupStep::AddHostAddress,
+            GatewaySetupStep::SetHostLinkUp,
+            GatewaySetupStep::RouteLocalnet,
         ]);
-        steps.extend(["net", "user"].map(|kind| GatewayStep::MountNamespace(pid, kind, self.file(kind))));
+        steps
+            .extend(["net", "user"].map(|kind| GatewaySetupStep::MountNamespace(pid, kind, self.file(kind))));
         if !no_iptables {
-            steps.push(GatewayStep::InstallRules(host_rules(dns::local_resolver())));
+            steps.push(GatewaySetupStep::InstallRules(host_rules(dns::local_resolver())));
         }
         steps
     }
 
     /// Returns the host changes that destroy the gateway.
-    fn destruction_steps(&self, no_iptables: bool) -> Vec<GatewayStep> {
+    fn destruction_steps(&self, no_iptables: bool) -> Vec<GatewaySetupStep> {
         // Remove the veth pair first, because it disappears by itself once the namespace is released.
-        let mut steps = vec![GatewayStep::RemoveVeth];
-        steps.extend(["net", "user"].map(|kind| GatewayStep::UnmountNamespace(self.file(kind))));
+        let mut steps = vec![GatewaySetupStep::RemoveVeth];
+        steps.extend(["net", "user"].map(|kind| GatewaySetupStep::UnmountNamespace(self.file(kind))));
         if !no_iptables {
-            steps.push(GatewayStep::RemoveRules);
+            steps.push(GatewaySetupStep::RemoveRules);
         }
         steps
     }
@@ -159,7 +161,7 @@ fn open_namespace_file(path: &Path) -> Option<OwnedFd> {
 }
 
 /// Implements `vagga _create_netns`. Failures exit with code 121.
-pub fn create(options: &GatewayOptions) -> Result<u8, VaggaError> {
+pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     if let Some(part) = &options.host_part {
         let (pid, gateway) = parse_host_part(part)?;
         return apply(&gateway.creation_steps(pid, options.no_iptables)).map(|()| 0);
@@ -195,7 +197,7 @@ pub fn create(options: &GatewayOptions) -> Result<u8, VaggaError> {
 
 /// Implements `vagga _destroy_netns`. A step that fails is only logged. If `sudo` fails, vagga exits with
 /// code 121.
-pub fn destroy(options: &GatewayOptions) -> Result<u8, VaggaError> {
+pub fn destroy(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     let gateway = match &options.host_part {
         Some(part) => parse_host_part(part)?.1,
         None => NetworkGateway::for_current_user(),
@@ -216,7 +218,7 @@ pub fn destroy(options: &GatewayOptions) -> Result<u8, VaggaError> {
     Ok(0)
 }
 
-fn run_best_effort(steps: &[GatewayStep]) {
+fn run_best_effort(steps: &[GatewaySetupStep]) {
     for step in steps {
         if let Err(e) = step.run() {
             log::warn!("{step}: {e}");
@@ -224,7 +226,7 @@ fn run_best_effort(steps: &[GatewayStep]) {
     }
 }
 
-fn apply(steps: &[GatewayStep]) -> Result<(), VaggaError> {
+fn apply(steps: &[GatewaySetupStep]) -> Result<(), VaggaError> {
     for (number, step) in steps.iter().enumerate() {
         if let Err(e) = step.run() {
             // Roll back, because a partly created gateway is unusable.
@@ -236,12 +238,12 @@ fn apply(steps: &[GatewayStep]) -> Result<(), VaggaError> {
 }
 
 /// Reverts the `completed` steps in reverse order.
-fn roll_back(completed: &[GatewayStep]) {
+fn roll_back(completed: &[GatewaySetupStep]) {
     for step in completed.iter().rev() {
         let inverse = match step {
-            GatewayStep::CreateVeth(_) => GatewayStep::RemoveVeth,
-            GatewayStep::MountNamespace(_, _, path) => GatewayStep::UnmountNamespace(path.clone()),
-            GatewayStep::InstallRules(_) => GatewayStep::RemoveRules,
+            GatewaySetupStep::CreateVeth(_) => GatewaySetupStep::RemoveVeth,
+            GatewaySetupStep::MountNamespace(_, _, path) => GatewaySetupStep::UnmountNamespace(path.clone()),
+            GatewaySetupStep::InstallRules(_) => GatewaySetupStep::RemoveRules,
             _ => continue,
         };
         run_best_effort(&[inverse]);
@@ -265,7 +267,7 @@ fn as_root(
     builtin: &str,
     gateway: &NetworkGateway,
     pid: i32,
-    options: &GatewayOptions,
+    options: &NetworkGatewayOptions,
     direct: impl FnOnce() -> Result<(), VaggaError>,
 ) -> Result<(), VaggaError> {
     if nix::unistd::geteuid().is_root() {
@@ -332,7 +334,7 @@ fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>)
         }
     });
     drop(parent_socket);
-    process::wait(Some(holder.pid), WaitOptions::default()).map_err(io_error)?;
+    process::wait(Some(holder.pid), ChildWaitOptions::default()).map_err(io_error)?;
     result
 }
 
@@ -346,14 +348,14 @@ fn configure_guest(socket: &FdPassingSocket) -> io::Result<()> {
     let mut netlink = NetlinkSocket::route()?;
     netlink.set_up("lo", true)?;
     netlink.add_address(GUEST_DEVICE, CidrAddress::v4(GUEST_ADDRESS, GATEWAY_SUBNET.1))?;
-    netlink.set_ipv4_option(GUEST_DEVICE, Ipv4Option::Forwarding, true)?;
+    netlink.set_ipv4_option(GUEST_DEVICE, Ipv4DeviceSetting::Forwarding, true)?;
     netlink.set_up(GUEST_DEVICE, true)?;
     netlink.add_route(&NetworkRoute::default_via(HOST_ADDRESS.into()))?;
     install_rules(&guest_rules())?;
     socket.send(b"done", &[])
 }
 
-fn rule(matches: Vec<PacketMatch>, verdict: PacketVerdict) -> NftablesRule {
+fn rule(matches: Vec<NftablesMatchCondition>, verdict: NftablesVerdict) -> NftablesRule {
     NftablesRule { matches, verdict }
 }
 
@@ -370,8 +372,8 @@ fn guest_rules() -> NftablesTable {
     table(vec![NftablesChain {
         hook: NetfilterHook::Postrouting,
         rules: vec![rule(
-            vec![PacketMatch::OutputDevice(GUEST_DEVICE.into())],
-            PacketVerdict::Masquerade,
+            vec![NftablesMatchCondition::OutputDevice(GUEST_DEVICE.into())],
+            NftablesVerdict::Masquerade,
         )],
     }])
 }
@@ -379,29 +381,33 @@ fn guest_rules() -> NftablesTable {
 /// Returns the rules on the host, which masquerade traffic from the gateway. If `resolver` is set, DNS
 /// queries are redirected to that loopback address.
 fn host_rules(resolver: Option<Ipv4Addr>) -> NftablesTable {
-    let source = PacketMatch::Source(GATEWAY_SUBNET.0, GATEWAY_SUBNET.1);
+    let source = NftablesMatchCondition::Source(GATEWAY_SUBNET.0, GATEWAY_SUBNET.1);
     let mut chains = vec![NftablesChain {
         hook: NetfilterHook::Postrouting,
-        rules: vec![rule(vec![source], PacketVerdict::Masquerade)],
+        rules: vec![rule(vec![source], NftablesVerdict::Masquerade)],
     }];
     if let Some(resolver) = resolver {
-        let from = || PacketMatch::InputDevice(HOST_DEVICE.into());
+        let from = || NftablesMatchCondition::InputDevice(HOST_DEVICE.into());
         let redirect_dns = |port| {
-            let matches = vec![from(), PacketMatch::Destination(HOST_ADDRESS, 32), port];
-            rule(matches, PacketVerdict::Redirect(resolver, 53))
+            let matches = vec![
+                from(),
+                NftablesMatchCondition::Destination(HOST_ADDRESS, 32),
+                port,
+            ];
+            rule(matches, NftablesVerdict::Redirect(resolver, 53))
         };
         chains.push(NftablesChain {
             hook: NetfilterHook::Prerouting,
             rules: vec![
-                redirect_dns(PacketMatch::TcpPort(53)),
-                redirect_dns(PacketMatch::UdpPort(53)),
+                redirect_dns(NftablesMatchCondition::TcpPort(53)),
+                redirect_dns(NftablesMatchCondition::UdpPort(53)),
             ],
         });
         chains.push(NftablesChain {
             hook: NetfilterHook::Input,
             rules: vec![rule(
-                vec![from(), PacketMatch::Destination(resolver, 32)],
-                PacketVerdict::Accept,
+                vec![from(), NftablesMatchCondition::Destination(resolver, 32)],
+                NftablesVerdict::Accept,
             )],
         });
     }
@@ -409,7 +415,7 @@ fn host_rules(resolver: Option<Ipv4Addr>) -> NftablesTable {
 }
 
 /// Prints all setup steps, including the ones inside the gateway.
-fn print_plan(steps: &[GatewayStep], pid: i32) {
+fn print_plan(steps: &[GatewaySetupStep], pid: i32) {
     print_best_effort(&format!(
         "# namespaces of process {pid}; on the host, as root:\n{}# in the new network namespace:\n\
          ip link set lo up\nip addr add {GUEST_ADDRESS}/{} dev {GUEST_DEVICE}\nip link set {GUEST_DEVICE} up\n\
@@ -420,7 +426,7 @@ fn print_plan(steps: &[GatewayStep], pid: i32) {
     ));
 }
 
-fn format_steps(steps: &[GatewayStep]) -> String {
+fn format_steps(steps: &[GatewaySetupStep]) -> String {
     steps.iter().map(|step| format!("{step}\n")).collect()
 }
 
@@ -433,7 +439,7 @@ fn print_best_effort(text: &str) {
 mod tests {
     use super::*;
 
-    fn text(steps: &[GatewayStep]) -> String {
+    fn text(steps: &[GatewaySetupStep]) -> String {
         steps.iter().map(|s| format!("{s}\n")).collect()
     }
 

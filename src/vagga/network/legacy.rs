@@ -10,7 +10,9 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::sys::netlink::nftables::{NetfilterHook, NftablesRule, NftablesTable, PacketMatch, PacketVerdict};
+use crate::sys::netlink::nftables::{
+    NetfilterHook, NftablesMatchCondition, NftablesRule, NftablesTable, NftablesVerdict,
+};
 
 /// Names of the program that loads iptables rules, in order of preference. `iptables-restore` comes second
 /// because it may use nf_tables, which the kernel lacks when this fallback is needed.
@@ -94,18 +96,18 @@ fn chain_names(hook: NetfilterHook) -> (&'static str, &'static str, &'static str
 
 fn rule_arguments(rule: &NftablesRule) -> String {
     let conditions = rule.matches.iter().map(|condition| match condition {
-        PacketMatch::InputDevice(device) => format!(" -i {device}"),
-        PacketMatch::OutputDevice(device) => format!(" -o {device}"),
-        PacketMatch::Source(ip, prefix) => format!(" -s {ip}/{prefix}"),
-        PacketMatch::Destination(ip, prefix) => format!(" -d {ip}/{prefix}"),
-        PacketMatch::TcpPort(port) => format!(" -p tcp --dport {port}"),
-        PacketMatch::UdpPort(port) => format!(" -p udp --dport {port}"),
+        NftablesMatchCondition::InputDevice(device) => format!(" -i {device}"),
+        NftablesMatchCondition::OutputDevice(device) => format!(" -o {device}"),
+        NftablesMatchCondition::Source(ip, prefix) => format!(" -s {ip}/{prefix}"),
+        NftablesMatchCondition::Destination(ip, prefix) => format!(" -d {ip}/{prefix}"),
+        NftablesMatchCondition::TcpPort(port) => format!(" -p tcp --dport {port}"),
+        NftablesMatchCondition::UdpPort(port) => format!(" -p udp --dport {port}"),
     });
     let verdict = match rule.verdict {
-        PacketVerdict::Accept => " -j ACCEPT".to_string(),
-        PacketVerdict::Drop => " -j DROP".to_string(),
-        PacketVerdict::Masquerade => " -j MASQUERADE".to_string(),
-        PacketVerdict::Redirect(ip, port) => format!(" -j DNAT --to-destination {ip}:{port}"),
+        NftablesVerdict::Accept => " -j ACCEPT".to_string(),
+        NftablesVerdict::Drop => " -j DROP".to_string(),
+        NftablesVerdict::Masquerade => " -j MASQUERADE".to_string(),
+        NftablesVerdict::Redirect(ip, port) => format!(" -j DNAT --to-destination {ip}:{port}"),
     };
     conditions.chain([verdict]).collect()
 }
@@ -175,18 +177,18 @@ mod tests {
         let ip = Ipv4Addr::new(127, 0, 0, 53);
         let redirect_dns = NftablesRule {
             matches: vec![
-                PacketMatch::InputDevice("vagga".into()),
-                PacketMatch::Destination(ip, 32),
-                PacketMatch::UdpPort(53),
+                NftablesMatchCondition::InputDevice("vagga".into()),
+                NftablesMatchCondition::Destination(ip, 32),
+                NftablesMatchCondition::UdpPort(53),
             ],
-            verdict: PacketVerdict::Redirect(ip, 53),
+            verdict: NftablesVerdict::Redirect(ip, 53),
         };
         let accept = NftablesRule {
             matches: vec![
-                PacketMatch::OutputDevice("x".into()),
-                PacketMatch::Source(Ipv4Addr::new(10, 0, 0, 0), 8),
+                NftablesMatchCondition::OutputDevice("x".into()),
+                NftablesMatchCondition::Source(Ipv4Addr::new(10, 0, 0, 0), 8),
             ],
-            verdict: PacketVerdict::Accept,
+            verdict: NftablesVerdict::Accept,
         };
         let text = script(&table(vec![
             NftablesChain {

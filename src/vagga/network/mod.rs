@@ -79,5 +79,5 @@ fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
 pub const BRIDGE_INFO_DIR: &str = "/tmp/vagga";
 /// Directory with the network and UTS namespace files of all services: `bridge`, `net.IP` and `uts.IP`.
 pub const NAMESPACES_DIR: &str = "/tmp/vagga/namespaces";
-/// File that lists the services of the network, as formatted by `NetworkTopology::table`.
+/// File that lists the services of the network, as formatted by `ServiceNetworkTopology::table`.
 pub const NETWORK_TABLE_FILE: &str = "/tmp/vagga/network";

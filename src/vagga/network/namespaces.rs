@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use crate::sys::namespace::IdMap;
+use crate::sys::namespace::UserNamespaceIdMap;
 
 /// Existing user, network and UTS namespaces in which a container is started.
 #[derive(Debug)]
@@ -15,5 +15,5 @@ pub struct NetworkNamespaces {
     pub uts: Option<OwnedFd>,
     /// The UID and GID maps of the namespace `user`, if each container gets its own user namespace nested
     /// inside it. `None` if containers run directly in `user`.
-    pub outer_id_maps: Option<(IdMap, IdMap)>,
+    pub outer_id_maps: Option<(UserNamespaceIdMap, UserNamespaceIdMap)>,
 }

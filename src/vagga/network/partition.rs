@@ -14,11 +14,12 @@ use std::path::Path;
 
 use crate::sys::namespace;
 use crate::sys::netlink::nftables::{
-    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
+    NftablesVerdict,
 };
 use crate::sys::process::NamespaceFlags;
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 
 use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
@@ -29,7 +30,7 @@ const SEPARATOR: &str = "--";
 
 /// A service attached to the bridge, as listed in the network table file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct BridgeMember {
+struct BridgeAttachedService {
     ip: Ipv4Addr,
     device: String,
     name: String,
@@ -79,7 +80,7 @@ fn fail(message: String) -> VaggaError {
 }
 
 /// Reads the services of the current group from the network table file.
-fn load_nodes() -> Result<Vec<BridgeMember>, VaggaError> {
+fn load_nodes() -> Result<Vec<BridgeAttachedService>, VaggaError> {
     match fs::read_to_string(NETWORK_TABLE_FILE) {
         Ok(text) => Ok(text.lines().filter_map(parse_node).collect()),
         Err(_) if !Path::new("/work").is_dir() => Err(VaggaError::new(
@@ -95,16 +96,16 @@ fn load_nodes() -> Result<Vec<BridgeMember>, VaggaError> {
 }
 
 /// Parses a line of the form `IP DEVICE NAME`. The name is the rest of the line and may contain spaces.
-fn parse_node(line: &str) -> Option<BridgeMember> {
+fn parse_node(line: &str) -> Option<BridgeAttachedService> {
     let mut words = line.splitn(3, ' ');
-    Some(BridgeMember {
+    Some(BridgeAttachedService {
         ip: words.next()?.parse().ok()?,
         device: words.next()?.to_string(),
         name: words.next()?.to_string(),
     })
 }
 
-fn index_of(nodes: &[BridgeMember], name: &str) -> Result<usize, NetworkCommandError> {
+fn index_of(nodes: &[BridgeAttachedService], name: &str) -> Result<usize, NetworkCommandError> {
     let names: Vec<&str> = nodes.iter().map(|n| n.name.as_str()).collect();
     names.iter().position(|n| *n == name).ok_or_else(|| {
         NetworkCommandError::Failed(format!("unknown service {name:?}; expected one of {names:?}"))
@@ -115,7 +116,7 @@ fn index_of(nodes: &[BridgeMember], name: &str) -> Result<usize, NetworkCommandE
 fn parse_partition(
     kind: &str,
     args: &[String],
-    nodes: &[BridgeMember],
+    nodes: &[BridgeAttachedService],
 ) -> Result<NetworkPartition, NetworkCommandError> {
     let groups: Vec<Vec<usize>> = args
         .split(|word| word == SEPARATOR)
@@ -145,7 +146,7 @@ fn parse_partition(
 
 /// Builds a partition in which the services of each group can reach each other. Services in no group are
 /// isolated.
-fn connect_groups(nodes: &[BridgeMember], groups: &[Vec<usize>]) -> NetworkPartition {
+fn connect_groups(nodes: &[BridgeAttachedService], groups: &[Vec<usize>]) -> NetworkPartition {
     let pairs = |cluster: &Vec<usize>| -> Vec<(usize, usize)> {
         let with_all = |a: &usize| cluster.iter().map(|b| (*a, *b)).collect::<Vec<_>>();
         cluster.iter().flat_map(with_all).collect()
@@ -159,7 +160,7 @@ fn connect_groups(nodes: &[BridgeMember], groups: &[Vec<usize>]) -> NetworkParti
 
 fn check_listed_exactly_once(
     groups: &[Vec<usize>],
-    nodes: &[BridgeMember],
+    nodes: &[BridgeAttachedService],
 ) -> Result<(), NetworkCommandError> {
     for (number, node) in nodes.iter().enumerate() {
         let name = &node.name;
@@ -182,29 +183,36 @@ fn check_listed_exactly_once(
 
 /// Builds the two packet filter tables that enforce `partition`. One filters the traffic between bridge
 /// ports. The other blocks the traffic between isolated services and outside networks.
-fn tables(partition: &NetworkPartition, nodes: &[BridgeMember]) -> [NftablesTable; 2] {
+fn tables(partition: &NetworkPartition, nodes: &[BridgeAttachedService]) -> [NftablesTable; 2] {
     let rule = |matches, verdict| NftablesRule { matches, verdict };
     let mut bridge_rules = Vec::new();
     let mut routing_rules = Vec::new();
     for (a, node) in nodes.iter().enumerate() {
-        let from = || PacketMatch::InputDevice(node.device.clone());
-        let to = |b: usize| nodes.get(b).map(|n| PacketMatch::OutputDevice(n.device.clone()));
+        let from = || NftablesMatchCondition::InputDevice(node.device.clone());
+        let to = |b: usize| {
+            nodes
+                .get(b)
+                .map(|n| NftablesMatchCondition::OutputDevice(n.device.clone()))
+        };
         let others = || (0..nodes.len()).filter(move |b| *b != a);
         let is_connected = |b: &usize| partition.connected.contains(&(a, *b));
         // Use an allow list or a deny list, whichever needs fewer rules.
         if others().filter(is_connected).count() * 2 < others().count() {
             let reached = others().filter(is_connected).filter_map(to);
-            bridge_rules.extend(reached.map(|to| rule(vec![from(), to], PacketVerdict::Accept)));
-            bridge_rules.push(rule(vec![from()], PacketVerdict::Drop));
+            bridge_rules.extend(reached.map(|to| rule(vec![from(), to], NftablesVerdict::Accept)));
+            bridge_rules.push(rule(vec![from()], NftablesVerdict::Drop));
         } else {
             let cut = others().filter(|b| !is_connected(b)).filter_map(to);
-            bridge_rules.extend(cut.map(|to| rule(vec![from(), to], PacketVerdict::Drop)));
+            bridge_rules.extend(cut.map(|to| rule(vec![from(), to], NftablesVerdict::Drop)));
         }
         if partition.isolated.contains(&a) {
-            routing_rules.push(rule(vec![PacketMatch::Source(node.ip, 32)], PacketVerdict::Drop));
             routing_rules.push(rule(
-                vec![PacketMatch::Destination(node.ip, 32)],
-                PacketVerdict::Drop,
+                vec![NftablesMatchCondition::Source(node.ip, 32)],
+                NftablesVerdict::Drop,
+            ));
+            routing_rules.push(rule(
+                vec![NftablesMatchCondition::Destination(node.ip, 32)],
+                NftablesVerdict::Drop,
             ));
         }
     }
@@ -228,7 +236,7 @@ fn apply(tables: &[NftablesTable]) -> io::Result<()> {
 
 /// Implements `run NODE CMD ARG…`. Executes the program in the service's network and UTS namespaces, but with
 /// the caller's file system.
-fn run(nodes: &[BridgeMember], args: &[String]) -> Result<u8, NetworkCommandError> {
+fn run(nodes: &[BridgeAttachedService], args: &[String]) -> Result<u8, NetworkCommandError> {
     let Some((name, words)) = args.split_first().filter(|(_, words)| !words.is_empty()) else {
         return Err(NetworkCommandError::Usage);
     };
@@ -251,7 +259,7 @@ fn run(nodes: &[BridgeMember], args: &[String]) -> Result<u8, NetworkCommandErro
         search: words.first().is_some_and(|w| !w.contains('/')),
         script_index: None,
     };
-    let environ: OsEnvironment = std::env::vars_os().collect();
+    let environ: EnvironmentVariableMap = std::env::vars_os().collect();
     Err(NetworkCommandError::Failed(program.exec(&environ).report()))
 }
 
@@ -259,7 +267,7 @@ fn run(nodes: &[BridgeMember], args: &[String]) -> Result<u8, NetworkCommandErro
 mod tests {
     use super::*;
 
-    fn three_nodes() -> Vec<BridgeMember> {
+    fn three_nodes() -> Vec<BridgeAttachedService> {
         let text = "172.23.0.1 child0 a\n172.23.0.2 child1 b\n172.23.0.3 child2 c c\n";
         text.lines().filter_map(parse_node).collect()
     }

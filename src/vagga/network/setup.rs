@@ -17,12 +17,13 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::namespace::{self, IdMap};
+use crate::sys::namespace::{self, UserNamespaceIdMap};
 use crate::sys::netlink::nftables::{
-    NetfilterHook, NftablesChain, NftablesFamily, NftablesRule, NftablesTable, PacketMatch, PacketVerdict,
+    NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
+    NftablesVerdict,
 };
-use crate::sys::netlink::{CidrAddress, Ipv4Option, LinkKind, NetlinkSocket, NetworkRoute};
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
 use crate::vagga::sandbox::namespaces_refused;
@@ -31,7 +32,7 @@ use super::gateway::GatewayNamespaces;
 use super::namespaces::NetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
-    GatewayUplink, NetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
+    GatewayUplink, ServiceNetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
 };
 use super::{fall_back_to_ip_tables, install_rules};
 
@@ -55,7 +56,7 @@ pub struct ServiceNamespaces {
 /// The network of a running service group. It is destroyed once this value is dropped and the containers have
 /// exited.
 #[derive(Debug)]
-pub struct GroupNetworkNamespaces {
+pub struct ServiceGroupNamespaces {
     outer: OwnedFd,
     /// The user namespace of bridge commands.
     pub bridge_user: OwnedFd,
@@ -68,17 +69,17 @@ pub struct GroupNetworkNamespaces {
     _rules: Option<OwnedFd>,
 }
 
-impl GroupNetworkNamespaces {
+impl ServiceGroupNamespaces {
     /// Creates all namespaces and devices of a service group's network. `maps` holds the ID mappings of the
     /// services' containers, in topology order. If there is a `gateway`, the namespaces are nested in its
     /// user namespace, and a veth pair connects the gateway to the bridge.
     ///
     /// Failures exit with code 121 and name the operation that the kernel refused.
     pub fn create(
-        topology: &NetworkTopology,
+        topology: &ServiceNetworkTopology,
         maps: &[&ContainerIdMaps],
         gateway: Option<&GatewayNamespaces>,
-    ) -> Result<GroupNetworkNamespaces, VaggaError> {
+    ) -> Result<ServiceGroupNamespaces, VaggaError> {
         let outer = ids::maximal_maps()?;
         let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
         let new_namespaces = match gateway {
@@ -102,7 +103,7 @@ impl GroupNetworkNamespaces {
         let started = mapped.and_then(|()| parent_socket.send(DONE, &[]).map_err(setup_failure));
         let collected = started.and_then(|()| receive_namespaces(&parent_socket, topology.nodes.len()));
         drop(parent_socket);
-        process::wait(Some(helper.pid), WaitOptions::default()).map_err(setup_failure)?;
+        process::wait(Some(helper.pid), ChildWaitOptions::default()).map_err(setup_failure)?;
         collected
     }
 
@@ -133,7 +134,7 @@ impl GroupNetworkNamespaces {
 
 /// Receives the namespace file descriptors in the launcher, in the order in which the helper processes send
 /// them.
-fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<GroupNetworkNamespaces, VaggaError> {
+fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGroupNamespaces, VaggaError> {
     let next = || -> Result<std::vec::IntoIter<OwnedFd>, VaggaError> {
         match from.receive().map_err(setup_failure)? {
             Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(VaggaError::new(format!(
@@ -148,7 +149,7 @@ fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<GroupNetwo
     let rules = next()?.next();
     let mut first = next()?;
     let (outer, bridge_user, bridge) = take_three_fds(&mut first)?;
-    let mut spaces = GroupNetworkNamespaces {
+    let mut spaces = ServiceGroupNamespaces {
         outer,
         bridge_user,
         bridge,
@@ -199,7 +200,7 @@ fn set_up_outer(
     to: &FdPassingSocket,
     gateway: Option<&GatewayNamespaces>,
     maps: ContainerIdMaps,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
     children: &[&ContainerIdMaps],
 ) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
@@ -229,14 +230,14 @@ fn set_up_outer(
         to.send(DONE, &[])?;
         parent_socket.send(DONE, &[])?;
     }
-    process::wait(Some(helper.pid), WaitOptions::default()).map(drop)
+    process::wait(Some(helper.pid), ChildWaitOptions::default()).map(drop)
 }
 
 /// Enters the gateway's namespaces and returns the ID mappings that apply there.
 fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
     namespace::setns(gateway.user.as_fd(), NamespaceFlags::USER)?;
     namespace::setns(gateway.net.as_fd(), NamespaceFlags::NET)?;
-    let read = |name: &str| IdMap::parse(&fs::read_to_string(format!("/proc/self/{name}"))?);
+    let read = |name: &str| UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/self/{name}"))?);
     Ok(ContainerIdMaps {
         uid: read("uid_map")?,
         gid: read("gid_map")?,
@@ -251,7 +252,7 @@ fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Resu
 /// remain until another service group reuses the same veth pair name and subnet.
 fn connect_gateway(
     bridge: BorrowedFd<'_>,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
 ) -> io::Result<(GatewayUplink, Option<NetlinkSocket>)> {
     let mut netlink = NetlinkSocket::route()?;
     let uplink = claim_uplink(&mut netlink, bridge)?;
@@ -260,15 +261,15 @@ fn connect_gateway(
         &device,
         CidrAddress::v4(uplink.gateway_side(), GatewayUplink::PREFIX_LEN),
     )?;
-    netlink.set_ipv4_option(&device, Ipv4Option::Forwarding, true)?;
+    netlink.set_ipv4_option(&device, Ipv4DeviceSetting::Forwarding, true)?;
     netlink.set_up(&device, true)?;
     let ports = topology.nodes.iter().flat_map(|n| &n.ports);
     let rules = ports.map(|(port, _)| NftablesRule {
         matches: vec![
-            PacketMatch::Destination(GUEST_ADDRESS, 32),
-            PacketMatch::TcpPort(*port),
+            NftablesMatchCondition::Destination(GUEST_ADDRESS, 32),
+            NftablesMatchCondition::TcpPort(*port),
         ],
-        verdict: PacketVerdict::Redirect(uplink.bridge_side(), *port),
+        verdict: NftablesVerdict::Redirect(uplink.bridge_side(), *port),
     });
     let table = table(device, vec![(NetfilterHook::Prerouting, rules.collect())]);
     let filter =
@@ -293,7 +294,7 @@ fn install_socket_owned_rules(table: &NftablesTable) -> io::Result<Option<Netlin
 fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Result<GatewayUplink> {
     for uplink in (0..GatewayUplink::MAX_COUNT).map(GatewayUplink) {
         let (peer, netns) = (&uplink.peer(), Some(bridge));
-        match netlink.add_link(&uplink.device(), LinkKind::Veth { peer, netns }) {
+        match netlink.add_link(&uplink.device(), NetworkDeviceKind::Veth { peer, netns }) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             result => return result.map(|()| uplink),
         }
@@ -309,14 +310,14 @@ fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Resu
 fn connect_uplink(
     netlink: &mut NetlinkSocket,
     uplink: GatewayUplink,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
 ) -> io::Result<()> {
     let device = uplink.peer();
     netlink.add_address(
         &device,
         CidrAddress::v4(uplink.bridge_side(), GatewayUplink::PREFIX_LEN),
     )?;
-    netlink.set_ipv4_option(&device, Ipv4Option::Forwarding, true)?;
+    netlink.set_ipv4_option(&device, Ipv4DeviceSetting::Forwarding, true)?;
     netlink.set_up(&device, true)?;
     netlink.add_route(&NetworkRoute::default_via(uplink.gateway_side().into()))?;
     let nodes = topology.nodes.iter();
@@ -327,18 +328,18 @@ fn connect_uplink(
     });
     let inbound = ports.map(|(ip, host_port, service_port)| NftablesRule {
         matches: vec![
-            PacketMatch::InputDevice(device.clone()),
-            PacketMatch::TcpPort(host_port),
+            NftablesMatchCondition::InputDevice(device.clone()),
+            NftablesMatchCondition::TcpPort(host_port),
         ],
-        verdict: PacketVerdict::Redirect(ip, service_port),
+        verdict: NftablesVerdict::Redirect(ip, service_port),
     });
     // Masquerade outgoing traffic, because other service groups use the same addresses.
     let outbound = NftablesRule {
         matches: vec![
-            PacketMatch::Source(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN),
-            PacketMatch::OutputDevice(device.clone()),
+            NftablesMatchCondition::Source(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN),
+            NftablesMatchCondition::OutputDevice(device.clone()),
         ],
-        verdict: PacketVerdict::Masquerade,
+        verdict: NftablesVerdict::Masquerade,
     };
     let chains = vec![
         (NetfilterHook::Prerouting, inbound.collect()),
@@ -365,7 +366,7 @@ fn set_up_bridge(
     to: &FdPassingSocket,
     outer: BorrowedFd<'_>,
     maps: &ContainerIdMaps,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
     children: &[&ContainerIdMaps],
 ) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
@@ -380,11 +381,11 @@ fn set_up_bridge(
     )?;
     let mut bridge = NetlinkSocket::route()?;
     bridge.set_up("lo", true)?;
-    bridge.add_link(BRIDGE_DEVICE, LinkKind::Bridge)?;
+    bridge.add_link(BRIDGE_DEVICE, NetworkDeviceKind::Bridge)?;
     bridge.add_address(BRIDGE_DEVICE, CidrAddress::v4(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN))?;
     // Enable forwarding on the bridge, so that services get an immediate "unreachable" error if there is no
     // route to the outside.
-    bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4Option::Forwarding, true)?;
+    bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4DeviceSetting::Forwarding, true)?;
     bridge.set_up(BRIDGE_DEVICE, true)?;
     if let Some(uplink) = uplink {
         connect_uplink(&mut bridge, uplink, topology)?;
@@ -396,7 +397,7 @@ fn set_up_bridge(
         to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
     }
     for index in 0..children.len() {
-        bridge.wait_running(&NetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
+        bridge.wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
     }
     if !children.is_empty() {
         bridge.wait_running(BRIDGE_DEVICE, LINK_UP_TIMEOUT)?;
@@ -410,7 +411,7 @@ struct NewServiceNetwork(ServiceNamespaces, NetlinkSocket);
 /// Creates the namespaces of one service in a helper process, which sends their file descriptors and exits.
 fn create_service_namespaces(
     index: usize,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
     child: &ContainerIdMaps,
     outer: &ContainerIdMaps,
 ) -> io::Result<NewServiceNetwork> {
@@ -432,7 +433,7 @@ fn create_service_namespaces(
     namespace::write_maps(helper.pid, &uid, &gid, &method_inside(&child.method))?;
     parent_socket.send(DONE, &[])?;
     let response = parent_socket.receive()?;
-    process::wait(Some(helper.pid), WaitOptions::default())?;
+    process::wait(Some(helper.pid), ChildWaitOptions::default())?;
     let helper_died =
         || io::Error::other("the helper process that creates a service's namespaces exited unexpectedly");
     let (text, fds) = response.ok_or_else(helper_died)?;
@@ -477,15 +478,15 @@ fn send_service_namespaces(to: &FdPassingSocket, hostname: &str) -> io::Result<(
 fn attach_service(
     bridge: &mut NetlinkSocket,
     index: usize,
-    topology: &NetworkTopology,
+    topology: &ServiceNetworkTopology,
     (net, mut inside): (BorrowedFd<'_>, NetlinkSocket),
 ) -> io::Result<()> {
     let Some(node) = topology.nodes.get(index) else {
         return Ok(());
     };
-    let port = NetworkTopology::bridge_port(index);
+    let port = ServiceNetworkTopology::bridge_port(index);
     let (peer, netns) = (SERVICE_DEVICE, Some(net));
-    bridge.add_link(&port, LinkKind::Veth { peer, netns })?;
+    bridge.add_link(&port, NetworkDeviceKind::Veth { peer, netns })?;
     bridge.set_alias(&port, &node.name)?;
     bridge.set_master(&port, Some(BRIDGE_DEVICE))?;
     bridge.set_up(&port, true)?;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{mount, umount2, MntFlags, MsFlags};
 
 use crate::sys::netlink::nftables::{NftablesFamily, NftablesTable};
-use crate::sys::netlink::{CidrAddress, Ipv4Option, LinkKind, NetlinkSocket};
+use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind};
 
 use super::{format_rules, install_rules, legacy, uses_ip_tables};
 
@@ -31,7 +31,7 @@ pub const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 
 /// One change to the host that creates or destroys part of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GatewayStep {
+pub enum GatewaySetupStep {
     EnableForwarding,
     CreateVeth(i32),
     AddHostAddress,
@@ -45,34 +45,36 @@ pub enum GatewayStep {
 }
 
 /// Formats the step as the equivalent shell command.
-impl fmt::Display for GatewayStep {
+impl fmt::Display for GatewaySetupStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            GatewayStep::EnableForwarding => write!(f, "sysctl net.ipv4.ip_forward=1"),
-            GatewayStep::CreateVeth(pid) => write!(
+            GatewaySetupStep::EnableForwarding => write!(f, "sysctl net.ipv4.ip_forward=1"),
+            GatewaySetupStep::CreateVeth(pid) => write!(
                 f,
                 "ip link add {HOST_DEVICE} type veth peer name {GUEST_DEVICE} netns {pid}"
             ),
-            GatewayStep::AddHostAddress => write!(
+            GatewaySetupStep::AddHostAddress => write!(
                 f,
                 "ip addr add {HOST_ADDRESS}/{} dev {HOST_DEVICE}",
                 GATEWAY_SUBNET.1
             ),
-            GatewayStep::SetHostLinkUp => write!(f, "ip link set {HOST_DEVICE} up"),
-            GatewayStep::RouteLocalnet => write!(f, "sysctl net.ipv4.conf.{HOST_DEVICE}.route_localnet=1"),
-            GatewayStep::MountNamespace(pid, kind, path) => {
+            GatewaySetupStep::SetHostLinkUp => write!(f, "ip link set {HOST_DEVICE} up"),
+            GatewaySetupStep::RouteLocalnet => {
+                write!(f, "sysctl net.ipv4.conf.{HOST_DEVICE}.route_localnet=1")
+            }
+            GatewaySetupStep::MountNamespace(pid, kind, path) => {
                 write!(f, "mount --bind /proc/{pid}/ns/{kind} {}", path.display())
             }
-            GatewayStep::InstallRules(table) => {
+            GatewaySetupStep::InstallRules(table) => {
                 let program = match uses_ip_tables() {
                     true => "iptables-legacy-restore --noflush",
                     false => "nft -f -",
                 };
                 write!(f, "{program} <<'END'\n{}END", format_rules(table))
             }
-            GatewayStep::UnmountNamespace(path) => write!(f, "umount {}", path.display()),
-            GatewayStep::RemoveVeth => write!(f, "ip link delete {HOST_DEVICE}"),
-            GatewayStep::RemoveRules => match uses_ip_tables() {
+            GatewaySetupStep::UnmountNamespace(path) => write!(f, "umount {}", path.display()),
+            GatewaySetupStep::RemoveVeth => write!(f, "ip link delete {HOST_DEVICE}"),
+            GatewaySetupStep::RemoveRules => match uses_ip_tables() {
                 true => write!(
                     f,
                     "iptables-legacy-restore --noflush  # -X {FILTER_TABLE}-post and the other chains"
@@ -83,28 +85,28 @@ impl fmt::Display for GatewayStep {
     }
 }
 
-impl GatewayStep {
+impl GatewaySetupStep {
     pub fn run(&self) -> io::Result<()> {
         match self {
-            GatewayStep::EnableForwarding => fs::write(IP_FORWARD, "1"),
-            GatewayStep::CreateVeth(pid) => {
+            GatewaySetupStep::EnableForwarding => fs::write(IP_FORWARD, "1"),
+            GatewaySetupStep::CreateVeth(pid) => {
                 let netns = File::open(format!("/proc/{pid}/ns/net"))?;
                 let (peer, netns) = (GUEST_DEVICE, Some(netns.as_fd()));
-                NetlinkSocket::route()?.add_link(HOST_DEVICE, LinkKind::Veth { peer, netns })
+                NetlinkSocket::route()?.add_link(HOST_DEVICE, NetworkDeviceKind::Veth { peer, netns })
             }
-            GatewayStep::AddHostAddress => NetlinkSocket::route()?
+            GatewaySetupStep::AddHostAddress => NetlinkSocket::route()?
                 .add_address(HOST_DEVICE, CidrAddress::v4(HOST_ADDRESS, GATEWAY_SUBNET.1)),
-            GatewayStep::SetHostLinkUp => NetlinkSocket::route()?.set_up(HOST_DEVICE, true),
-            GatewayStep::RouteLocalnet => {
-                NetlinkSocket::route()?.set_ipv4_option(HOST_DEVICE, Ipv4Option::RouteLocalnet, true)
+            GatewaySetupStep::SetHostLinkUp => NetlinkSocket::route()?.set_up(HOST_DEVICE, true),
+            GatewaySetupStep::RouteLocalnet => {
+                NetlinkSocket::route()?.set_ipv4_option(HOST_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)
             }
-            GatewayStep::MountNamespace(pid, kind, path) => mount_namespace(*pid, kind, path),
-            GatewayStep::InstallRules(table) => install_rules(table),
-            GatewayStep::UnmountNamespace(path) => {
+            GatewaySetupStep::MountNamespace(pid, kind, path) => mount_namespace(*pid, kind, path),
+            GatewaySetupStep::InstallRules(table) => install_rules(table),
+            GatewaySetupStep::UnmountNamespace(path) => {
                 Ok(umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?)
             }
-            GatewayStep::RemoveVeth => NetlinkSocket::route()?.delete_link(HOST_DEVICE),
-            GatewayStep::RemoveRules => NetlinkSocket::netfilter()
+            GatewaySetupStep::RemoveVeth => NetlinkSocket::route()?.delete_link(HOST_DEVICE),
+            GatewaySetupStep::RemoveRules => NetlinkSocket::netfilter()
                 .and_then(|mut filter| filter.delete_table(NftablesFamily::Ip, FILTER_TABLE))
                 .or_else(|e| legacy::remove(FILTER_TABLE).map_err(|_| e)),
         }

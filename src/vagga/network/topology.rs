@@ -68,18 +68,18 @@ pub struct NetworkedService {
 
 /// All services of a group that have their own network namespace, ordered by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NetworkTopology {
+pub struct ServiceNetworkTopology {
     pub nodes: Vec<NetworkedService>,
 }
 
-impl NetworkTopology {
+impl ServiceNetworkTopology {
     /// Builds the topology from the `network` settings of the services that will run.
     ///
     /// Fails (exit code 121) if an address is outside 172.23.0.1–172.23.0.253, if two services share an
     /// address or a host port, or if a hostname is invalid.
     pub fn new<'a>(
         services: impl Iterator<Item = (&'a str, &'a ServiceNetworkConfig)>,
-    ) -> Result<NetworkTopology, VaggaError> {
+    ) -> Result<ServiceNetworkTopology, VaggaError> {
         let mut nodes: Vec<NetworkedService> = Vec::new();
         for (name, network) in services {
             let node = validate_service(name, network)?;
@@ -104,7 +104,7 @@ impl NetworkTopology {
             }
             nodes.push(node);
         }
-        Ok(NetworkTopology { nodes })
+        Ok(ServiceNetworkTopology { nodes })
     }
 
     /// Returns the name of the bridge port for the service at `index`. The port is the bridge's end of the
@@ -134,7 +134,7 @@ impl NetworkTopology {
             format!(
                 "{} {} {}\n",
                 node.ip,
-                NetworkTopology::bridge_port(index),
+                ServiceNetworkTopology::bridge_port(index),
                 node.name
             )
         };
@@ -205,8 +205,8 @@ mod tests {
         }
     }
 
-    fn build(services: &[(&str, ServiceNetworkConfig)]) -> Result<NetworkTopology, VaggaError> {
-        NetworkTopology::new(services.iter().map(|(name, n)| (*name, n)))
+    fn build(services: &[(&str, ServiceNetworkConfig)]) -> Result<ServiceNetworkTopology, VaggaError> {
+        ServiceNetworkTopology::new(services.iter().map(|(name, n)| (*name, n)))
     }
 
     #[test]

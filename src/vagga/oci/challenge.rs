@@ -2,7 +2,7 @@
 
 /// The authentication scheme that a registry requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AuthChallenge {
+pub enum RegistryAuthChallenge {
     /// HTTP Basic authentication with a user name and password.
     Basic,
     /// A bearer token, issued by the server at `realm`.
@@ -16,21 +16,25 @@ pub enum AuthChallenge {
     },
 }
 
-impl AuthChallenge {
+impl RegistryAuthChallenge {
     /// Chooses among the challenges that a server offers. `Bearer` is preferred, because a token grants less
     /// access than a password.
-    pub fn choose(headers: &[&str]) -> Option<AuthChallenge> {
-        let supported = || headers.iter().filter_map(|header| AuthChallenge::parse(header));
+    pub fn choose(headers: &[&str]) -> Option<RegistryAuthChallenge> {
+        let supported = || {
+            headers
+                .iter()
+                .filter_map(|header| RegistryAuthChallenge::parse(header))
+        };
         supported()
-            .find(|c| *c != AuthChallenge::Basic)
+            .find(|c| *c != RegistryAuthChallenge::Basic)
             .or_else(|| supported().next())
     }
 
     /// Parses one header. Returns `None` for an unsupported scheme.
-    fn parse(header: &str) -> Option<AuthChallenge> {
+    fn parse(header: &str) -> Option<RegistryAuthChallenge> {
         let (scheme, rest) = header.trim().split_once(' ').unwrap_or((header.trim(), ""));
         if scheme.eq_ignore_ascii_case("basic") {
-            return Some(AuthChallenge::Basic);
+            return Some(RegistryAuthChallenge::Basic);
         }
         if !scheme.eq_ignore_ascii_case("bearer") {
             return None;
@@ -40,7 +44,7 @@ impl AuthChallenge {
             let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
             found.map(|(_, value)| value.clone())
         };
-        Some(AuthChallenge::Bearer {
+        Some(RegistryAuthChallenge::Bearer {
             realm: get("realm")?,
             service: get("service"),
             scope: get("scope"),
@@ -94,8 +98,8 @@ mod tests {
     fn parses_bearer_with_all_parameters() {
         let header = r#"Bearer realm="https://auth.example/t?x=1,2",service="a \"b\"", scope="repository:x:pull,push""#;
         assert_eq!(
-            AuthChallenge::parse(header),
-            Some(AuthChallenge::Bearer {
+            RegistryAuthChallenge::parse(header),
+            Some(RegistryAuthChallenge::Bearer {
                 realm: "https://auth.example/t?x=1,2".into(),
                 service: Some("a \"b\"".into()),
                 scope: Some("repository:x:pull,push".into()),
@@ -105,18 +109,27 @@ mod tests {
 
     #[test]
     fn handles_basic_unsupported_and_multiple_challenges() {
-        assert_eq!(AuthChallenge::parse("basic realm=x"), Some(AuthChallenge::Basic));
-        assert_eq!(AuthChallenge::parse("Basic"), Some(AuthChallenge::Basic));
+        assert_eq!(
+            RegistryAuthChallenge::parse("basic realm=x"),
+            Some(RegistryAuthChallenge::Basic)
+        );
+        assert_eq!(
+            RegistryAuthChallenge::parse("Basic"),
+            Some(RegistryAuthChallenge::Basic)
+        );
         for none in ["", "Negotiate abc", "Bearer", "Bearer service=x", "Bearer realm"] {
-            assert_eq!(AuthChallenge::parse(none), None, "{none}");
+            assert_eq!(RegistryAuthChallenge::parse(none), None, "{none}");
         }
         let several = ["Negotiate", "Basic realm=x", "Bearer realm=y"];
         assert!(matches!(
-            AuthChallenge::choose(&several),
-            Some(AuthChallenge::Bearer { .. })
+            RegistryAuthChallenge::choose(&several),
+            Some(RegistryAuthChallenge::Bearer { .. })
         ));
-        assert_eq!(AuthChallenge::choose(&several[..2]), Some(AuthChallenge::Basic));
-        let open = AuthChallenge::parse("Bearer realm=\"https://x");
-        assert!(matches!(open, Some(AuthChallenge::Bearer { realm, .. }) if realm == "https://x"));
+        assert_eq!(
+            RegistryAuthChallenge::choose(&several[..2]),
+            Some(RegistryAuthChallenge::Basic)
+        );
+        let open = RegistryAuthChallenge::parse("Bearer realm=\"https://x");
+        assert!(matches!(open, Some(RegistryAuthChallenge::Bearer { realm, .. }) if realm == "https://x"));
     }
 }

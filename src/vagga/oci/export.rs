@@ -15,11 +15,11 @@ use sha2::{Digest as _, Sha256};
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
 use crate::sys::fs::remove_tree;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::image::{pack, ImageUserNamespace};
-use crate::vagga::layers::{image_layers, LayerStore};
+use crate::vagga::layers::{image_layers, BuildLayerCache};
 use crate::vagga::storage::ContainerImage;
 
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -28,7 +28,7 @@ const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 /// The compression format of exported layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LayerCompression {
+pub enum OciLayerCompression {
     /// gzip, which all container tools support.
     Gzip,
     /// Zstandard, which is smaller and faster than gzip. Container tools have supported it since about 2020.
@@ -36,7 +36,7 @@ pub enum LayerCompression {
 }
 
 /// The parameters for exporting an image as an OCI layout.
-pub struct OciExport<'a> {
+pub struct OciExportParams<'a> {
     /// The image to export.
     pub image: &'a ContainerImage,
     /// The layer cache directory.
@@ -47,10 +47,10 @@ pub struct OciExport<'a> {
     pub environ: BTreeMap<String, String>,
     /// Unix time in seconds. Later file timestamps are clamped to it.
     pub epoch: i64,
-    pub compression: LayerCompression,
+    pub compression: OciLayerCompression,
 }
 
-impl OciExport<'_> {
+impl OciExportParams<'_> {
     /// Writes the layout to the new directory `target`, or to a tar archive if `target` ends in `.tar`.
     ///
     /// On failure (exit code 121), no partial output remains.
@@ -144,31 +144,35 @@ impl OciExport<'_> {
 
     /// Returns the directories of the image's layers if all of them pass verification. Otherwise returns the
     /// image's root as a single layer.
-    fn layer_roots(&self) -> io::Result<Vec<ConfinedRoot>> {
+    fn layer_roots(&self) -> io::Result<Vec<ConfinedRootDir>> {
         let cached = image_layers::read(&self.image.dir).and_then(|layers| {
-            let store = LayerStore::open(self.layers).ok()?;
+            let store = BuildLayerCache::open(self.layers).ok()?;
             layers
                 .stack
                 .iter()
                 .map(|id| store.open_verified(id))
-                .collect::<Option<Vec<ConfinedRoot>>>()
+                .collect::<Option<Vec<ConfinedRootDir>>>()
         });
         match cached {
             Some(roots) if !roots.is_empty() => Ok(roots),
-            _ => Ok(vec![ConfinedRoot::open(self.image.root())?]),
+            _ => Ok(vec![ConfinedRootDir::open(self.image.root())?]),
         }
     }
 
-    fn write_layer(&self, blobs: &OciBlobDir, root: &ConfinedRoot) -> io::Result<(OciDescriptor, OciDigest)> {
+    fn write_layer(
+        &self,
+        blobs: &OciBlobDir,
+        root: &ConfinedRootDir,
+    ) -> io::Result<(OciDescriptor, OciDigest)> {
         let file = blobs.begin()?;
         let (file, diff_id, suffix) = match self.compression {
-            LayerCompression::Gzip => {
+            OciLayerCompression::Gzip => {
                 let encoder = flate2::GzBuilder::new().write(file, flate2::Compression::default());
                 let plain = pack::write_layer(root, self.epoch, OciDigestWriter::new(encoder))?;
                 let (encoder, diff_id, _) = plain.finish();
                 (encoder.finish()?, diff_id, "+gzip")
             }
-            LayerCompression::Zstd => {
+            OciLayerCompression::Zstd => {
                 let encoder = zstd::stream::write::Encoder::new(file, 0)?;
                 let plain = pack::write_layer(root, self.epoch, OciDigestWriter::new(encoder))?;
                 let (encoder, diff_id, _) = plain.finish();
@@ -191,7 +195,7 @@ fn finish(dir: &Path, target: &Path) -> io::Result<()> {
     let file = dir.with_extension("archive");
     let write = || {
         let mut out = io::BufWriter::new(File::create(&file)?);
-        pack::write_uncompressed(&ConfinedRoot::open(dir)?, 0, &mut out)?;
+        pack::write_uncompressed(&ConfinedRootDir::open(dir)?, 0, &mut out)?;
         out.flush()?;
         fs::rename(&file, target)
     };

@@ -168,15 +168,15 @@ pub struct OciManifest {
 }
 
 /// A JSON document from a registry or layout: an image manifest, or an index that refers to manifests.
-pub enum ManifestOrIndex {
+pub enum OciManifestOrIndex {
     Index(OciImageIndex),
     Manifest(OciManifest),
 }
 
-impl ManifestOrIndex {
+impl OciManifestOrIndex {
     /// Parses a manifest or an index. Fails for any other JSON, including the schema version 1 manifests from
     /// before 2016.
-    pub fn parse(bytes: &[u8]) -> Result<ManifestOrIndex, VaggaError> {
+    pub fn parse(bytes: &[u8]) -> Result<OciManifestOrIndex, VaggaError> {
         #[derive(Deserialize)]
         struct ManifestKindProbe {
             manifests: Option<serde_json::Value>,
@@ -191,7 +191,7 @@ impl ManifestOrIndex {
         let probe: ManifestKindProbe = serde_json::from_slice(bytes).map_err(invalid)?;
         match (probe.manifests, probe.config) {
             (Some(_), _) => serde_json::from_slice(bytes)
-                .map(ManifestOrIndex::Index)
+                .map(OciManifestOrIndex::Index)
                 .map_err(invalid),
             (None, Some(_)) => {
                 let manifest: OciManifest = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -201,7 +201,7 @@ impl ManifestOrIndex {
                              flatten it into fewer layers"
                     )));
                 }
-                Ok(ManifestOrIndex::Manifest(manifest))
+                Ok(OciManifestOrIndex::Manifest(manifest))
             }
             (None, None) => Err(VaggaError::new(
                 "the document is neither an image manifest nor an image index (schema version 1 manifests \
@@ -345,9 +345,9 @@ mod tests {
     use super::*;
 
     fn index(text: &str) -> OciImageIndex {
-        match ManifestOrIndex::parse(text.as_bytes()).unwrap() {
-            ManifestOrIndex::Index(index) => index,
-            ManifestOrIndex::Manifest(_) => panic!("not an index"),
+        match OciManifestOrIndex::parse(text.as_bytes()).unwrap() {
+            OciManifestOrIndex::Index(index) => index,
+            OciManifestOrIndex::Manifest(_) => panic!("not an index"),
         }
     }
 
@@ -389,7 +389,7 @@ mod tests {
             r#"{"schemaVersion":1,"fsLayers":[]}"#,
             r#"{"config":{},"layers":[]}"#,
         ] {
-            assert!(ManifestOrIndex::parse(bad.as_bytes()).is_err(), "{bad}");
+            assert!(OciManifestOrIndex::parse(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 

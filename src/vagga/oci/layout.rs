@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use serde_derive::Deserialize;
 
 use super::image::{
-    self, LocalOciImage, ManifestOrIndex, OciImageConfig, OciImageIndex, OciPlatform, FULL_NAME_ANNOTATION,
-    REF_NAME_ANNOTATION,
+    self, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex, OciPlatform,
+    FULL_NAME_ANNOTATION, REF_NAME_ANNOTATION,
 };
 use super::reference::matches_archive_name;
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::failure::VaggaError;
 
 /// A directory that contains an image. Symlinks in it cannot escape the directory.
 pub struct OciLayoutDir {
-    root: ConfinedRoot,
+    root: ConfinedRootDir,
 }
 
 /// An entry of the `manifest.json` that `docker save` writes.
@@ -35,7 +35,7 @@ impl OciLayoutDir {
     /// Opens the layout directory at `path`.
     pub fn open(path: &Path) -> Result<OciLayoutDir, VaggaError> {
         let root =
-            ConfinedRoot::open(path).map_err(|e| VaggaError::new(format!("{}: {e}", path.display())))?;
+            ConfinedRootDir::open(path).map_err(|e| VaggaError::new(format!("{}: {e}", path.display())))?;
         Ok(OciLayoutDir { root })
     }
 
@@ -71,9 +71,9 @@ impl OciLayoutDir {
         let mut chosen = self.select_by_tag(&index, tag, platform)?.clone();
         for _ in 0..3 {
             let bytes = self.blob(&chosen)?;
-            match ManifestOrIndex::parse(&bytes)? {
-                ManifestOrIndex::Index(index) => chosen = index.choose(platform)?.clone(),
-                ManifestOrIndex::Manifest(manifest) => {
+            match OciManifestOrIndex::parse(&bytes)? {
+                OciManifestOrIndex::Index(index) => chosen = index.choose(platform)?.clone(),
+                OciManifestOrIndex::Manifest(manifest) => {
                     let configuration = OciImageConfig::parse(&self.blob(&manifest.config)?)?;
                     let layers = manifest.layers.iter().map(|l| self.layer(l));
                     return LocalOciImage::new(configuration, layers.collect::<Result<_, _>>()?);

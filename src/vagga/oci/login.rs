@@ -6,20 +6,20 @@ use std::path::PathBuf;
 
 use serde_derive::Deserialize;
 
-use super::challenge::AuthChallenge;
+use super::challenge::RegistryAuthChallenge;
 use super::credentials::{self, RegistryCredentials};
 use super::reference::{is_loopback, RegistryImageRef};
 use super::MAX_DOCUMENT_BYTES;
 use crate::sys::fs::read_small;
-use crate::sys::namespace::IdMap;
-use crate::vagga::fetch::{self, DownloadClient, FetchError};
+use crate::sys::namespace::UserNamespaceIdMap;
+use crate::vagga::fetch::{self, DownloadClient, FileFetchError};
 
 /// The `client_id` that vagga sends to token servers.
 const CLIENT_ID: &str = "vagga";
 
 /// Answers the authentication challenges for one repository of a registry.
 #[derive(Debug)]
-pub struct RegistryLogin {
+pub struct RegistryAuthenticator {
     /// The HTTP client for requests to token servers.
     client: DownloadClient,
     name: RegistryImageRef,
@@ -34,11 +34,11 @@ struct RegistryTokenRequest<'a> {
     scope: &'a str,
 }
 
-impl RegistryLogin {
+impl RegistryAuthenticator {
     /// Creates a login for `name`. No credentials are read or sent until the registry requests
     /// authentication.
-    pub fn new(client: DownloadClient, name: RegistryImageRef) -> RegistryLogin {
-        RegistryLogin {
+    pub fn new(client: DownloadClient, name: RegistryImageRef) -> RegistryAuthenticator {
+        RegistryAuthenticator {
             client,
             name,
             auth_files: user_auth_files(),
@@ -50,7 +50,7 @@ impl RegistryLogin {
         &self,
         request: &RegistryTokenRequest,
         credentials: &RegistryCredentials,
-    ) -> Result<Option<String>, FetchError> {
+    ) -> Result<Option<String>, FileFetchError> {
         #[derive(Deserialize)]
         struct RegistryTokenResponse {
             token: Option<String>,
@@ -79,14 +79,14 @@ impl RegistryLogin {
             200 => {}
             400 | 401 | 403 => return Ok(None),
             status => {
-                return Err(FetchError(format!(
+                return Err(FileFetchError(format!(
                     "cannot get a registry login token from {realm}: the server returned HTTP {status}; \
                      check the registry's authentication service"
                 )))
             }
         }
         let parsed: RegistryTokenResponse = serde_json::from_slice(&response.body).map_err(|e| {
-            FetchError(format!(
+            FileFetchError(format!(
                 "cannot log in to the registry: {realm}: invalid token response: {e}; try again \
                  later, or check the registry's authentication service"
             ))
@@ -94,7 +94,7 @@ impl RegistryLogin {
         let token = parsed.token.or(parsed.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
-            None => Err(FetchError(format!(
+            None => Err(FileFetchError(format!(
                 "cannot log in to the registry: {realm}: the response contains no token; try again \
                  later, or check the registry's authentication service"
             ))),
@@ -103,12 +103,12 @@ impl RegistryLogin {
 
     /// Checks that credentials are sent over HTTPS, unless both the registry and the token server are on the
     /// loopback interface.
-    fn check_realm(&self, realm: &str) -> Result<(), FetchError> {
+    fn check_realm(&self, realm: &str) -> Result<(), FileFetchError> {
         let plain = realm.strip_prefix("http://").map(|rest| rest.split('/').next());
         let local = plain.flatten().is_some_and(is_loopback) && is_loopback(&self.name.registry);
         match realm.starts_with("https://") || local {
             true => Ok(()),
-            false => Err(FetchError(format!(
+            false => Err(FileFetchError(format!(
                 "the registry's token endpoint {realm:?} is not an https URL, so vagga will not \
                      log in there; configure the registry to use https"
             ))),
@@ -116,21 +116,21 @@ impl RegistryLogin {
     }
 }
 
-impl fetch::HttpAuthenticator for RegistryLogin {
-    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FetchError> {
-        let Some(challenge) = AuthChallenge::choose(challenges) else {
+impl fetch::HttpAuthenticator for RegistryAuthenticator {
+    fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FileFetchError> {
+        let Some(challenge) = RegistryAuthChallenge::choose(challenges) else {
             return Ok(None);
         };
         let credentials = credentials::find(&self.auth_files, &self.name);
         let credentials = credentials
-            .map_err(|e| FetchError(e.message))?
+            .map_err(|e| FileFetchError(e.message))?
             .unwrap_or_default();
         if let Some(token) = credentials.token {
             return Ok(Some(format!("Bearer {token}")));
         }
         match &challenge {
-            AuthChallenge::Basic => Ok(credentials.auth.map(|auth| format!("Basic {auth}"))),
-            AuthChallenge::Bearer {
+            RegistryAuthChallenge::Basic => Ok(credentials.auth.map(|auth| format!("Basic {auth}"))),
+            RegistryAuthChallenge::Bearer {
                 realm,
                 service,
                 scope,
@@ -177,7 +177,7 @@ pub fn user_auth_files() -> Vec<PathBuf> {
 fn host_uid() -> u32 {
     let uid = nix::unistd::getuid().as_raw();
     let map = read_small("/proc/self/uid_map").unwrap_or_default();
-    let map = IdMap::parse(&String::from_utf8_lossy(&map)).unwrap_or_default();
+    let map = UserNamespaceIdMap::parse(&String::from_utf8_lossy(&map)).unwrap_or_default();
     map.to_outside(uid).unwrap_or(uid)
 }
 

@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::image::{
-    LocalOciImage, ManifestOrIndex, OciImageConfig, OciManifest, OciPlatform, MANIFEST_ACCEPT_HEADER,
+    LocalOciImage, OciImageConfig, OciManifest, OciManifestOrIndex, OciPlatform, MANIFEST_ACCEPT_HEADER,
 };
-use super::login::RegistryLogin;
+use super::login::RegistryAuthenticator;
 use super::reference::{is_loopback, RegistryImageRef};
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::{self, BatchDownload, DownloadClient, FallbackProxies, ProxyMode};
+use crate::vagga::fetch::{self, BatchDownloadItem, DownloadClient, FallbackProxies, ProxySettingsSource};
 
 /// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
@@ -28,7 +28,7 @@ impl<'a> OciRegistryClient<'a> {
     /// honoured.
     pub fn new(proxies: bool, name: &'a RegistryImageRef) -> OciRegistryClient<'a> {
         let client = client(proxies, name);
-        let login = RegistryLogin::new(client.clone(), name.clone());
+        let login = RegistryAuthenticator::new(client.clone(), name.clone());
         OciRegistryClient {
             client: client.with_authenticator(&name.base_url(), Arc::new(login)),
             name,
@@ -57,12 +57,12 @@ impl<'a> OciRegistryClient<'a> {
         let mut bytes = self.manifest(&self.name.reference(), digest.as_ref())?;
         // An index may refer to another index, but deeper nesting is very unlikely.
         for _ in 0..3 {
-            match ManifestOrIndex::parse(&bytes).map_err(|e| self.with_image_name(e))? {
-                ManifestOrIndex::Manifest(manifest) => {
+            match OciManifestOrIndex::parse(&bytes).map_err(|e| self.with_image_name(e))? {
+                OciManifestOrIndex::Manifest(manifest) => {
                     let configuration = self.configuration(&manifest.config)?;
                     return Ok((manifest, configuration));
                 }
-                ManifestOrIndex::Index(index) => {
+                OciManifestOrIndex::Index(index) => {
                     let chosen = index.choose(platform).map_err(|e| self.with_image_name(e))?;
                     let digest = chosen.digest().map_err(|e| self.with_image_name(e))?;
                     bytes = self.manifest(&digest.to_string(), Some(&digest))?;
@@ -87,7 +87,7 @@ impl<'a> OciRegistryClient<'a> {
             let digest = layer.digest().map_err(|e| self.with_image_name(e))?;
             let target = blob_path(cache, &digest);
             remove_if_corrupt(&target, &digest);
-            downloads.push(BatchDownload {
+            downloads.push(BatchDownloadItem {
                 url: self.url("blobs", &digest.to_string()),
                 sha256: Some(digest.hex().to_owned()),
                 size: layer.size,
@@ -185,11 +185,11 @@ impl<'a> OciRegistryClient<'a> {
 fn client(proxies: bool, name: &RegistryImageRef) -> DownloadClient {
     let local = is_loopback(&name.registry).then(|| name.registry.clone());
     let proxies = match proxies {
-        true => ProxyMode::EnvironmentWithFallback(FallbackProxies {
+        true => ProxySettingsSource::EnvironmentWithFallback(FallbackProxies {
             direct: local.into_iter().collect(),
             ..FallbackProxies::default()
         }),
-        false => ProxyMode::None,
+        false => ProxySettingsSource::None,
     };
     let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config/containers/certs.d"));
     let cert_roots = home.into_iter().chain(CERTIFICATE_DIRS.map(PathBuf::from));

@@ -7,10 +7,10 @@ use std::path::Path;
 use sha2::{Digest as _, Sha256};
 
 use super::{LocalOciImage, OciDigest, OciLayerFile};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::archive::{
-    decompress, decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, OciLayerWhiteouts,
-    UnpackOptions, UnpackOwnership,
+    decompress, decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
+    OciLayerWhiteouts, UnpackedFileOwnership,
 };
 use crate::vagga::failure::VaggaError;
 
@@ -33,8 +33,8 @@ pub struct ImageUnpackSummary {
 /// configuration.
 pub fn unpack(
     image: &LocalOciImage,
-    root: &ConfinedRoot,
-    owners: UnpackOwnership,
+    root: &ConfinedRootDir,
+    owners: UnpackedFileOwnership,
     limit: u64,
 ) -> Result<ImageUnpackSummary, VaggaError> {
     let mut total = ImageUnpackSummary::default();
@@ -55,15 +55,15 @@ pub fn unpack(
 
 fn unpack_layer(
     layer: &OciLayerFile,
-    root: &ConfinedRoot,
-    (owners, limit): (UnpackOwnership, u64),
+    root: &ConfinedRootDir,
+    (owners, limit): (UnpackedFileOwnership, u64),
     n: usize,
-) -> Result<crate::vagga::archive::UnpackSummary, VaggaError> {
-    let options = UnpackOptions {
+) -> Result<crate::vagga::archive::ArchiveUnpackSummary, VaggaError> {
+    let options = ArchiveUnpackOptions {
         owners,
         is_layer: true,
         max_bytes: limit,
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     let writer = ArchiveEntryWriter::new(root, Path::new("/"), &options).map_err(|e| layer_failure(n, &e))?;
     let mut plain = OciDigestReader {

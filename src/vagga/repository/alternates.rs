@@ -17,8 +17,8 @@ use nix::fcntl::OFlag;
 
 use super::{bind, dir, path, read};
 use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::{MountOp, MountOpSource};
-use crate::sys::path::ConfinedRoot;
+use crate::container::{MountOpSource, MountOperation};
+use crate::sys::path::ConfinedRootDir;
 
 /// Path of the alternates file within an object directory.
 const ALTERNATES_FILE: &str = "info/alternates";
@@ -29,7 +29,7 @@ const REQUIRED_ENTRIES: [&str; 2] = ["info", "pack"];
 
 /// A Git object directory outside the project.
 #[derive(Debug)]
-struct AlternateObjectDir {
+struct GitAlternateObjectDir {
     /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
     /// Whether the directory has its own alternates file.
@@ -38,7 +38,7 @@ struct AlternateObjectDir {
 
 /// All object directories from which a Git repository borrows objects.
 #[derive(Debug)]
-pub(super) struct GitAlternates(Vec<AlternateObjectDir>);
+pub(super) struct GitAlternates(Vec<GitAlternateObjectDir>);
 
 impl GitAlternates {
     /// Finds the alternates of the repository at the host path `git_dir`. Returns `None` if it has none that
@@ -68,7 +68,7 @@ impl GitAlternates {
             next += 1;
             for alternate in read_alternates(&objects) {
                 if visited.len() <= MAX_ALTERNATES && !visited.contains(&alternate) {
-                    stores.extend(AlternateObjectDir::open(&alternate));
+                    stores.extend(GitAlternateObjectDir::open(&alternate));
                     visited.push(alternate);
                 }
             }
@@ -78,9 +78,9 @@ impl GitAlternates {
 
     /// Returns the operations that mount the alternates for the repository at the container path `git_dir`.
     /// `/dev` must already be mounted.
-    pub fn ops(&self, git_dir: &Path) -> Vec<MountOp> {
+    pub fn ops(&self, git_dir: &Path) -> Vec<MountOperation> {
         let mount_root = Path::new(GENERATED_FILES_DIR).join("objects");
-        let file = |name: &str, content: Vec<u8>| MountOp::File {
+        let file = |name: &str, content: Vec<u8>| MountOperation::File {
             path: mount_root.join(name),
             mode: 0o644,
             content,
@@ -113,17 +113,17 @@ impl GitAlternates {
     }
 }
 
-impl AlternateObjectDir {
+impl GitAlternateObjectDir {
     /// Opens the object directory at `object_dir`. Returns `None` if it is not the object directory of a
     /// repository.
-    fn open(object_dir: &Path) -> Option<AlternateObjectDir> {
-        let root = ConfinedRoot::open(object_dir).ok()?;
+    fn open(object_dir: &Path) -> Option<GitAlternateObjectDir> {
+        let root = ConfinedRootDir::open(object_dir).ok()?;
         let is_complete = REQUIRED_ENTRIES.iter().all(|name| root.stat(name).is_ok());
         let is_in_repository = object_dir.ends_with("objects") && object_dir.with_file_name("HEAD").exists();
         if !is_complete || !is_in_repository {
             return None;
         }
-        Some(AlternateObjectDir {
+        Some(GitAlternateObjectDir {
             has_alternates: root.stat(ALTERNATES_FILE).is_ok(),
             dir: root.open_with(".", OFlag::O_PATH, 0).ok()?,
         })

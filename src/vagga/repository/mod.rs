@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource};
-use crate::sys::path::ConfinedRoot;
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation};
+use crate::sys::path::ConfinedRootDir;
 use alternates::GitAlternates;
 
 /// The project's mount point inside a container.
@@ -78,12 +78,12 @@ impl GitRepositoryMounts {
     /// Returns the operations that mount the repository and point Git at it. `/dev` and `/work` must already
     /// be mounted. The operations are valid only while this value exists, and only in the mount namespace
     /// where it was detected.
-    pub fn ops(&self) -> Vec<MountOp> {
+    pub fn ops(&self) -> Vec<MountOperation> {
         let git_dir = match &self.external {
             Some(external) => external.container_path(),
             None => Path::new(WORK_DIR).join(".git"),
         };
-        let mut ops: Vec<MountOp> = self.external.iter().flat_map(ExternalGitDir::ops).collect();
+        let mut ops: Vec<MountOperation> = self.external.iter().flat_map(ExternalGitDir::ops).collect();
         ops.extend(self.alternates.iter().flat_map(|borrowed| borrowed.ops(&git_dir)));
         ops
     }
@@ -104,7 +104,7 @@ impl ExternalGitDir {
             Some(dir) => (dir, git_dir.strip_prefix(dir).ok()?),
             None => (git_dir.as_path(), Path::new("")),
         };
-        let root = ConfinedRoot::open(dir).ok()?;
+        let root = ConfinedRootDir::open(dir).ok()?;
         let is_complete = REQUIRED_ENTRIES.iter().all(|name| root.stat(name).is_ok());
         if !is_complete || !is_worktree_of(&root, &git_dir, worktree_subdir, &project) {
             return None;
@@ -131,7 +131,7 @@ impl ExternalGitDir {
         }
     }
 
-    fn ops(&self) -> Vec<MountOp> {
+    fn ops(&self) -> Vec<MountOperation> {
         let (mount_root, mount_point) = (Path::new(GENERATED_FILES_DIR).join("git"), self.container_path());
         let mut ops = vec![dir(GENERATED_FILES_DIR.as_ref()), dir(&mount_root)];
         ops.extend(intermediate_dirs(&mount_root, &mount_point).map(dir));
@@ -139,7 +139,7 @@ impl ExternalGitDir {
         if !self.relative_path.as_os_str().is_empty() {
             let project = mount_root.join(&self.project);
             ops.extend(intermediate_dirs(&mount_root, &project).map(dir));
-            ops.push(MountOp::Symlink {
+            ops.push(MountOperation::Symlink {
                 path: project.clone(),
                 to: WORK_DIR.into(),
             });
@@ -149,7 +149,7 @@ impl ExternalGitDir {
         text.extend(mount_point.join(&self.worktree_subdir).as_os_str().as_bytes());
         text.push(b'\n');
         ops.extend([
-            MountOp::File {
+            MountOperation::File {
                 path: link.clone(),
                 mode: 0o644,
                 content: text,
@@ -170,7 +170,7 @@ impl ExternalGitDir {
 }
 
 /// Returns `true` if the repository records `project` as its worktree.
-fn is_worktree_of(root: &ConfinedRoot, git_dir: &Path, worktree_subdir: &Path, project: &Path) -> bool {
+fn is_worktree_of(root: &ConfinedRootDir, git_dir: &Path, worktree_subdir: &Path, project: &Path) -> bool {
     let tree = |text: &[u8]| fs::canonicalize(git_dir.join(path(text))).ok();
     let text = |name: &Path| root.open_read(name).and_then(read).ok();
     match worktree_subdir.as_os_str().is_empty() {
@@ -222,16 +222,16 @@ fn intermediate_dirs<'a>(top: &'a Path, path: &'a Path) -> impl Iterator<Item = 
     all.into_iter().rev()
 }
 
-fn dir(path: &Path) -> MountOp {
-    MountOp::Dir {
+fn dir(path: &Path) -> MountOperation {
+    MountOperation::Dir {
         path: path.into(),
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }
 }
 
-fn bind(source: MountOpSource, target: &Path, write: bool) -> MountOp {
-    MountOp::Bind {
+fn bind(source: MountOpSource, target: &Path, write: bool) -> MountOperation {
+    MountOperation::Bind {
         source,
         target: target.into(),
         write,

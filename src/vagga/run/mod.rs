@@ -1,7 +1,7 @@
 //! Runs user commands in containers.
 //!
 //! * [`planning`] computes the environment, volumes and IDs of a process before anything is started. The
-//!   result is a `ProcessSpec`.
+//!   result is a `VaggaProcessSpec`.
 //! * [`setup`] executes that plan. It prepares the storage and the network, then builds the root file system
 //!   and starts the command in new namespaces.
 //! * [`supervision`] monitors the processes until all have exited. It handles signals, the terminal, service
@@ -19,19 +19,20 @@ use std::ffi::OsString;
 use crate::cli::output::print_colored;
 
 use super::config::command::{
-    CommandInfo, CommonCommandOptions, Pid1Mode, RunSpec, ServiceRestartPolicy, WriteMode,
+    CommandScriptOrArgv, CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode,
+    ServiceRestartPolicy,
 };
-use super::config::{MainCommand, SuperviseInfo, VaggaProject};
+use super::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use super::failure::VaggaError;
 use super::options::VaggaGlobalOptions;
 use super::storage::ProjectStorage;
 
 use planning::inotify;
-use planning::spec::{check_external_volumes, CommandRunContext};
-use setup::spawner::TargetNetwork;
-use sharing::ServiceGroupClaim;
+use planning::spec::{check_external_volumes, VaggaInvocationContext};
+use setup::spawner::NetworkToJoin;
+use sharing::ServiceGroupClaimOutcome;
 use supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
-use supervision::control_socket::GroupControlSocket;
+use supervision::control_socket::ServiceGroupControlSocket;
 use supervision::{single, supervise};
 
 /// The parsed and validated command-line arguments of a user command.
@@ -67,7 +68,7 @@ pub fn run_command(
 pub fn start_or_join_services(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    (name, info): (&str, &SuperviseInfo),
+    (name, info): (&str, &ServiceGroupConfig),
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
 ) -> Result<ServiceStartOutcome, VaggaError> {
@@ -80,8 +81,8 @@ pub fn start_or_join_services(
         prerequisites,
     )?;
     let claim = match sharing::join_or_claim(project, requested)? {
-        ServiceGroupClaim::Joined(outcome) => return Ok(outcome),
-        ServiceGroupClaim::MayStart(claim) => claim,
+        ServiceGroupClaimOutcome::Joined(outcome) => return Ok(outcome),
+        ServiceGroupClaimOutcome::MayStart(claim) => claim,
     };
     background::start(name, claim, prerequisites, &mut |control_socket| {
         let prerequisites = PrerequisiteServices {
@@ -99,7 +100,7 @@ fn run_with_control_socket(
     name: &str,
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
-    control_socket: Option<GroupControlSocket>,
+    control_socket: Option<ServiceGroupControlSocket>,
 ) -> Result<u8, VaggaError> {
     let command = project
         .config
@@ -112,7 +113,7 @@ fn run_with_control_socket(
     }
     let storage = ProjectStorage::open(project)?;
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = CommandRunContext {
+    let context = VaggaInvocationContext {
         project,
         storage: &storage,
         globals,
@@ -124,11 +125,11 @@ fn run_with_control_socket(
     check_external_volumes(project)?;
     let register = || sharing::register_command(&storage, project, name);
     let code = match command {
-        MainCommand::Command(info) => {
+        ProjectCommandConfig::Command(info) => {
             let process = context.plan_process(info, &args.positional, &args.variables)?;
             single::run(process, common, prerequisites, register)?
         }
-        MainCommand::Supervise(info) => {
+        ProjectCommandConfig::Supervise(info) => {
             let control_socket = match control_socket {
                 Some(control_socket) => Some(control_socket),
                 None => sharing::register_group(
@@ -138,7 +139,7 @@ fn run_with_control_socket(
             };
             supervise::run(&context, name, info, args, prerequisites, control_socket)?
         }
-        MainCommand::CapsuleCommand(info) => {
+        ProjectCommandConfig::CapsuleCommand(info) => {
             let process = context.plan_capsule(info, &args.positional, &args.variables)?;
             single::run(process, common, prerequisites, register)?
         }
@@ -151,9 +152,9 @@ fn run_with_control_socket(
 }
 
 /// Returns the highest `expect-inotify-limit` of the command and its services.
-fn inotify_limit(command: &MainCommand) -> Option<u64> {
+fn inotify_limit(command: &ProjectCommandConfig) -> Option<u64> {
     let children = match command {
-        MainCommand::Supervise(group) => Some(group.children.values()),
+        ProjectCommandConfig::Supervise(group) => Some(group.children.values()),
         _ => None,
     };
     let limits = children
@@ -174,10 +175,10 @@ pub fn run_in_container(
     container: &str,
     writable: bool,
     argv: &[String],
-    target_network: Option<&TargetNetwork>,
+    target_network: Option<&NetworkToJoin>,
 ) -> Result<u8, VaggaError> {
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = CommandRunContext {
+    let context = VaggaInvocationContext {
         project,
         storage,
         globals,
@@ -197,18 +198,18 @@ pub fn run_in_container(
 }
 
 /// Builds a command definition that sets only `container`, `run` and `write-mode`.
-fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> CommandInfo {
-    CommandInfo {
+fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> ContainerCommandConfig {
+    ContainerCommandConfig {
         common: CommonCommandOptions::default(),
         container: container.to_string(),
-        run: RunSpec::Command(argv.to_vec()),
+        run: CommandScriptOrArgv::Command(argv.to_vec()),
         work_dir: None,
         accepts_arguments: None,
         environ: BTreeMap::new(),
         volumes: BTreeMap::new(),
         write_mode: match writable {
-            true => WriteMode::transient_hard_link_copy,
-            false => WriteMode::read_only,
+            true => RootfsWriteMode::transient_hard_link_copy,
+            false => RootfsWriteMode::read_only,
         },
         user_id: 0,
         external_user_id: None,

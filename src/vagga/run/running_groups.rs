@@ -6,8 +6,10 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
-use super::setup::registry::{RegisteredGroup, RunningGroupRegistry};
-use super::supervision::control::{self, GroupControlRequest, GroupControlResponse, ServiceStatusResponse};
+use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
+use super::supervision::control::{
+    self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
+};
 use crate::config::suggest;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
@@ -18,20 +20,20 @@ const LOCK_RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// All running service groups and single commands of a project.
 #[derive(Debug)]
-pub struct RunningGroups(Vec<RegisteredGroup>);
+pub struct RunningServiceGroups(Vec<RegisteredServiceGroup>);
 
 /// The service group or service that a control command applies to.
 #[derive(Debug, Clone, Copy)]
-pub struct ControlTarget<'a> {
-    pub group: &'a RegisteredGroup,
+pub struct ServiceControlTarget<'a> {
+    pub group: &'a RegisteredServiceGroup,
     /// Name of the service, or `None` if the whole group is the target.
     pub child: Option<&'a str>,
 }
 
-impl RunningGroups {
+impl RunningServiceGroups {
     /// Lists the running groups of `project`. Groups of other checkouts that share its volumes are excluded.
-    pub fn for_project(project: &VaggaProject) -> Result<RunningGroups, VaggaError> {
-        let registry = RunningGroupRegistry::open(&ProjectStorage::open(project)?)?;
+    pub fn for_project(project: &VaggaProject) -> Result<RunningServiceGroups, VaggaError> {
+        let registry = ServiceGroupRegistry::open(&ProjectStorage::open(project)?)?;
         let mut groups = registry.list()?;
         groups.retain(|group| group.record.project == project.root);
         groups.sort_by(|a, b| {
@@ -39,10 +41,10 @@ impl RunningGroups {
                 .cmp(b.name())
                 .then(a.record.process.cmp(&b.record.process))
         });
-        Ok(RunningGroups(groups))
+        Ok(RunningServiceGroups(groups))
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &RegisteredGroup> {
+    pub fn iter(&self) -> impl Iterator<Item = &RegisteredServiceGroup> {
         self.0.iter()
     }
 
@@ -55,33 +57,35 @@ impl RunningGroups {
     /// empty.
     ///
     /// Fails with exit code 121 if a name is ambiguous or matches nothing that is running.
-    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<ControlTarget<'a>>, VaggaError> {
+    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<ServiceControlTarget<'a>>, VaggaError> {
         if self.0.is_empty() || (names.is_empty() && !self.has_group()) {
             return Err(VaggaError::new("no service groups are running in this project")
                 .with_hint("start one in another terminal; run `vagga` to list the commands"));
         }
         if names.is_empty() {
             let groups = self.iter().filter(|entry| !entry.record.single);
-            return Ok(groups.map(|group| ControlTarget { group, child: None }).collect());
+            return Ok(groups
+                .map(|group| ServiceControlTarget { group, child: None })
+                .collect());
         }
         names.iter().map(|name| self.target(name)).collect()
     }
 
-    fn target<'a>(&'a self, name: &'a str) -> Result<ControlTarget<'a>, VaggaError> {
-        let match_group = |group: &'a RegisteredGroup| {
+    fn target<'a>(&'a self, name: &'a str) -> Result<ServiceControlTarget<'a>, VaggaError> {
+        let match_group = |group: &'a RegisteredServiceGroup| {
             let child = match name.split_once('/') {
                 Some((group_name, child)) if group_name == group.name() => child,
                 _ => name,
             };
             match group.record.children.contains_key(child) {
-                true => Some(ControlTarget {
+                true => Some(ServiceControlTarget {
                     group,
                     child: Some(child),
                 }),
-                false => (name == group.name()).then_some(ControlTarget { group, child: None }),
+                false => (name == group.name()).then_some(ServiceControlTarget { group, child: None }),
             }
         };
-        let candidates: Vec<ControlTarget<'a>> = self.iter().filter_map(match_group).collect();
+        let candidates: Vec<ServiceControlTarget<'a>> = self.iter().filter_map(match_group).collect();
         match candidates[..] {
             [only] => Ok(only),
             [] => Err(self.unknown_name_error(name)),
@@ -106,7 +110,7 @@ impl RunningGroups {
         let children = self.iter().flat_map(|group| group.record.children.keys());
         let running_names: Vec<&str> = self
             .iter()
-            .map(RegisteredGroup::name)
+            .map(RegisteredServiceGroup::name)
             .chain(children.map(String::as_str))
             .collect();
         let failure = VaggaError::new(format!("no running command or service is named {name:?}"));
@@ -117,20 +121,23 @@ impl RunningGroups {
     }
 }
 
-impl RegisteredGroup {
+impl RegisteredServiceGroup {
     /// Returns the name of the command.
     pub fn name(&self) -> &str {
         &self.record.command
     }
 
     /// Sends `request` and waits for the response. Returns `None` if the group has exited.
-    pub fn call(&self, request: &GroupControlRequest) -> Result<Option<GroupControlResponse>, VaggaError> {
+    pub fn call(
+        &self,
+        request: &ServiceGroupControlRequest,
+    ) -> Result<Option<ServiceGroupControlResponse>, VaggaError> {
         let response = self.send_request(request).and_then(control::receive);
         self.check_response(response)
     }
 
     /// Sends `request` and returns the connection from which to read the response.
-    pub fn send_request(&self, request: &GroupControlRequest) -> io::Result<UnixStream> {
+    pub fn send_request(&self, request: &ServiceGroupControlRequest) -> io::Result<UnixStream> {
         let stream = self.connect()?;
         control::send(&stream, request)?;
         Ok(stream)
@@ -141,11 +148,11 @@ impl RegisteredGroup {
     /// Fails with exit code 121 if the group rejected the request or is unreachable.
     pub fn check_response(
         &self,
-        response: io::Result<Option<GroupControlResponse>>,
-    ) -> Result<Option<GroupControlResponse>, VaggaError> {
+        response: io::Result<Option<ServiceGroupControlResponse>>,
+    ) -> Result<Option<ServiceGroupControlResponse>, VaggaError> {
         let (name, process) = (self.name(), self.record.process);
         match response {
-            Ok(Some(GroupControlResponse {
+            Ok(Some(ServiceGroupControlResponse {
                 error: Some(error), ..
             })) => Err(VaggaError::new(format!("{name:?}: {error}"))),
             Ok(response) => Ok(response),
@@ -175,12 +182,12 @@ impl RegisteredGroup {
 
     /// Returns the status of each service, or an empty list if the group has exited.
     pub fn service_statuses(&self) -> Result<Vec<ServiceStatusResponse>, VaggaError> {
-        let response = self.call(&GroupControlRequest::Children)?;
+        let response = self.call(&ServiceGroupControlRequest::Children)?;
         Ok(response.map(|response| response.children).unwrap_or_default())
     }
 }
 
-impl ControlTarget<'_> {
+impl ServiceControlTarget<'_> {
     /// Returns the status of the targeted service or single command, or `None` if it has exited.
     pub fn state(&self) -> Result<Option<ServiceStatusResponse>, VaggaError> {
         let mut children = self.group.service_statuses()?.into_iter();

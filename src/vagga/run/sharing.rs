@@ -5,14 +5,14 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use super::planning::conflicts::{self, GroupStartDecision, ServiceGroupRecord};
+use super::planning::conflicts::{self, ServiceGroupRecord, ServiceGroupStartDecision};
 use super::planning::image_volumes;
-use super::setup::registry::{RegisteredGroup, RunningGroupRegistry};
+use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
-use super::supervision::control_socket::GroupControlSocket;
+use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
 use super::UserCommandArguments;
-use crate::vagga::config::{RunSpec, SuperviseInfo, VaggaProject};
+use crate::vagga::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
@@ -22,22 +22,22 @@ const MAX_CONNECT_RETRIES: u32 = 25;
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of requesting a prerequisite group: a running instance was joined, or the caller may start one.
-pub enum ServiceGroupClaim {
+pub enum ServiceGroupClaimOutcome {
     /// The group was already running and has been joined.
     Joined(ServiceStartOutcome),
     /// The group is not running, so the caller may start it. The value holds the locked registry, if it is
     /// available. No other group can start while the caller holds that lock.
-    MayStart(Option<(RunningGroupRegistry, ServiceGroupRecord)>),
+    MayStart(Option<(ServiceGroupRegistry, ServiceGroupRecord)>),
 }
 
 /// The result of checking a requested group against the registry of running groups.
-enum GroupRegistryLookup {
+enum ServiceGroupLookupResult {
     /// The registry is unavailable, so other commands will not be able to find the group.
     Unavailable,
     /// No running group conflicts with the requested group.
-    MayStart(RunningGroupRegistry, ServiceGroupRecord),
+    MayStart(ServiceGroupRegistry, ServiceGroupRecord),
     /// This running group already provides the requested services.
-    AlreadyRunning(RegisteredGroup),
+    AlreadyRunning(RegisteredServiceGroup),
 }
 
 /// Builds the registry record of a group, including the volumes that its images declare.
@@ -45,7 +45,7 @@ pub fn group_record(
     project: &VaggaProject,
     storage: &ProjectStorage,
     globals: &VaggaGlobalOptions,
-    (name, info): (&str, &SuperviseInfo),
+    (name, info): (&str, &ServiceGroupConfig),
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
 ) -> Result<ServiceGroupRecord, VaggaError> {
@@ -62,7 +62,7 @@ pub fn group_record(
     };
     for (child, info) in children
         .iter()
-        .filter(|(_, info)| matches!(info.run, RunSpec::Image(_)))
+        .filter(|(_, info)| matches!(info.run, CommandScriptOrArgv::Image(_)))
     {
         let container = project.config.containers.get(&info.container);
         let image = storage.current_image(&info.container);
@@ -90,18 +90,18 @@ pub fn group_record(
 pub fn join_or_claim(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
-) -> Result<ServiceGroupClaim, VaggaError> {
+) -> Result<ServiceGroupClaimOutcome, VaggaError> {
     let mut tries = 0;
     loop {
         let found = match check_registry(project, requested.clone(), true)? {
-            GroupRegistryLookup::Unavailable => return Ok(ServiceGroupClaim::MayStart(None)),
-            GroupRegistryLookup::MayStart(registry, running) => {
-                return Ok(ServiceGroupClaim::MayStart(Some((registry, running))))
+            ServiceGroupLookupResult::Unavailable => return Ok(ServiceGroupClaimOutcome::MayStart(None)),
+            ServiceGroupLookupResult::MayStart(registry, running) => {
+                return Ok(ServiceGroupClaimOutcome::MayStart(Some((registry, running))))
             }
-            GroupRegistryLookup::AlreadyRunning(found) => found,
+            ServiceGroupLookupResult::AlreadyRunning(found) => found,
         };
         match background::join(&requested.command, &found) {
-            Ok(Some(outcome)) => return Ok(ServiceGroupClaim::Joined(outcome)),
+            Ok(Some(outcome)) => return Ok(ServiceGroupClaimOutcome::Joined(outcome)),
             Ok(None) => {}
             Err(_) if tries < MAX_CONNECT_RETRIES => {
                 tries += 1;
@@ -117,13 +117,14 @@ pub fn join_or_claim(
 pub fn register_group(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
-) -> Result<Option<GroupControlSocket>, VaggaError> {
-    let GroupRegistryLookup::MayStart(registry, running) = check_registry(project, requested, false)? else {
+) -> Result<Option<ServiceGroupControlSocket>, VaggaError> {
+    let ServiceGroupLookupResult::MayStart(registry, running) = check_registry(project, requested, false)?
+    else {
         return Ok(None);
     };
     let process = std::process::id();
     let entry = registry.register(&ServiceGroupRecord { process, ..running });
-    Ok(entry.map(GroupControlSocket::for_standalone))
+    Ok(entry.map(ServiceGroupControlSocket::for_standalone))
 }
 
 /// Registers a single command so that other terminals can find it. Errors are ignored, because the command is
@@ -132,7 +133,7 @@ pub fn register_command(
     storage: &ProjectStorage,
     project: &VaggaProject,
     name: &str,
-) -> Option<GroupControlSocket> {
+) -> Option<ServiceGroupControlSocket> {
     let running = ServiceGroupRecord {
         command: name.into(),
         project: project.root.clone(),
@@ -140,18 +141,18 @@ pub fn register_command(
         single: true,
         ..ServiceGroupRecord::default()
     };
-    let registry = RunningGroupRegistry::open_with_wait_callback(storage, &|_| {}).ok()?;
+    let registry = ServiceGroupRegistry::open_with_wait_callback(storage, &|_| {}).ok()?;
     registry
         .register(&running)
-        .map(GroupControlSocket::for_standalone)
+        .map(ServiceGroupControlSocket::for_standalone)
 }
 
 fn check_registry(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
     prerequisite: bool,
-) -> Result<GroupRegistryLookup, VaggaError> {
-    let listed = RunningGroupRegistry::open(&ProjectStorage::open(project)?).and_then(|registry| {
+) -> Result<ServiceGroupLookupResult, VaggaError> {
+    let listed = ServiceGroupRegistry::open(&ProjectStorage::open(project)?).and_then(|registry| {
         let mut found = registry.list()?;
         found.retain(|group| !group.record.single);
         Ok((registry, found))
@@ -164,17 +165,19 @@ fn check_registry(
                 true => log::warn!("{failure}"),
                 false => log::info!("{failure}"),
             }
-            return Ok(GroupRegistryLookup::Unavailable);
+            return Ok(ServiceGroupLookupResult::Unavailable);
         }
     };
     let running: Vec<ServiceGroupRecord> = found.iter().map(|f| f.record.clone()).collect();
     match conflicts::decide(&requested, prerequisite, &running) {
-        GroupStartDecision::Refuse(failure) => Err(failure),
-        GroupStartDecision::Reuse(index) => Ok(GroupRegistryLookup::AlreadyRunning(found.swap_remove(index))),
-        GroupStartDecision::Start(warnings) => {
+        ServiceGroupStartDecision::Refuse(failure) => Err(failure),
+        ServiceGroupStartDecision::Reuse(index) => {
+            Ok(ServiceGroupLookupResult::AlreadyRunning(found.swap_remove(index)))
+        }
+        ServiceGroupStartDecision::Start(warnings) => {
             warnings.iter().for_each(|text| log::warn!("{text}"));
             let is_prerequisite = prerequisite;
-            Ok(GroupRegistryLookup::MayStart(
+            Ok(ServiceGroupLookupResult::MayStart(
                 registry,
                 ServiceGroupRecord {
                     is_prerequisite,

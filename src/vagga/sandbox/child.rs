@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::namespaces_refused;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::sys::tty;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids::ContainerIdMaps;
@@ -79,7 +79,7 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
                     outcome?
                 }
                 Err(failure) => {
-                    let _ = process::wait(Some(child.pid), WaitOptions::default());
+                    let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
                     Err(failure)
                 }
             }
@@ -124,9 +124,9 @@ fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<Chi
                 process::kill(child, libc::SIGKILL)?;
             }
         }
-        let options = WaitOptions {
+        let options = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         let Some((_, status)) = process::wait(Some(child), options)? else {
             poll::wait(&[signals.fd()], deadline)?;

@@ -4,7 +4,7 @@
 //! unprivileged user namespaces" (23.10 and later); the documentation of Docker's seccomp and AppArmor
 //! profiles.
 
-use super::restrictions::HostRestrictions;
+use super::restrictions::HostUserNamespaceRestrictions;
 
 /// The namespace limit suggested in hints. It is enough for many containers, and every kernel accepts it.
 const RECOMMENDED_NAMESPACE_LIMIT: u32 = 15000;
@@ -72,7 +72,11 @@ impl ContainerSetupStage {
 }
 
 /// Returns a suggested fix for `errno` at `stage`, if one is known.
-pub fn suggest_fix(stage: ContainerSetupStage, errno: i32, s: &HostRestrictions) -> Option<String> {
+pub fn suggest_fix(
+    stage: ContainerSetupStage,
+    errno: i32,
+    s: &HostUserNamespaceRestrictions,
+) -> Option<String> {
     match (stage, errno) {
         (ContainerSetupStage::Clone, libc::ENOSPC | libc::EUSERS) => Some(namespace_limit_hint(s)),
         (ContainerSetupStage::Clone, libc::EINVAL | libc::ENOSYS) => {
@@ -134,7 +138,7 @@ pub fn sysctl_command(name: &str, value: impl std::fmt::Display) -> String {
     format!("echo {name}={value} | sudo tee /etc/sysctl.d/80-vagga.conf && sudo sysctl {name}={value}")
 }
 
-fn namespace_limit_hint(s: &HostRestrictions) -> String {
+fn namespace_limit_hint(s: &HostUserNamespaceRestrictions) -> String {
     match s.max_user_namespaces {
         Some(max) if max >= i64::from(RECOMMENDED_NAMESPACE_LIMIT) => format!(
             "all {max} user namespaces allowed for this user are in use, or they are nested more than 32 \
@@ -145,7 +149,7 @@ fn namespace_limit_hint(s: &HostRestrictions) -> String {
 }
 
 /// Returns a hint for a host that denies clone(2) itself.
-fn clone_denied_hint(s: &HostRestrictions) -> Option<String> {
+fn clone_denied_hint(s: &HostUserNamespaceRestrictions) -> Option<String> {
     if s.unprivileged_userns_clone == Some(0) && !s.privileged {
         return Some(sysctl_command("kernel.unprivileged_userns_clone", 1));
     }
@@ -167,7 +171,10 @@ fn clone_denied_hint(s: &HostRestrictions) -> Option<String> {
 }
 
 /// Returns a hint for a user namespace that was created but grants no capabilities.
-fn missing_capabilities_hint(stage: ContainerSetupStage, s: &HostRestrictions) -> Option<String> {
+fn missing_capabilities_hint(
+    stage: ContainerSetupStage,
+    s: &HostUserNamespaceRestrictions,
+) -> Option<String> {
     if s.apparmor_restrict.is_some_and(|v| v != 0) && !s.privileged {
         return Some(apparmor_hint(s));
     }
@@ -190,7 +197,7 @@ fn missing_capabilities_hint(stage: ContainerSetupStage, s: &HostRestrictions) -
 
 /// Returns a command for Ubuntu 23.10 and later that installs an AppArmor profile, which allows only this
 /// program to use user namespaces.
-fn apparmor_hint(s: &HostRestrictions) -> String {
+fn apparmor_hint(s: &HostUserNamespaceRestrictions) -> String {
     format!(
         "printf 'abi <abi/4.0>,\\nprofile vagga {} flags=(unconfined) {{\\n  userns,\\n}}\\n' | sudo tee \
          /etc/apparmor.d/vagga && sudo apparmor_parser -r /etc/apparmor.d/vagga (or, for all programs: sudo sysctl \
@@ -203,15 +210,15 @@ fn apparmor_hint(s: &HostRestrictions) -> String {
 mod tests {
     use super::*;
 
-    fn default_restrictions() -> HostRestrictions {
-        HostRestrictions {
+    fn default_restrictions() -> HostUserNamespaceRestrictions {
+        HostUserNamespaceRestrictions {
             max_user_namespaces: Some(100_000),
             program: "/usr/bin/vagga".into(),
-            ..HostRestrictions::default()
+            ..HostUserNamespaceRestrictions::default()
         }
     }
 
-    fn hint_text(stage: ContainerSetupStage, errno: i32, s: &HostRestrictions) -> String {
+    fn hint_text(stage: ContainerSetupStage, errno: i32, s: &HostUserNamespaceRestrictions) -> String {
         suggest_fix(stage, errno, s).unwrap_or_default()
     }
 

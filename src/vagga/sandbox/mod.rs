@@ -25,5 +25,5 @@ pub fn namespaces_refused(context: &str, error: &io::Error) -> VaggaError {
 /// Returns a hint for an `error` at `stage` of container setup, or `None` if no fix is known.
 pub fn hint_for(stage: ContainerSetupStage, error: &io::Error) -> Option<String> {
     let errno = error.raw_os_error()?;
-    hints::suggest_fix(stage, errno, &restrictions::HostRestrictions::read())
+    hints::suggest_fix(stage, errno, &restrictions::HostUserNamespaceRestrictions::read())
 }

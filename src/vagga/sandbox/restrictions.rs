@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// The host settings and conditions that affect user namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HostRestrictions {
+pub struct HostUserNamespaceRestrictions {
     /// The sysctl `kernel.unprivileged_userns_clone` (Debian, Arch), or `None` if it does not exist.
     pub unprivileged_userns_clone: Option<i64>,
     /// The sysctl `user.max_user_namespaces`.
@@ -32,9 +32,9 @@ pub struct HostRestrictions {
     pub program: PathBuf,
 }
 
-impl HostRestrictions {
+impl HostUserNamespaceRestrictions {
     /// Reads the restrictions that apply to the current process.
-    pub fn read() -> HostRestrictions {
+    pub fn read() -> HostUserNamespaceRestrictions {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let field = |name: &str| {
             status
@@ -43,7 +43,7 @@ impl HostRestrictions {
                 .map(str::trim)
         };
         let root = nix::unistd::geteuid().is_root();
-        HostRestrictions {
+        HostUserNamespaceRestrictions {
             unprivileged_userns_clone: read_proc_number("/proc/sys/kernel/unprivileged_userns_clone"),
             max_user_namespaces: read_proc_number("/proc/sys/user/max_user_namespaces"),
             apparmor_restrict: read_proc_number("/proc/sys/kernel/apparmor_restrict_unprivileged_userns"),

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
 
-use super::{compile_path_glob, SelectionDecision};
+use super::{compile_path_glob, FileFilterDecision};
 
 /// Version control directories that are excluded by default. A `.dockerignore` can include them again, for
 /// example with `!.git`.
@@ -97,7 +97,7 @@ impl DockerignoreMatcher {
     }
 
     /// Decides whether to select `path`. An empty path means the source directory itself.
-    pub(super) fn decide(&self, path: &str, is_dir: bool) -> SelectionDecision {
+    pub(super) fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         let full_path = match (self.source_dir.as_str(), path) {
             ("" | ".", path) => path.to_string(),
             (source_dir, "") => source_dir.to_string(),
@@ -115,7 +115,7 @@ impl DockerignoreMatcher {
             .find(|(_, rule)| candidates.iter().any(|path| rule.is_match(path)));
         let is_vagga_dir = full_path == VAGGA_DIR || full_path.starts_with(".vagga/");
         let select = !is_vagga_dir && !last.is_some_and(|(excludes, _)| *excludes);
-        SelectionDecision {
+        FileFilterDecision {
             select,
             descend: is_dir && !is_vagga_dir && (select || self.has_exceptions),
         }

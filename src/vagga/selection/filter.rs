@@ -5,7 +5,7 @@ use crate::config::keys::keys;
 keys! {
     /// Selects the files that a step uses.
     #[derive(Default)]
-    pub struct FileFilter {
+    pub struct BuildStepFileFilter {
         /// Excludes paths that match this regular expression. Prefer `rules`.
         ignore_regex: Option<String>,
         /// Includes only paths that match this regular expression.

@@ -3,11 +3,11 @@
 
 use regex::Regex;
 
-use super::SelectionDecision;
+use super::FileFilterDecision;
 
 /// An ordered list of glob rules, in which later rules take precedence.
 #[derive(Debug, Default)]
-pub(super) struct GlobRules(Vec<GlobRule>);
+pub(super) struct GlobRuleList(Vec<GlobRule>);
 
 #[derive(Debug)]
 struct GlobRule {
@@ -28,7 +28,7 @@ enum GlobRuleMatch {
     Traverse,
 }
 
-impl GlobRules {
+impl GlobRuleList {
     /// Parses and appends a rule.
     pub(super) fn add(&mut self, text: &str) -> Result<(), String> {
         let (include, body) = match text.strip_prefix('!') {
@@ -73,22 +73,22 @@ impl GlobRules {
 
     /// Decides whether to select an entry. A rule that matches the entry itself takes precedence over a rule
     /// that matches a parent directory. Otherwise the later rule wins.
-    pub(super) fn decide(&self, path: &str, is_dir: bool) -> SelectionDecision {
+    pub(super) fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         let direct = self.0.iter().rev().find_map(|rule| rule.direct(path, is_dir));
         let applied = direct.or_else(|| self.0.iter().rev().find_map(|rule| rule.inherited(path)));
         match applied {
-            None | Some(GlobRuleMatch::Exclude) => SelectionDecision {
+            None | Some(GlobRuleMatch::Exclude) => FileFilterDecision {
                 select: false,
                 descend: false,
             },
-            Some(GlobRuleMatch::Traverse) => SelectionDecision {
+            Some(GlobRuleMatch::Traverse) => FileFilterDecision {
                 // This directory is traversed, but no rule selects it directly. The rules that match its
                 // parent directories decide whether it is selected.
                 select: self.0.iter().rev().find_map(|rule| rule.inherited(path))
                     == Some(GlobRuleMatch::Include { directory: true }),
                 descend: is_dir,
             },
-            Some(GlobRuleMatch::Include { directory }) => SelectionDecision {
+            Some(GlobRuleMatch::Include { directory }) => FileFilterDecision {
                 select: !is_dir || directory,
                 descend: is_dir,
             },

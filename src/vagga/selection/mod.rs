@@ -13,14 +13,14 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::sys::fs::{FileKind, FileStatus};
+use crate::sys::fs::{FileKind, FileStatMetadata};
 
 pub use dockerignore::DockerignoreFile;
 use dockerignore::DockerignoreMatcher;
-pub use filter::FileFilter;
+pub use filter::BuildStepFileFilter;
 pub use glob::compile_path_glob;
-use glob::GlobRules;
-pub use walk::{walk, SelectionWalkError};
+use glob::GlobRuleList;
+pub use walk::{walk, FilteredDirWalkError};
 
 /// The default value of `ignore-regex`.
 const DEFAULT_IGNORE_REGEX: &str =
@@ -48,7 +48,7 @@ const VIM_PROBE_FILE: &str = "4913";
 
 /// Returns `true` for entries that exist only while a program runs: sockets, named pipes and Vim's probe
 /// file. They are never copied, regardless of the rules.
-pub fn is_transient(path: &Path, stat: &FileStatus) -> bool {
+pub fn is_transient(path: &Path, stat: &FileStatMetadata) -> bool {
     match stat.kind() {
         FileKind::Socket | FileKind::Fifo => true,
         FileKind::File => stat.size == 0 && path.file_name() == Some(VIM_PROBE_FILE.as_ref()),
@@ -58,7 +58,7 @@ pub fn is_transient(path: &Path, stat: &FileStatus) -> bool {
 
 /// The result of applying a file selection to one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SelectionDecision {
+pub struct FileFilterDecision {
     /// Whether the entry is selected. Selecting an entry also includes its parent directories.
     pub select: bool,
     /// Whether to visit the entries of this directory.
@@ -67,23 +67,23 @@ pub struct SelectionDecision {
 
 /// A compiled filter that selects files by their relative path.
 #[derive(Debug)]
-pub struct FileSelection(FileSelectionMode);
+pub struct CompiledFileFilter(FileFilterMode);
 
 #[derive(Debug)]
-enum FileSelectionMode {
+enum FileFilterMode {
     Everything,
     Regex { ignore: Regex, include: Option<Regex> },
-    Rules(GlobRules),
+    Rules(GlobRuleList),
     Ignored(DockerignoreMatcher),
 }
 
-impl FileSelection {
+impl CompiledFileFilter {
     /// Compiles the filter options of a build step. Globs are used if `rules` is not empty, and regular
     /// expressions otherwise.
     ///
     /// Fails if both kinds of options are set, or with a message that names an invalid regular expression or
     /// rule.
-    pub fn new(filter: &FileFilter) -> Result<FileSelection, String> {
+    pub fn new(filter: &BuildStepFileFilter) -> Result<CompiledFileFilter, String> {
         let has_regex = filter.ignore_regex.is_some() || filter.include_regex.is_some();
         let has_rules = !filter.rules.is_empty() || filter.no_default_rules.is_some();
         if has_regex && has_rules {
@@ -98,7 +98,7 @@ impl FileSelection {
                 _ => DEFAULT_IGNORE_REGEX,
             };
             let ignore = filter.ignore_regex.as_deref().unwrap_or(default);
-            return Ok(FileSelection(FileSelectionMode::Regex {
+            return Ok(CompiledFileFilter(FileFilterMode::Regex {
                 ignore: compile("ignore-regex", ignore)?,
                 include: match &filter.include_regex {
                     Some(text) => Some(compile("include-regex", text)?),
@@ -106,7 +106,7 @@ impl FileSelection {
                 },
             }));
         }
-        let mut rules = GlobRules::default();
+        let mut rules = GlobRuleList::default();
         if filter.no_default_rules != Some(true) {
             for rule in DEFAULT_RULES {
                 rules.add(rule)?;
@@ -115,20 +115,20 @@ impl FileSelection {
         for rule in &filter.rules {
             rules.add(rule)?;
         }
-        Ok(FileSelection(FileSelectionMode::Rules(rules)))
+        Ok(CompiledFileFilter(FileFilterMode::Rules(rules)))
     }
 
     /// Compiles glob rules without the default rules, as `!Build` needs them. An empty list selects
     /// everything.
-    pub fn from_rules(list: &[String]) -> Result<FileSelection, String> {
+    pub fn from_rules(list: &[String]) -> Result<CompiledFileFilter, String> {
         if list.is_empty() {
-            return Ok(FileSelection(FileSelectionMode::Everything));
+            return Ok(CompiledFileFilter(FileFilterMode::Everything));
         }
-        let mut rules = GlobRules::default();
+        let mut rules = GlobRuleList::default();
         for rule in list {
             rules.add(rule)?;
         }
-        Ok(FileSelection(FileSelectionMode::Rules(rules)))
+        Ok(CompiledFileFilter(FileFilterMode::Rules(rules)))
     }
 
     /// Selects the entries that neither `file` nor the `extra` lines exclude. `source_dir` is the path of the
@@ -137,44 +137,44 @@ impl FileSelection {
         file: &DockerignoreFile,
         extra: &[String],
         source_dir: &str,
-    ) -> Result<FileSelection, String> {
+    ) -> Result<CompiledFileFilter, String> {
         DockerignoreMatcher::new(file, extra, source_dir)
-            .map(|ignored| FileSelection(FileSelectionMode::Ignored(ignored)))
+            .map(|ignored| CompiledFileFilter(FileFilterMode::Ignored(ignored)))
     }
 
     /// Returns `true` if the source directory itself is selected.
     pub fn selects_source(&self) -> bool {
         match &self.0 {
-            FileSelectionMode::Ignored(ignored) => ignored.decide("", false).select,
+            FileFilterMode::Ignored(ignored) => ignored.decide("", false).select,
             _ => true,
         }
     }
 
     /// Decides whether to select an entry. `path` is relative to the source, is not empty and has no leading
     /// slash.
-    pub fn decide(&self, path: &str, is_dir: bool) -> SelectionDecision {
+    pub fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         match &self.0 {
-            FileSelectionMode::Everything => SelectionDecision {
+            FileFilterMode::Everything => FileFilterDecision {
                 select: true,
                 descend: is_dir,
             },
-            FileSelectionMode::Regex { ignore, .. } if ignore.is_match(path) => SelectionDecision {
+            FileFilterMode::Regex { ignore, .. } if ignore.is_match(path) => FileFilterDecision {
                 select: false,
                 descend: false,
             },
-            FileSelectionMode::Regex { include, .. } => SelectionDecision {
+            FileFilterMode::Regex { include, .. } => FileFilterDecision {
                 select: include.as_ref().is_none_or(|r| r.is_match(path)),
                 descend: is_dir,
             },
-            FileSelectionMode::Rules(rules) => rules.decide(path, is_dir),
-            FileSelectionMode::Ignored(ignored) => ignored.decide(path, is_dir),
+            FileFilterMode::Rules(rules) => rules.decide(path, is_dir),
+            FileFilterMode::Ignored(ignored) => ignored.decide(path, is_dir),
         }
     }
 
     /// Returns a warning if the rules cannot select any file.
     pub fn warning(&self) -> Option<&'static str> {
         match &self.0 {
-            FileSelectionMode::Rules(rules) if !rules.has_include() => {
+            FileFilterMode::Rules(rules) if !rules.has_include() => {
                 Some("`rules` has no include rule, so no files are selected; add \"/\" to include everything")
             }
             _ => None,

@@ -18,15 +18,15 @@ const TREE: [&str; 12] = [
     "hello",
 ];
 
-fn rules(list: &[&str]) -> FileFilter {
-    FileFilter {
+fn rules(list: &[&str]) -> BuildStepFileFilter {
+    BuildStepFileFilter {
         rules: list.iter().map(|s| s.to_string()).collect(),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     }
 }
 
 /// Returns the entries of `TREE` that `s` selects, skipping directories that it does not descend into.
-fn selected(s: &FileSelection) -> Vec<&'static str> {
+fn selected(s: &CompiledFileFilter) -> Vec<&'static str> {
     let mut skipped_dirs: Vec<&str> = Vec::new();
     let mut out = Vec::new();
     for entry in TREE {
@@ -46,12 +46,12 @@ fn selected(s: &FileSelection) -> Vec<&'static str> {
 }
 
 fn by_rules(list: &[&str]) -> Vec<&'static str> {
-    selected(&FileSelection::new(&rules(list)).unwrap())
+    selected(&CompiledFileFilter::new(&rules(list)).unwrap())
 }
 
 #[test]
 fn default_filter_skips_version_control_and_backups() {
-    let s = FileSelection::new(&FileFilter::default()).unwrap();
+    let s = CompiledFileFilter::new(&BuildStepFileFilter::default()).unwrap();
     let expected: Vec<&str> = TREE
         .into_iter()
         .filter(|e| !e.starts_with(".git/") && *e != "a.bak")
@@ -62,9 +62,9 @@ fn default_filter_skips_version_control_and_backups() {
 
 #[test]
 fn no_default_rules_selects_everything_except_dot_vagga() {
-    let s = FileSelection::new(&FileFilter {
+    let s = CompiledFileFilter::new(&BuildStepFileFilter {
         no_default_rules: Some(true),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     })
     .unwrap();
     assert_eq!(selected(&s), TREE);
@@ -73,9 +73,9 @@ fn no_default_rules_selects_everything_except_dot_vagga() {
 
 #[test]
 fn include_regex_selects_but_directories_are_descended() {
-    let s = FileSelection::new(&FileFilter {
+    let s = CompiledFileFilter::new(&BuildStepFileFilter {
         include_regex: Some("(^hello|(^|.*/)file)$".into()),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     })
     .unwrap();
     assert_eq!(selected(&s), ["dir/sub/file", "file", "hello"]);
@@ -126,32 +126,34 @@ fn direct_match_beats_inherited_and_later_beats_earlier() {
 
 #[test]
 fn built_in_rules_can_be_dropped() {
-    let s = FileSelection::new(&FileFilter {
+    let s = CompiledFileFilter::new(&BuildStepFileFilter {
         no_default_rules: Some(true),
         ..rules(&["/"])
     })
     .unwrap();
     assert_eq!(selected(&s), TREE);
-    assert_eq!(selected(&FileSelection::from_rules(&[]).unwrap()), TREE);
+    assert_eq!(selected(&CompiledFileFilter::from_rules(&[]).unwrap()), TREE);
 }
 
 #[test]
 fn errors_and_warnings() {
-    let e = FileSelection::new(&rules(&["hello"])).unwrap_err();
+    let e = CompiledFileFilter::new(&rules(&["hello"])).unwrap_err();
     assert!(e.contains("only exclude rules may be relative"), "{e}");
-    let both = FileFilter {
+    let both = BuildStepFileFilter {
         ignore_regex: Some("x".into()),
         ..rules(&["/"])
     };
-    assert!(FileSelection::new(&both).unwrap_err().contains("not both"));
-    let bad = FileFilter {
+    assert!(CompiledFileFilter::new(&both).unwrap_err().contains("not both"));
+    let bad = BuildStepFileFilter {
         ignore_regex: Some("(".into()),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     };
-    assert!(FileSelection::new(&bad).unwrap_err().contains("ignore-regex"));
-    assert!(FileSelection::new(&rules(&["/[a"])).is_err());
-    assert!(FileSelection::new(&rules(&["/{a"])).is_err());
-    let only_excludes = FileSelection::new(&rules(&["!file"])).unwrap();
+    assert!(CompiledFileFilter::new(&bad)
+        .unwrap_err()
+        .contains("ignore-regex"));
+    assert!(CompiledFileFilter::new(&rules(&["/[a"])).is_err());
+    assert!(CompiledFileFilter::new(&rules(&["/{a"])).is_err());
+    let only_excludes = CompiledFileFilter::new(&rules(&["!file"])).unwrap();
     assert!(only_excludes
         .warning()
         .unwrap()
@@ -161,7 +163,7 @@ fn errors_and_warnings() {
 
 #[test]
 fn literal_exclamation_mark_and_escapes() {
-    let s = FileSelection::new(&rules(&["/\\!x", "!\\*"])).unwrap();
+    let s = CompiledFileFilter::new(&rules(&["/\\!x", "!\\*"])).unwrap();
     assert!(s.decide("!x", false).select);
     assert!(!s.decide("ax", false).select);
 }
@@ -169,7 +171,7 @@ fn literal_exclamation_mark_and_escapes() {
 proptest::proptest! {
     #[test]
     fn any_rule_is_accepted_or_refused_without_panic(text in "[!/*?\\[\\]{}a-c,\\\\-]{0,12}", path in "[a-c/]{1,8}") {
-        if let Ok(s) = FileSelection::new(&rules(&[&format!("/{text}")])) {
+        if let Ok(s) = CompiledFileFilter::new(&rules(&[&format!("/{text}")])) {
             s.decide(&path, true);
             s.decide(&path, false);
         }
@@ -180,7 +182,7 @@ proptest::proptest! {
 #[test]
 fn very_deep_trees_are_walked() {
     use crate::sys::at;
-    use crate::sys::path::ConfinedRoot;
+    use crate::sys::path::ConfinedRootDir;
     use nix::fcntl::OFlag;
     use std::ffi::OsStr;
     use std::os::fd::AsFd;
@@ -189,7 +191,7 @@ fn very_deep_trees_are_walked() {
     const DEPTH: usize = 5000;
     let dir = std::env::temp_dir().join(format!("vagga-deep-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
-    let root = ConfinedRoot::open(&dir).unwrap();
+    let root = ConfinedRootDir::open(&dir).unwrap();
     let mut here = root.open_dir("/").unwrap();
     for _ in 0..DEPTH {
         at::mkdir(here.as_fd(), OsStr::new("d"), 0o755).unwrap();
@@ -202,22 +204,22 @@ fn very_deep_trees_are_walked() {
         .unwrap();
     }
     at::mkdir(here.as_fd(), OsStr::new("end"), 0o755).unwrap();
-    let count = |filter: &FileFilter| {
-        let selection = FileSelection::new(filter).unwrap();
+    let count = |filter: &BuildStepFileFilter| {
+        let selection = CompiledFileFilter::new(filter).unwrap();
         let (mut seen, mut longest) = (0, 0);
         walk(&root, Path::new("/"), &selection, &mut |path, _| {
             seen += 1;
             longest = longest.max(path.as_os_str().len());
-            Ok::<_, SelectionWalkError>(())
+            Ok::<_, FilteredDirWalkError>(())
         })
         .unwrap();
         (seen, longest)
     };
     let everything = (DEPTH + 2, 2 * DEPTH + 3);
     // Only the innermost directory is selected, but all of its parents are visited too.
-    let innermost = FileFilter {
+    let innermost = BuildStepFileFilter {
         include_regex: Some("end$".into()),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     };
     assert_eq!(count(&innermost), everything);
     assert_eq!(count(&rules(&["/none"])), (1, 0));

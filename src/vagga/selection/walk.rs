@@ -8,43 +8,43 @@ use std::vec;
 
 use nix::fcntl::OFlag;
 
-use super::{is_transient, FileSelection};
+use super::{is_transient, CompiledFileFilter};
 use crate::sys::at;
-use crate::sys::fs::{DirStack, FileKind, FileStatus};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{DirTraversalStack, FileKind, FileStatMetadata};
+use crate::sys::path::ConfinedRootDir;
 
 /// Flags for opening a directory in order to list it.
 const OPEN_DIR_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);
 
 /// An I/O error that stopped the walk of a directory tree.
 #[derive(Debug)]
-pub struct SelectionWalkError {
+pub struct FilteredDirWalkError {
     /// Path of the entry that failed, within the root.
     pub path: PathBuf,
     /// The cause. Its kind is `InvalidData` for a file name that is not UTF-8.
     pub error: io::Error,
 }
 
-impl fmt::Display for SelectionWalkError {
+impl fmt::Display for FilteredDirWalkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cannot read {:?}: {}", self.path, self.error)
     }
 }
 
-impl std::error::Error for SelectionWalkError {}
+impl std::error::Error for FilteredDirWalkError {}
 
 /// Visits `source` itself and then every selected entry, each after its parent directories. The entries of a
 /// directory are sorted by byte order. Each entry is visited once, with its path relative to `source` (empty
 /// for `source` itself). Symlinks are never followed.
 ///
 /// Fails with `NotFound` and the path `source` if `source` does not exist.
-pub fn walk<E: From<SelectionWalkError>>(
-    root: &ConfinedRoot,
+pub fn walk<E: From<FilteredDirWalkError>>(
+    root: &ConfinedRootDir,
     source: &Path,
-    selection: &FileSelection,
-    visit: &mut dyn FnMut(&Path, &FileStatus) -> Result<(), E>,
+    selection: &CompiledFileFilter,
+    visit: &mut dyn FnMut(&Path, &FileStatMetadata) -> Result<(), E>,
 ) -> Result<(), E> {
-    let stat = root.lstat(source).map_err(|error| SelectionWalkError {
+    let stat = root.lstat(source).map_err(|error| FilteredDirWalkError {
         path: source.to_path_buf(),
         error,
     })?;
@@ -52,11 +52,11 @@ pub fn walk<E: From<SelectionWalkError>>(
     if stat.kind() != FileKind::Dir {
         return Ok(());
     }
-    let mut walk = SelectionWalker {
+    let mut walk = FilteredDirWalker {
         source,
         selection,
         visit,
-        dirs: DirStack::default(),
+        dirs: DirTraversalStack::default(),
         frames: Vec::new(),
         relative: String::new(),
         pending: Vec::new(),
@@ -67,23 +67,23 @@ pub fn walk<E: From<SelectionWalkError>>(
     walk.run()
 }
 
-struct SelectionWalker<'a, E> {
+struct FilteredDirWalker<'a, E> {
     source: &'a Path,
-    selection: &'a FileSelection,
-    visit: &'a mut dyn FnMut(&Path, &FileStatus) -> Result<(), E>,
+    selection: &'a CompiledFileFilter,
+    visit: &'a mut dyn FnMut(&Path, &FileStatMetadata) -> Result<(), E>,
     /// The open directories from `source` down to the current one. Using descriptors avoids limits on tree
     /// depth and path length.
-    dirs: DirStack,
+    dirs: DirTraversalStack,
     /// For each open directory, the length of its path and its remaining entries.
     frames: Vec<(usize, vec::IntoIter<(String, bool)>)>,
     /// Path of the current entry, relative to `source`.
     relative: String,
     /// The parent directories that have been entered but not yet passed to the visitor, because nothing in
     /// them has been selected so far. Each element holds the length of the directory's path and its metadata.
-    pending: Vec<(usize, FileStatus)>,
+    pending: Vec<(usize, FileStatMetadata)>,
 }
 
-impl<E: From<SelectionWalkError>> SelectionWalker<'_, E> {
+impl<E: From<FilteredDirWalkError>> FilteredDirWalker<'_, E> {
     fn run(&mut self) -> Result<(), E> {
         self.list()?;
         while let Some((length, names)) = self.frames.last_mut() {
@@ -105,7 +105,7 @@ impl<E: From<SelectionWalkError>> SelectionWalker<'_, E> {
         let entries = self.dirs.current().and_then(at::list).map_err(|e| self.fail(e))?;
         let mut names = Vec::with_capacity(entries.len());
         for entry in entries {
-            let name = entry.name.into_string().map_err(|name| SelectionWalkError {
+            let name = entry.name.into_string().map_err(|name| FilteredDirWalkError {
                 path: self.current_path().join(name),
                 error: io::Error::new(io::ErrorKind::InvalidData, "the file name is not valid UTF-8"),
             })?;
@@ -178,8 +178,8 @@ impl<E: From<SelectionWalkError>> SelectionWalker<'_, E> {
         }
     }
 
-    fn fail(&self, error: io::Error) -> SelectionWalkError {
-        SelectionWalkError {
+    fn fail(&self, error: io::Error) -> FilteredDirWalkError {
+        FilteredDirWalkError {
             path: self.current_path(),
             error,
         }

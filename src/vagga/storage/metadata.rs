@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::sys::fs::{for_each_entry, read_small};
-use crate::sys::namespace::{IdMap, IdMapping};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::ids::{self, ContainerIdMaps};
 
 /// Writes the files `uid_map` and `gid_map` into the image directory `dir`, in the format of
@@ -30,7 +30,7 @@ pub fn same_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<bool> {
     let (uid, gid) = ids::to_parent_namespace(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
         let text = read_small(dir.join(name))?;
-        if IdMap::parse(&String::from_utf8_lossy(&text))? != map {
+        if UserNamespaceIdMap::parse(&String::from_utf8_lossy(&text))? != map {
             return Ok(false);
         }
     }
@@ -49,7 +49,7 @@ pub fn write_owner_marker(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
     let Some(id) = first_non_root_uid(ids) else {
         return Ok(());
     };
-    let all_owned_by_root = for_each_entry(&ConfinedRoot::open(dir.join("root"))?, &mut |_, stat| match (
+    let all_owned_by_root = for_each_entry(&ConfinedRootDir::open(dir.join("root"))?, &mut |_, stat| match (
         stat.uid, stat.gid,
     ) {
         (0, 0) => Ok(()),
@@ -76,7 +76,7 @@ pub fn is_copy(dir: &Path, ids: &ContainerIdMaps) -> bool {
 
 /// Returns the first non-root UID that is mapped into the container.
 fn first_non_root_uid(ids: &ContainerIdMaps) -> Option<u32> {
-    let first = |line: &IdMapping| match (line.inside, line.count) {
+    let first = |line: &UidGidMapRange| match (line.inside, line.count) {
         (0, 1) => None,
         (0, _) => Some(1),
         (id, _) => Some(id),
@@ -134,13 +134,13 @@ pub fn preserved_time(dir: &Path) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::namespace::IdMapMethod;
+    use crate::sys::namespace::IdMapWriteMethod;
     use crate::vagga::storage::tests::StorageTestDir;
 
     #[test]
     fn both_maps_are_compared() {
         let map = |outside| {
-            IdMap(vec![IdMapping {
+            UserNamespaceIdMap(vec![UidGidMapRange {
                 inside: 0,
                 outside,
                 count: 1,
@@ -149,7 +149,7 @@ mod tests {
         let ids = |uid, gid| ContainerIdMaps {
             uid: map(uid),
             gid: map(gid),
-            method: IdMapMethod::SingleId,
+            method: IdMapWriteMethod::SingleId,
         };
         let t = StorageTestDir::new("maps");
         assert_eq!(

@@ -7,12 +7,14 @@
 use std::io;
 use std::path::Path;
 
-use super::processes::ExportCandidate;
+use super::processes::LithosExportCandidate;
 use super::volume_init;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::volume::PersistentVolume;
-use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec, VolumeConfig};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::volume::PersistentVolumeOptions;
+use crate::vagga::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
+};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::run::planning::image_volumes;
 use crate::vagga::storage::ContainerImage;
@@ -23,16 +25,16 @@ const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 /// Adds the volumes that the image declares with `VOLUME` to `resolved`, and returns warnings. `resolved` is
 /// the configuration of `process`, already completed with the image's default program and user.
 pub fn add_volumes(
-    process: &ExportCandidate,
-    resolved: &mut CommandInfo,
-    container: &ContainerConfig,
+    process: &LithosExportCandidate,
+    resolved: &mut ContainerCommandConfig,
+    container: &VaggaContainerConfig,
     image: &ContainerImage,
     ids: &ContainerIdMaps,
 ) -> Result<Vec<String>, VaggaError> {
-    if !matches!(process.info.run, RunSpec::Image(_)) {
+    if !matches!(process.info.run, CommandScriptOrArgv::Image(_)) {
         return Ok(Vec::new());
     }
-    let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
+    let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
     let owner = process.volume_owner();
     let mut warnings = Vec::from_iter(image_volumes::unrecorded_warning(process.info, image));
     let mut volumes = image_volumes::find(owner, container, process.info, image)?;
@@ -64,7 +66,9 @@ pub fn add_volumes(
             warn("starts empty; lithos does not copy the image's files into it");
         }
         set_owner(&mut volume, &root, &path, resolved, ids);
-        resolved.volumes.insert(path, VolumeConfig::Persistent(volume));
+        resolved
+            .volumes
+            .insert(path, VaggaVolumeConfig::Persistent(volume));
     }
     Ok(warnings)
 }
@@ -72,10 +76,10 @@ pub fn add_volumes(
 /// Sets the owner of `volume` to the owner of the directory `path` in the image, unless an owner is
 /// configured.
 fn set_owner(
-    volume: &mut PersistentVolume,
-    image: &ConfinedRoot,
+    volume: &mut PersistentVolumeOptions,
+    image: &ConfinedRootDir,
     path: &Path,
-    process: &CommandInfo,
+    process: &ContainerCommandConfig,
     ids: &ContainerIdMaps,
 ) {
     if (volume.owner_uid, volume.owner_gid) != (0, 0) {

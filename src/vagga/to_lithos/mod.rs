@@ -33,16 +33,16 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use translate::{
-    processes_file, translate, ExportedProcess, ExportedProcessKind, GeneratedLithosConfig,
-    LithosTranslationInput, CONFIG_DIR,
+    processes_file, translate, ExportedProcessKind, GeneratedLithosConfig, LithosTranslationInput,
+    ProcessExportedToLithos, CONFIG_DIR,
 };
 
 use super::build::{self, reproducibility};
-use super::config::command::CommandInfo;
-use super::config::{ContainerConfig, VaggaProject};
+use super::config::command::ContainerCommandConfig;
+use super::config::{VaggaContainerConfig, VaggaProject};
 use super::failure::VaggaError;
 use super::ids::{self, ContainerIdMaps};
-use super::options::BuildMode;
+use super::options::ContainerBuildMode;
 use super::program::ProgramInvocation;
 use super::run::planning::environ::DEFAULT_PATH;
 use super::run::planning::environ_file;
@@ -50,9 +50,9 @@ use super::run::planning::image_command;
 use super::sandbox;
 use super::storage::{metadata, ContainerImage, ProjectStorage};
 use crate::image::scan::describe;
-use crate::sys::fs::{copy_tree, remove_tree, TreeCopyOptions};
-use crate::sys::namespace::IdMap;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{copy_tree, remove_tree, DirTreeCopyOptions};
+use crate::sys::namespace::UserNamespaceIdMap;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
 
 /// Maximum size of an `environ-file`.
@@ -68,7 +68,7 @@ const EXPORT_IGNORE_FILES: [(&str, &str); 3] = [
 ];
 
 /// The result of exporting a container for lithos.
-pub struct LithosExport {
+pub struct LithosExportResult {
     /// Path of the exported image directory.
     pub image: PathBuf,
     /// The container's UID and GID maps. In a user namespace with these maps, every file of the export is
@@ -93,8 +93,8 @@ pub fn export(
     name: &str,
     selected: &[String],
     dir: &Path,
-    mode: BuildMode,
-) -> Result<LithosExport, VaggaError> {
+    mode: ContainerBuildMode,
+) -> Result<LithosExportResult, VaggaError> {
     let container = project
         .config
         .containers
@@ -105,7 +105,7 @@ pub fn export(
     let image = build::ensure(project, storage, name, mode, false)?;
     let _image_lock = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;
-    let root = ConfinedRoot::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
+    let root = ConfinedRootDir::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
     let environ = base_environ(&image, &root, container)?;
     let resolved = commands.iter().map(|command| {
         let (mut info, _) = image_command::resolve(command.info, &image, &ids, &[])
@@ -114,8 +114,9 @@ pub fn export(
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
         Ok(info)
     });
-    let resolved: Vec<CommandInfo> = resolved.collect::<Result<_, VaggaError>>()?;
-    let build_argv = |name: &str, info: &CommandInfo| resolve_argv(name, container, info, &environ, &root);
+    let resolved: Vec<ContainerCommandConfig> = resolved.collect::<Result<_, VaggaError>>()?;
+    let build_argv =
+        |name: &str, info: &ContainerCommandConfig| resolve_argv(name, container, info, &environ, &root);
     let processes = processes_with_init_commands(
         (project, container, &root),
         &commands,
@@ -132,7 +133,7 @@ pub fn export(
         processes,
     });
     let epoch = project.settings.source_date_epoch;
-    let export = ExportWriter {
+    let export = LithosExportWriter {
         name,
         image: &image,
         output: &output,
@@ -141,7 +142,7 @@ pub fn export(
     };
     let image = dir.join("images").join(export.write(dir)?);
     notes.extend_from_slice(&output.notes);
-    Ok(LithosExport {
+    Ok(LithosExportResult {
         image,
         ids,
         daemons: daemon_config_paths(&output),
@@ -153,18 +154,18 @@ pub fn export(
 /// Builds the list of processes to export. `build_argv` computes the command line of each process. If the
 /// process's volumes have init commands, the command line is extended to run those commands first.
 fn processes_with_init_commands<'a>(
-    (project, container, root): (&VaggaProject, &ContainerConfig, &ConfinedRoot),
-    commands: &[processes::ExportCandidate<'a>],
-    resolved: &'a [CommandInfo],
-    build_argv: &impl Fn(&str, &CommandInfo) -> Result<Vec<String>, VaggaError>,
+    (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
+    commands: &[processes::LithosExportCandidate<'a>],
+    resolved: &'a [ContainerCommandConfig],
+    build_argv: &impl Fn(&str, &ContainerCommandConfig) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,
-) -> Result<Vec<ExportedProcess<'a>>, VaggaError> {
+) -> Result<Vec<ProcessExportedToLithos<'a>>, VaggaError> {
     let has_daemon = commands
         .iter()
         .any(|command| command.kind == ExportedProcessKind::Daemon);
     let mut processes = Vec::new();
     for (command, info) in commands.iter().zip(resolved) {
-        let argv_for = |info: &CommandInfo| build_argv(&command.name, info);
+        let argv_for = |info: &ContainerCommandConfig| build_argv(&command.name, info);
         let mut init_commands = Vec::new();
         for init in volume_init::init_commands(&project.config, container, info, root) {
             match (command.kind, init.info) {
@@ -181,7 +182,7 @@ fn processes_with_init_commands<'a>(
                 )),
             }
         }
-        processes.push(ExportedProcess {
+        processes.push(ProcessExportedToLithos {
             name: command.name.clone(),
             kind: command.kind,
             info,
@@ -233,8 +234,8 @@ fn merge_notes(notes: Vec<String>) -> Vec<String> {
 /// and the contents of `environ-file`. The `environ` keys in `vagga.yaml` override these variables.
 fn base_environ(
     image: &ContainerImage,
-    root: &ConfinedRoot,
-    container: &ContainerConfig,
+    root: &ConfinedRootDir,
+    container: &VaggaContainerConfig,
 ) -> Result<BTreeMap<String, String>, VaggaError> {
     let mut environ = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
     let image_environ =
@@ -270,10 +271,10 @@ fn utf8(text: OsString) -> Result<String, VaggaError> {
 /// `PATH`.
 fn resolve_argv(
     process: &str,
-    container: &ContainerConfig,
-    info: &CommandInfo,
+    container: &VaggaContainerConfig,
+    info: &ContainerCommandConfig,
     environ: &BTreeMap<String, String>,
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
 ) -> Result<Vec<String>, VaggaError> {
     let program = ProgramInvocation::new(&info.run, &container.default_shell, &[]);
     let mut argv: Vec<String> = program.argv.into_iter().map(utf8).collect::<Result<_, _>>()?;
@@ -311,7 +312,7 @@ fn staging_dir(dir: &Path) -> PathBuf {
 }
 
 /// Writes the image and the configuration files of an export.
-struct ExportWriter<'a> {
+struct LithosExportWriter<'a> {
     /// Name of the container.
     name: &'a str,
     image: &'a ContainerImage,
@@ -322,7 +323,7 @@ struct ExportWriter<'a> {
     epoch: i64,
 }
 
-impl ExportWriter<'_> {
+impl LithosExportWriter<'_> {
     /// Writes the export to `dir` atomically and returns the name of the image.
     fn write(&self, dir: &Path) -> Result<String, VaggaError> {
         let staging = staging_dir(dir);
@@ -395,13 +396,13 @@ impl ExportWriter<'_> {
     /// content ID. Runs as the container's root user.
     fn populate_image(&self, target: &Path) -> io::Result<String> {
         let (from, to) = (
-            ConfinedRoot::open(self.image.root())?,
-            ConfinedRoot::open(target)?,
+            ConfinedRootDir::open(self.image.root())?,
+            ConfinedRootDir::open(target)?,
         );
-        let options = TreeCopyOptions {
+        let options = DirTreeCopyOptions {
             overwrite_dir_attributes: true,
             ignore_chown_errors: true,
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         };
         copy_tree(&from, "/", &to, "/", &options)?;
         to.mkdir_all(CONFIG_DIR, 0o755)?;
@@ -421,7 +422,7 @@ impl ExportWriter<'_> {
         }
         reproducibility::clamp(&to, self.epoch)?;
         times::set_content_based_times(&to, self.epoch)?;
-        let outside = |map: &IdMap, id| map.to_outside(id).unwrap_or(id);
+        let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
         let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
         Ok(describe(&to, &owner)?.short_id())
     }

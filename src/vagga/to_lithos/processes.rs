@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::fail;
 use super::translate::ExportedProcessKind;
 use crate::vagga::config::command::{
-    CommandInfo, ServiceRestartPolicy, SuperviseInfo, SuperviseMode, WriteMode,
+    ContainerCommandConfig, RootfsWriteMode, ServiceGroupConfig, ServiceGroupStopMode, ServiceRestartPolicy,
 };
-use crate::vagga::config::{ChildCommand, MainCommand, ProjectConfig, RunSpec};
+use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::AnonymousVolumeOwner;
 
@@ -18,13 +18,13 @@ use crate::vagga::storage::AnonymousVolumeOwner;
 const MAX_PROCESS_NAME_BYTES: usize = 100;
 
 /// A vagga command or service that can be exported as a lithos process.
-pub struct ExportCandidate<'a> {
+pub struct LithosExportCandidate<'a> {
     /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
     pub kind: ExportedProcessKind,
-    pub info: &'a CommandInfo,
+    pub info: &'a ContainerCommandConfig,
     /// The service group, if this is a service.
-    pub group: Option<&'a SuperviseInfo>,
+    pub group: Option<&'a ServiceGroupConfig>,
     /// Name of the command, or of the service group if this is a service.
     command: &'a str,
     /// The reason to skip this process unless the user selects it by name.
@@ -39,7 +39,7 @@ pub fn select<'a>(
     config: &'a ProjectConfig,
     container: &str,
     selected: &[String],
-) -> Result<(Vec<ExportCandidate<'a>>, Vec<String>), VaggaError> {
+) -> Result<(Vec<LithosExportCandidate<'a>>, Vec<String>), VaggaError> {
     let (mut candidates, mut notes) = find_candidates(config, container);
     if let Some(missing) = selected
         .iter()
@@ -85,7 +85,7 @@ pub fn select<'a>(
     Ok((candidates, notes))
 }
 
-impl ExportCandidate<'_> {
+impl LithosExportCandidate<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
     /// volumes are derived from that owner.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
@@ -98,7 +98,7 @@ impl ExportCandidate<'_> {
 }
 
 /// Returns the names of the services that run to completion.
-pub fn jobs(candidates: &[ExportCandidate]) -> Vec<String> {
+pub fn jobs(candidates: &[LithosExportCandidate]) -> Vec<String> {
     let jobs = candidates
         .iter()
         .filter(|candidate| candidate.kind == ExportedProcessKind::Command && candidate.group.is_some());
@@ -107,7 +107,7 @@ pub fn jobs(candidates: &[ExportCandidate]) -> Vec<String> {
 
 /// Returns warnings about services that are missing from the export. Such a service belongs to an exported
 /// service group, but runs in a container other than `container`.
-fn other_container_warnings(candidates: &[ExportCandidate], container: &str) -> BTreeSet<String> {
+fn other_container_warnings(candidates: &[LithosExportCandidate], container: &str) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     for candidate in candidates {
         for (child, command) in candidate.group.iter().flat_map(|group| &group.children) {
@@ -128,26 +128,28 @@ fn other_container_warnings(candidates: &[ExportCandidate], container: &str) -> 
 fn find_candidates<'a>(
     config: &'a ProjectConfig,
     container: &str,
-) -> (Vec<ExportCandidate<'a>>, Vec<String>) {
-    let (mut candidates, mut notes): (Vec<ExportCandidate>, _) = (Vec::new(), Vec::new());
+) -> (Vec<LithosExportCandidate<'a>>, Vec<String>) {
+    let (mut candidates, mut notes): (Vec<LithosExportCandidate>, _) = (Vec::new(), Vec::new());
     for (command, definition) in &config.commands {
         match definition {
-            MainCommand::Command(info) if info.container == container => candidates.push(ExportCandidate {
-                name: command.clone(),
-                kind: ExportedProcessKind::Command,
-                info,
-                group: None,
-                command,
-                skip_reason: None,
-            }),
-            MainCommand::Supervise(group) => {
+            ProjectCommandConfig::Command(info) if info.container == container => {
+                candidates.push(LithosExportCandidate {
+                    name: command.clone(),
+                    kind: ExportedProcessKind::Command,
+                    info,
+                    group: None,
+                    command,
+                    skip_reason: None,
+                })
+            }
+            ProjectCommandConfig::Supervise(group) => {
                 for (child, child_command) in &group.children {
                     let name = format!("{command}-{child}");
                     match child_command {
-                        ChildCommand::Command(info) if info.container == container => {
+                        ServiceCommandConfig::Command(info) if info.container == container => {
                             let skip_reason = skip_reason(command, group, child, info, &candidates);
                             let kind = process_kind(group, info);
-                            candidates.push(ExportCandidate {
+                            candidates.push(LithosExportCandidate {
                                 name,
                                 kind,
                                 info,
@@ -156,7 +158,7 @@ fn find_candidates<'a>(
                                 skip_reason,
                             });
                         }
-                        ChildCommand::BridgeCommand(info) if info.container == container => {
+                        ServiceCommandConfig::BridgeCommand(info) if info.container == container => {
                             notes.push(format!(
                                 "{name}: not exported, because lithos does not support !BridgeCommand"
                             ));
@@ -173,8 +175,8 @@ fn find_candidates<'a>(
 
 /// Returns the lithos process kind of a service. lithos restarts a daemon whenever it exits, so a service
 /// that runs to completion must be a command.
-fn process_kind(group: &SuperviseInfo, info: &CommandInfo) -> ExportedProcessKind {
-    let is_batch = group.mode == SuperviseMode::wait_all_successful && !is_long_running(info);
+fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ExportedProcessKind {
+    let is_batch = group.mode == ServiceGroupStopMode::wait_all_successful && !is_long_running(info);
     match info.job || is_batch {
         true => ExportedProcessKind::Command,
         false => ExportedProcessKind::Daemon,
@@ -185,9 +187,9 @@ fn process_kind(group: &SuperviseInfo, info: &CommandInfo) -> ExportedProcessKin
 ///
 /// The group's mode does not answer this. Batch jobs use that mode, but `_import` also uses it for every
 /// Docker Compose file, because a Compose service may exit without stopping the others.
-fn is_long_running(info: &CommandInfo) -> bool {
-    let is_imported = matches!(info.run, RunSpec::Image(_))
-        && (info.network.is_some() || info.write_mode != WriteMode::read_only);
+fn is_long_running(info: &ContainerCommandConfig) -> bool {
+    let is_imported = matches!(info.run, CommandScriptOrArgv::Image(_))
+        && (info.network.is_some() || info.write_mode != RootfsWriteMode::read_only);
     is_imported
         || info.restart == ServiceRestartPolicy::always
         || info.ready.is_some()
@@ -200,19 +202,20 @@ fn is_long_running(info: &CommandInfo) -> bool {
 /// earlier group already contains is left out, because it would run twice on the same data.
 fn skip_reason(
     command: &str,
-    group: &SuperviseInfo,
+    group: &ServiceGroupConfig,
     child: &str,
-    info: &CommandInfo,
-    earlier: &[ExportCandidate],
+    info: &ContainerCommandConfig,
+    earlier: &[LithosExportCandidate],
 ) -> Option<String> {
-    let has_passed_socket = |child: &ChildCommand| child.info().common.pass_tcp_socket.is_some();
+    let has_passed_socket = |child: &ServiceCommandConfig| child.info().common.pass_tcp_socket.is_some();
     if group.common.isolate_network && !group.children.values().any(has_passed_socket) {
         return Some("its group sets isolate-network, so it would be unreachable".into());
     }
     if [command, child].into_iter().any(is_test_name) {
         return Some("its name indicates a test".into());
     }
-    let identity = |info: &'_ CommandInfo| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
+    let identity =
+        |info: &'_ ContainerCommandConfig| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
     let mut daemons = earlier.iter().filter(|candidate| {
         candidate.kind == ExportedProcessKind::Daemon
             && candidate.skip_reason.is_none()
@@ -229,9 +232,9 @@ fn is_test_name(name: &str) -> bool {
 }
 
 /// Checks that the process names are unique and valid as file names. lithos reserves the prefix `cmd.`.
-fn check_names(candidates: &[ExportCandidate]) -> Result<(), VaggaError> {
+fn check_names(candidates: &[LithosExportCandidate]) -> Result<(), VaggaError> {
     let mut taken = BTreeSet::new();
-    for ExportCandidate { name, .. } in candidates {
+    for LithosExportCandidate { name, .. } in candidates {
         let fits =
             name.len() <= MAX_PROCESS_NAME_BYTES && !name.contains(|c: char| c == '/' || c.is_control());
         if !fits || matches!(name.as_str(), "" | "." | "..") || name.starts_with("cmd.") {

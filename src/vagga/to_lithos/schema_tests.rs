@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes;
 use super::translate::{
-    translate, ExportedProcess, ExportedProcessKind as ProcessKind, GeneratedLithosConfig,
-    LithosTranslationInput,
+    translate, ExportedProcessKind as ProcessEntryKind, GeneratedLithosConfig, LithosTranslationInput,
+    ProcessExportedToLithos,
 };
 use crate::config::keys::HasConfigSchema;
-use crate::config::{load_text, ValueSchema};
-use crate::sys::namespace::{IdMap, IdMapMethod};
-use crate::vagga::config::{ContainerConfig, MainCommand, ProjectConfig};
+use crate::config::{load_text, ConfigValueSchema};
+use crate::sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::program::ProgramInvocation;
 
 /// The effect of a `vagga.yaml` key on the lithos export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyExportTreatment {
+enum ConfigKeyExportEffect {
     /// The key changes the generated lithos configuration.
     Translated,
     /// The key causes a warning.
@@ -25,7 +25,7 @@ enum KeyExportTreatment {
     /// The key has no meaning in production, and changes nothing.
     DevelopmentOnly,
 }
-use KeyExportTreatment::{DevelopmentOnly, Reported, Translated};
+use ConfigKeyExportEffect::{DevelopmentOnly, Reported, Translated};
 
 /// The base `vagga.yaml` that each sample modifies. The YAML comments are placeholders for additional keys.
 const PROJECT: &str = "
@@ -56,7 +56,7 @@ commands:
 /// Test cases: the key, its expected treatment, a substring of [`PROJECT`], and the replacement that sets the
 /// key.
 #[rustfmt::skip]
-const SAMPLES: &[(&str, KeyExportTreatment, &str, &str)] = &[
+const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("container.environ", Translated, "#container", "environ: { A: b }"),
     ("container.volumes", Translated, "#container", "volumes: { /x: !Tmpfs {} }"),
     ("container.default_shell", Translated, "#container", "default-shell: [/bin/bash, -c, $cmdline]"),
@@ -153,7 +153,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
     let (candidates, notes) = processes::select(&config, "app", &[]).unwrap();
     let processes = candidates.iter().map(|candidate| {
         let program = ProgramInvocation::new(&candidate.info.run, &container.default_shell, &[]);
-        ExportedProcess {
+        ProcessExportedToLithos {
             name: candidate.name.clone(),
             kind: candidate.kind,
             info: candidate.info,
@@ -170,9 +170,9 @@ fn export(text: &str) -> GeneratedLithosConfig {
         container,
         environ: BTreeMap::new(),
         ids: &ContainerIdMaps {
-            uid: IdMap(Vec::new()),
-            gid: IdMap(Vec::new()),
-            method: IdMapMethod::Direct,
+            uid: UserNamespaceIdMap(Vec::new()),
+            gid: UserNamespaceIdMap(Vec::new()),
+            method: IdMapWriteMethod::Direct,
         },
         can_populate_tmpfs: true,
         processes: processes.collect(),
@@ -182,7 +182,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
     output
 }
 
-fn treatment(piece: &str, replacement: &str) -> KeyExportTreatment {
+fn treatment(piece: &str, replacement: &str) -> ConfigKeyExportEffect {
     assert!(PROJECT.contains(piece), "{piece}");
     let (before, after) = (export(PROJECT), export(&PROJECT.replacen(piece, replacement, 1)));
     assert_eq!(before.notes, [""; 0]);
@@ -194,28 +194,28 @@ fn treatment(piece: &str, replacement: &str) -> KeyExportTreatment {
 }
 
 /// Collects the paths of all schema keys under `path`, without descending into the keys in `opaque`.
-fn collect_keys(kind: &ValueSchema, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
+fn collect_keys(kind: &ConfigValueSchema, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
     if opaque.contains(path) {
         keys.insert(path.to_string());
         return;
     }
     match kind {
-        ValueSchema::Structure(structure) => {
+        ConfigValueSchema::Structure(structure) => {
             for key in structure.iter() {
                 let path = format!("{path}.{}", key.name);
                 collect_keys(&key.kind, &path, opaque, keys);
                 keys.insert(path);
             }
         }
-        ValueSchema::Tagged { variants, .. } | ValueSchema::Or(_, variants) => {
+        ConfigValueSchema::Tagged { variants, .. } | ConfigValueSchema::Or(_, variants) => {
             for variant in *variants {
                 collect_keys(&variant.kind, &format!("!{}", variant.tag), opaque, keys);
             }
         }
-        ValueSchema::List(inner)
-        | ValueSchema::NonEmptyList(inner)
-        | ValueSchema::Map(_, inner)
-        | ValueSchema::Nullable(inner) => {
+        ConfigValueSchema::List(inner)
+        | ConfigValueSchema::NonEmptyList(inner)
+        | ConfigValueSchema::Map(_, inner)
+        | ConfigValueSchema::Nullable(inner) => {
             collect_keys(inner, path, opaque, keys);
         }
         _ => {
@@ -246,8 +246,8 @@ fn every_key_is_translated_reported_or_development_only() {
         }
     }
     let mut keys = BTreeSet::new();
-    collect_keys(&ContainerConfig::KIND, "container", &opaque, &mut keys);
-    collect_keys(&MainCommand::KIND, "", &opaque, &mut keys);
+    collect_keys(&VaggaContainerConfig::KIND, "container", &opaque, &mut keys);
+    collect_keys(&ProjectCommandConfig::KIND, "", &opaque, &mut keys);
     let different: Vec<_> = keys.symmetric_difference(&classified).collect();
     assert!(
         different.is_empty(),
@@ -258,19 +258,22 @@ fn every_key_is_translated_reported_or_development_only() {
 #[test]
 fn services_of_a_group_that_waits_for_all_children_are_daemons() {
     for (keys, expected) in [
-        ("run: [x]", ProcessKind::Command),
-        ("run: !Image {}", ProcessKind::Command),
-        ("run: [x], restart: always", ProcessKind::Daemon),
-        ("run: [x], ready: { tcp: 80 }", ProcessKind::Daemon),
-        ("run: [x], pass-tcp-socket: '80'", ProcessKind::Daemon),
-        ("run: !Image {}, network: { ip: 172.23.0.2 }", ProcessKind::Daemon),
+        ("run: [x]", ProcessEntryKind::Command),
+        ("run: !Image {}", ProcessEntryKind::Command),
+        ("run: [x], restart: always", ProcessEntryKind::Daemon),
+        ("run: [x], ready: { tcp: 80 }", ProcessEntryKind::Daemon),
+        ("run: [x], pass-tcp-socket: '80'", ProcessEntryKind::Daemon),
+        (
+            "run: !Image {}, network: { ip: 172.23.0.2 }",
+            ProcessEntryKind::Daemon,
+        ),
         (
             "run: !Image {}, write-mode: transient-hard-link-copy",
-            ProcessKind::Daemon,
+            ProcessEntryKind::Daemon,
         ),
         (
             "run: !Image {}, network: { ip: 172.23.0.2 }, job: true",
-            ProcessKind::Command,
+            ProcessEntryKind::Command,
         ),
     ] {
         let child = format!("!Command {{ container: app, {keys} }}");

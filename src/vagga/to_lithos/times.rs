@@ -11,17 +11,17 @@ use std::io;
 
 use crate::image::digest::{self, IndexHashAlgorithm};
 use crate::image::index::BLOCK_SIZE_BYTES;
-use crate::sys::fs::{FileKind, FileTimestamp, WalkEntry, WalkEvent};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::reproducibility;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
 /// from the file's content, and lies at most about six months before `epoch`.
-pub fn set_content_based_times(root: &ConfinedRoot, epoch: i64) -> io::Result<()> {
+pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {
-        let is_file = visit.event == WalkEvent::NonDir && visit.stat.kind() == FileKind::File;
+        let is_file = visit.event == DirWalkEvent::NonDir && visit.stat.kind() == FileKind::File;
         match is_file && (time == FIXED_TIME || time == build_time) {
             true => content_based_time(visit, epoch).map(Some),
             false => Ok(None),
@@ -29,7 +29,7 @@ pub fn set_content_based_times(root: &ConfinedRoot, epoch: i64) -> io::Result<()
     })
 }
 
-fn content_based_time(visit: &WalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {
+fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {
     let mut file = File::from(visit.open()?);
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
     let blocks = digest::hash_file_blocks(
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn changed_file_of_the_same_size_gets_a_different_mtime() {
         let t = StorageTestDir::new("times");
-        let root = ConfinedRoot::open(&t.0).unwrap();
+        let root = ConfinedRootDir::open(&t.0).unwrap();
         let (epoch, packaged) = (1_000_000_000, FileTimestamp { sec: 5, nsec: 0 });
         let time = |text: &str, time: FileTimestamp| {
             fs::write(t.0.join("page"), text).unwrap();

@@ -8,29 +8,33 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::volume_init::{shell_quote, SHELL};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::command::CommandInfo;
-use crate::vagga::config::volume::TmpfsVolume;
-use crate::vagga::config::{ContainerConfig, VolumeConfig};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::command::ContainerCommandConfig;
+use crate::vagga::config::volume::TmpfsVolumeOptions;
+use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
 const MKDIR: &str = "/bin/mkdir";
 
 /// Returns whether the image has the shell and `mkdir` that are needed to populate a tmpfs.
-pub fn can_populate(image: &ConfinedRoot) -> bool {
+pub fn can_populate(image: &ConfinedRootDir) -> bool {
     image.exists(SHELL) && image.exists(MKDIR)
 }
 
 /// Returns whether the tmpfs volume declares initial directories or files.
-pub fn has_contents(tmpfs: &TmpfsVolume) -> bool {
+pub fn has_contents(tmpfs: &TmpfsVolumeOptions) -> bool {
     !tmpfs.subdirs.is_empty() || !tmpfs.files.is_empty()
 }
 
 /// Returns a command line that populates the process's tmpfs volumes and then executes `argv`.
-pub fn populate_first(container: &ContainerConfig, info: &CommandInfo, argv: &[String]) -> Vec<String> {
+pub fn populate_first(
+    container: &VaggaContainerConfig,
+    info: &ContainerCommandConfig,
+    argv: &[String],
+) -> Vec<String> {
     let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
     let mut steps = Vec::new();
     for (mount_point, volume) in volumes {
-        let VolumeConfig::Tmpfs(tmpfs) = volume else {
+        let VaggaVolumeConfig::Tmpfs(tmpfs) = volume else {
             continue;
         };
         let shell_path = |path: &Path| shell_quote(&mount_point.join(path).display().to_string());

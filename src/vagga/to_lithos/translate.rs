@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use super::yaml::{document, YamlOutputValue};
 use super::{tmpfs, volume_init};
-use crate::sys::namespace::{IdMap, IdMapping};
+use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::config::command::{
-    CommandInfo, CommonCommandOptions, Pid1Mode, ServiceRestartPolicy, SuperviseInfo, SuperviseMode,
-    WriteMode,
+    CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig,
+    ServiceGroupStopMode, ServiceRestartPolicy,
 };
-use crate::vagga::config::volume::PersistentVolume;
-use crate::vagga::config::{ContainerConfig, VolumeConfig};
+use crate::vagga::config::volume::PersistentVolumeOptions;
+use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::ids::ContainerIdMaps;
 
 /// Directory inside the image that holds the process configuration files.
@@ -48,13 +48,13 @@ impl ExportedProcessKind {
 }
 
 /// A vagga command or service, prepared for translation into a lithos process.
-pub struct ExportedProcess<'a> {
+pub struct ProcessExportedToLithos<'a> {
     /// Process name in lithos.
     pub name: String,
     pub kind: ExportedProcessKind,
-    pub info: &'a CommandInfo,
+    pub info: &'a ContainerCommandConfig,
     /// The service group, if this process is a service.
-    pub group: Option<&'a SuperviseInfo>,
+    pub group: Option<&'a ServiceGroupConfig>,
     /// The command line. The first element is an absolute path.
     pub argv: Vec<String>,
 }
@@ -63,7 +63,7 @@ pub struct ExportedProcess<'a> {
 pub struct LithosTranslationInput<'a> {
     /// Name of the container.
     pub name: &'a str,
-    pub container: &'a ContainerConfig,
+    pub container: &'a VaggaContainerConfig,
     /// Base environment of every process: automatic variables, variables of the OCI image and the
     /// `environ-file`. The container's `environ` overrides it.
     pub environ: BTreeMap<String, String>,
@@ -71,7 +71,7 @@ pub struct LithosTranslationInput<'a> {
     pub ids: &'a ContainerIdMaps,
     /// Whether the image has the shell and `mkdir` that are needed to create the initial contents of a tmpfs.
     pub can_populate_tmpfs: bool,
-    pub processes: Vec<ExportedProcess<'a>>,
+    pub processes: Vec<ProcessExportedToLithos<'a>>,
 }
 
 /// The generated lithos configuration for one container.
@@ -137,7 +137,7 @@ pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) ->
 
 fn container_file(
     input: &LithosTranslationInput,
-    process: &ExportedProcess,
+    process: &ProcessExportedToLithos,
     requirements: &mut SandboxRequirements,
     out: &mut GeneratedLithosConfig,
 ) -> String {
@@ -204,7 +204,7 @@ fn container_file(
 }
 
 /// Returns warnings about the keys of `process` that lithos does not support.
-fn unsupported_key_warnings(process: &ExportedProcess) -> impl Iterator<Item = &'static str> {
+fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
     let info = process.info;
     let any_level = |is_set: fn(&CommonCommandOptions) -> bool| {
         is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
@@ -215,7 +215,7 @@ fn unsupported_key_warnings(process: &ExportedProcess) -> impl Iterator<Item = &
             "supplementary-gids is ignored: lithos processes have only one group",
         ),
         (
-            info.write_mode != WriteMode::read_only,
+            info.write_mode != RootfsWriteMode::read_only,
             "write-mode is ignored: lithos images are read-only, so add volumes for the paths that must \
              be writable",
         ),
@@ -263,11 +263,11 @@ fn unsupported_key_warnings(process: &ExportedProcess) -> impl Iterator<Item = &
 }
 
 /// Returns warnings about service group settings that lithos does not support.
-fn group_warnings(process: &ExportedProcess) -> Vec<&'static str> {
+fn group_warnings(process: &ProcessExportedToLithos) -> Vec<&'static str> {
     let Some(group) = process.group else {
         return Vec::new();
     };
-    let may_finish = group.mode == SuperviseMode::wait_all_successful
+    let may_finish = group.mode == ServiceGroupStopMode::wait_all_successful
         && process.info.restart == ServiceRestartPolicy::never;
     let keys = [
         (
@@ -285,7 +285,7 @@ fn group_warnings(process: &ExportedProcess) -> Vec<&'static str> {
 }
 
 /// Returns warnings about container settings that lithos does not support.
-fn container_warnings(container: &ContainerConfig) -> impl Iterator<Item = &'static str> {
+fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = &'static str> {
     let keys = [
         (
             container.resolv_conf_path.as_deref() != Some(Path::new("/etc/resolv.conf")),
@@ -301,7 +301,7 @@ fn container_warnings(container: &ContainerConfig) -> impl Iterator<Item = &'sta
 }
 
 /// Translates the readiness check. lithos supports TCP and file checks, but not command checks.
-fn readiness_check(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<YamlOutputValue> {
+fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> Option<YamlOutputValue> {
     let ready = info.ready.as_ref()?;
     let passed_port = info
         .common
@@ -346,7 +346,7 @@ fn check_variable_syntax(text: &str, note: &mut impl FnMut(&str)) -> String {
 
 fn environ(
     input: &LithosTranslationInput,
-    info: &CommandInfo,
+    info: &ContainerCommandConfig,
     note: &mut impl FnMut(&str),
 ) -> YamlOutputValue {
     let mut all = input.environ.clone();
@@ -361,7 +361,7 @@ fn environ(
 
 /// Returns the working directory of a process. Warns if it is in `/work`, because the project is not mounted
 /// in production.
-fn work_dir(info: &CommandInfo, note: &mut impl FnMut(&str)) -> String {
+fn work_dir(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> String {
     match &info.work_dir {
         Some(dir) if dir.is_absolute() && !dir.starts_with("/work") => dir.display().to_string(),
         _ => {
@@ -387,7 +387,7 @@ fn parse_address(text: &str) -> Option<(String, u16)> {
 
 fn volumes(
     input: &LithosTranslationInput,
-    process: &ExportedProcess,
+    process: &ProcessExportedToLithos,
     requirements: &mut SandboxRequirements,
     mount_points: &mut BTreeSet<PathBuf>,
     note: &mut impl FnMut(&str),
@@ -431,8 +431,8 @@ fn data_dir(container: &str) -> String {
 /// This is normally the volume's configured owner. However, in vagga a process with `external-user-id`
 /// creates files under that external UID, and lithos has no such mapping. If the configured owner is such an
 /// external UID, the process's own UID is returned instead.
-fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolume) -> u32 {
-    let is_external_owner = |process: &&ExportedProcess| {
+fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolumeOptions) -> u32 {
+    let is_external_owner = |process: &&ProcessExportedToLithos| {
         let mut volumes = volume_init::persistent_volumes(input.container, process.info);
         process.info.external_user_id == Some(volume.owner_uid)
             && volumes.any(|(_, other)| other.name == volume.name)
@@ -443,13 +443,13 @@ fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolume) -
 
 fn translate_volume(
     input: &LithosTranslationInput,
-    info: &CommandInfo,
-    volume: &VolumeConfig,
+    info: &ContainerCommandConfig,
+    volume: &VaggaVolumeConfig,
     requirements: &mut SandboxRequirements,
     note: &mut impl FnMut(&str),
 ) -> Option<YamlOutputValue> {
     match volume {
-        VolumeConfig::Tmpfs(t) => {
+        VaggaVolumeConfig::Tmpfs(t) => {
             let mut keys = vec![
                 (
                     "size",
@@ -467,25 +467,25 @@ fn translate_volume(
             Some(YamlOutputValue::tagged("Tmpfs", keys))
         }
         // A tmpfs size of 0 would mean unlimited.
-        VolumeConfig::Empty => Some(YamlOutputValue::tagged(
+        VaggaVolumeConfig::Empty => Some(YamlOutputValue::tagged(
             "Tmpfs",
             vec![
                 ("size", YamlOutputValue::Number(MIN_TMPFS_BYTES)),
                 ("mode", YamlOutputValue::Octal(0)),
             ],
         )),
-        VolumeConfig::Snapshot(_) => {
+        VaggaVolumeConfig::Snapshot(_) => {
             note(
                 "not exported, because lithos does not support !Snapshot; the image's files at this path \
                  are read-only",
             );
             None
         }
-        VolumeConfig::CacheDir(_) => Some(YamlOutputValue::tagged(
+        VaggaVolumeConfig::CacheDir(_) => Some(YamlOutputValue::tagged(
             "Statedir",
             vec![("mode", YamlOutputValue::Octal(0o777))],
         )),
-        VolumeConfig::Persistent(p) => {
+        VaggaVolumeConfig::Persistent(p) => {
             // All persistent volumes share one host directory, in which lithos creates missing
             // subdirectories.
             requirements.writable.insert("/".into(), data_dir(input.name));
@@ -501,15 +501,15 @@ fn translate_volume(
                 ],
             ))
         }
-        VolumeConfig::BindRO(path) => translate_bind_source(path, &mut requirements.readable, note)
+        VaggaVolumeConfig::BindRO(path) => translate_bind_source(path, &mut requirements.readable, note)
             .map(|path| YamlOutputValue::Tagged("Readonly", Box::new(YamlOutputValue::Text(path)))),
-        VolumeConfig::BindRW(path) => translate_bind_source(path, &mut requirements.writable, note)
+        VaggaVolumeConfig::BindRW(path) => translate_bind_source(path, &mut requirements.writable, note)
             .map(|path| YamlOutputValue::tagged("Persistent", vec![("path", YamlOutputValue::Text(path))])),
-        VolumeConfig::Container(_) => {
+        VaggaVolumeConfig::Container(_) => {
             note("not exported, because lithos cannot mount the image of another container");
             None
         }
-        VolumeConfig::VaggaBin => {
+        VaggaVolumeConfig::VaggaBin => {
             note("not exported, because vagga is not available in production");
             None
         }
@@ -576,12 +576,12 @@ fn sandbox_file(input: &LithosTranslationInput, requirements: &SandboxRequiremen
     header + &document(&keys)
 }
 
-fn is_identity(map: &IdMap) -> bool {
+fn is_identity(map: &UserNamespaceIdMap) -> bool {
     map.0.iter().all(|range| range.inside == range.outside)
 }
 
-fn id_map(map: &IdMap) -> YamlOutputValue {
-    let range = |r: &IdMapping| {
+fn id_map(map: &UserNamespaceIdMap) -> YamlOutputValue {
+    let range = |r: &UidGidMapRange| {
         let keys = [("inside", r.inside), ("outside", r.outside), ("count", r.count)];
         YamlOutputValue::Map(
             keys.map(|(k, n)| (k.to_owned(), YamlOutputValue::Number(n.into())))

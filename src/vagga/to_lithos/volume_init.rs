@@ -5,10 +5,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::command::CommandInfo;
-use crate::vagga::config::volume::PersistentVolume;
-use crate::vagga::config::{references, ContainerConfig, MainCommand, ProjectConfig, RunSpec, VolumeConfig};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::command::ContainerCommandConfig;
+use crate::vagga::config::volume::PersistentVolumeOptions;
+use crate::vagga::config::{
+    references, CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
+    VaggaVolumeConfig,
+};
 
 /// The shell that checks whether a volume is empty and runs its init command.
 pub const SHELL: &str = "/bin/sh";
@@ -20,14 +23,14 @@ pub struct VolumeInitCommand<'a> {
     pub command: &'a str,
     /// The configuration of the init command. `None` if the exported daemon cannot run the command before its
     /// own program, for example because the command needs a different user or container.
-    pub info: Option<&'a CommandInfo>,
+    pub info: Option<&'a ContainerCommandConfig>,
 }
 
 /// Returns the persistent volumes of a process with their mount points.
 pub fn persistent_volumes<'a>(
-    container: &'a ContainerConfig,
-    info: &'a CommandInfo,
-) -> impl Iterator<Item = (&'a PathBuf, &'a PersistentVolume)> {
+    container: &'a VaggaContainerConfig,
+    info: &'a ContainerCommandConfig,
+) -> impl Iterator<Item = (&'a PathBuf, &'a PersistentVolumeOptions)> {
     let container_volumes = container
         .volumes
         .iter()
@@ -35,7 +38,7 @@ pub fn persistent_volumes<'a>(
     container_volumes
         .chain(&info.volumes)
         .filter_map(|(point, volume)| match volume {
-            VolumeConfig::Persistent(volume) => Some((point, volume)),
+            VaggaVolumeConfig::Persistent(volume) => Some((point, volume)),
             _ => None,
         })
 }
@@ -43,23 +46,23 @@ pub fn persistent_volumes<'a>(
 /// Returns the init commands for the persistent volumes of a process.
 pub fn init_commands<'a>(
     config: &'a ProjectConfig,
-    container: &'a ContainerConfig,
-    info: &'a CommandInfo,
-    image: &ConfinedRoot,
+    container: &'a VaggaContainerConfig,
+    info: &'a ContainerCommandConfig,
+    image: &ConfinedRootDir,
 ) -> Vec<VolumeInitCommand<'a>> {
     let has_shell = image.exists(SHELL);
     let commands = persistent_volumes(container, info).filter_map(|(point, volume)| {
         let configured = volume.init_command.as_deref();
         let command = configured.or_else(|| references::init_commands(config, &volume.name).next())?;
         let inline_info = match config.commands.get(command)? {
-            MainCommand::Command(init) => Some(init).filter(|init| {
-                let is_same_mount = |(other_point, other): (&PathBuf, &PersistentVolume)| {
+            ProjectCommandConfig::Command(init) => Some(init).filter(|init| {
+                let is_same_mount = |(other_point, other): (&PathBuf, &PersistentVolumeOptions)| {
                     other_point == point && other.name == volume.name
                 };
-                let ids = |info: &CommandInfo| (info.user_id, info.group_id);
+                let ids = |info: &ContainerCommandConfig| (info.user_id, info.group_id);
                 has_shell
                     && init.container == info.container
-                    && !matches!(init.run, RunSpec::Image(_))
+                    && !matches!(init.run, CommandScriptOrArgv::Image(_))
                     && ids(init) == ids(info)
                     && init
                         .environ

@@ -10,11 +10,11 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::record::{self, RecordedVersion, VersionRecords};
+use super::record::{self, ContainerVersionRecords, RecordedContainerHashes};
 use super::stamp::FileMetadataStamp;
-use super::{ContainerVersion, VersionHashError, VersionHasher, VersionSink};
+use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::sys::tty;
-use crate::vagga::config::{Step, VaggaProject};
+use crate::vagga::config::{SetupStep, VaggaProject};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::ProjectStorage;
 
@@ -33,35 +33,35 @@ const PROGRESS_MESSAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Intermediate results of version hashing, cached for one vagga run.
 #[derive(Default)]
-pub struct VersionCache {
+pub struct VersionHashCache {
     /// The encoded steps of each container.
-    encoded: RefCell<BTreeMap<String, Rc<EncodedSteps>>>,
+    encoded: RefCell<BTreeMap<String, Rc<EncodedBuildSteps>>>,
     /// The state of the hasher after a container's steps were added. The key identifies the container and the
     /// state of the hasher before those steps.
-    states: RefCell<BTreeMap<String, VersionHasher>>,
+    states: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// For each container, the total number of containers that it refers to directly or indirectly. The count
     /// includes the container itself and every repeated reference.
     use_counts: RefCell<BTreeMap<String, u64>>,
     /// Digests of referenced containers that are too large to expand. The version hash includes such a digest
     /// in place of the container's steps.
-    pub(super) digests: RefCell<BTreeMap<String, VersionHasher>>,
+    pub(super) digests: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// File metadata fingerprints of the containers that other containers refer to, by container name.
     pub(super) stamps: RefCell<BTreeMap<String, FileMetadataStamp>>,
     /// For each container whose version was requested, the fingerprint of its file metadata and the time at
     /// which the scan of its files started.
     scans: RefCell<BTreeMap<String, Option<(FileMetadataStamp, SystemTime)>>>,
-    records: OnceCell<VersionRecords>,
+    records: OnceCell<ContainerVersionRecords>,
     cached_bytes: Cell<usize>,
     /// The time of the first file read, used to decide when to print a progress message.
     reading_since: Cell<Option<Instant>>,
     silent: Cell<bool>,
 }
 
-impl VersionCache {
+impl VersionHashCache {
     /// Creates a cache that never prints a progress message. Builds use it because they show their own
     /// progress.
-    pub fn silent() -> VersionCache {
-        let memory = VersionCache::default();
+    pub fn silent() -> VersionHashCache {
+        let memory = VersionHashCache::default();
         memory.silent.set(true);
         memory
     }
@@ -85,11 +85,11 @@ impl VersionCache {
         storage: &ProjectStorage,
         ids: &ContainerIdMaps,
         name: &str,
-    ) -> Option<RecordedVersion> {
+    ) -> Option<RecordedContainerHashes> {
         let (stamp, _) = self.scan_files(project, storage, ids, name)?;
         let records = self
             .records
-            .get_or_init(|| VersionRecords::read(&storage.vagga_dir));
+            .get_or_init(|| ContainerVersionRecords::read(&storage.vagga_dir));
         records.find(&stamp)
     }
 
@@ -122,20 +122,20 @@ impl VersionCache {
         storage: &ProjectStorage,
         ids: &ContainerIdMaps,
         name: &str,
-    ) -> Result<ContainerVersion, VersionHashError> {
+    ) -> Result<ContainerVersionHash, VersionHashError> {
         if let Some(recorded) = self.recorded_version(project, storage, ids, name) {
             return Ok(recorded.version);
         }
-        let mut digest = VersionHasher::new();
+        let mut digest = ContainerVersionHasher::new();
         super::encode_container(self, project, storage, ids, name, &mut digest)?;
         let (version, extra_hash) = digest.hashes();
-        self.record_version(storage, name, &RecordedVersion { version, extra_hash });
+        self.record_version(storage, name, &RecordedContainerHashes { version, extra_hash });
         Ok(version)
     }
 
     /// Saves a computed version on disk for later vagga runs. Does nothing unless the container's file
     /// metadata was scanned before the computation and has not changed since.
-    pub fn record_version(&self, storage: &ProjectStorage, name: &str, recorded: &RecordedVersion) {
+    pub fn record_version(&self, storage: &ProjectStorage, name: &str, recorded: &RecordedContainerHashes) {
         if let Some(Some((stamp, started))) = self.scans.borrow().get(name) {
             record::add(&storage.vagga_dir, stamp, *started, recorded);
         }
@@ -151,7 +151,7 @@ impl VersionCache {
             .get(name)
             .into_iter()
             .flat_map(|c| &c.setup);
-        let limit = match steps.any(|step| matches!(step, Step::Instruction(_))) {
+        let limit = match steps.any(|step| matches!(step, SetupStep::Instruction(_))) {
             true => MAX_STAGE_USES,
             false => MAX_CONTAINER_USES,
         };
@@ -177,14 +177,18 @@ impl VersionCache {
 
     /// Writes the cached encoding of the steps of the container `name` to `sink`, and also returns that
     /// encoding. Returns `None` if the encoding is not cached.
-    pub(super) fn replay(&self, name: &str, sink: &mut dyn VersionSink) -> Option<Rc<EncodedSteps>> {
+    pub(super) fn replay(
+        &self,
+        name: &str,
+        sink: &mut dyn VersionHashInputSink,
+    ) -> Option<Rc<EncodedBuildSteps>> {
         let encoded = self.encoded.borrow().get(name).cloned()?;
         encoded.replay(sink);
         Some(encoded)
     }
 
     /// Caches the encoded steps of a container if they fit within `MAX_CACHED_BYTES`.
-    pub(super) fn store_encoded(&self, name: &str, encoded: &Rc<EncodedSteps>) {
+    pub(super) fn store_encoded(&self, name: &str, encoded: &Rc<EncodedBuildSteps>) {
         let total = self.cached_bytes.get() + encoded.own_bytes;
         if total <= MAX_CACHED_BYTES && !encoded.truncated {
             self.cached_bytes.set(total);
@@ -196,11 +200,11 @@ impl VersionCache {
 
     /// Returns the cached state that the hasher had after a container's steps were added. `key` identifies
     /// the container and the state of the hasher before those steps.
-    pub(super) fn state(&self, key: &str) -> Option<VersionHasher> {
+    pub(super) fn state(&self, key: &str) -> Option<ContainerVersionHasher> {
         self.states.borrow().get(key).cloned()
     }
 
-    pub(super) fn store_state(&self, key: String, state: VersionHasher) {
+    pub(super) fn store_state(&self, key: String, state: ContainerVersionHasher) {
         self.states.borrow_mut().insert(key, state);
     }
 
@@ -219,8 +223,8 @@ impl VersionCache {
 
 /// The encoded build steps of a container, with references to the encodings of nested containers.
 #[derive(Debug, Default)]
-pub(super) struct EncodedSteps {
-    parts: Vec<EncodedStepsPart>,
+pub(super) struct EncodedBuildSteps {
+    parts: Vec<EncodedBuildStepsPart>,
     /// Size in bytes, excluding nested containers.
     own_bytes: usize,
     /// Whether the encoding exceeded the size limit and cannot be cached.
@@ -228,13 +232,13 @@ pub(super) struct EncodedSteps {
 }
 
 #[derive(Debug)]
-enum EncodedStepsPart {
+enum EncodedBuildStepsPart {
     Bytes(Vec<u8>),
     ExtraInput(Vec<u8>),
-    Nested(Rc<EncodedSteps>),
+    Nested(Rc<EncodedBuildSteps>),
 }
 
-impl EncodedSteps {
+impl EncodedBuildSteps {
     pub fn write(&mut self, bytes: &[u8]) {
         if self.truncated || self.own_bytes + bytes.len() > MAX_CACHED_BYTES {
             self.truncated = true;
@@ -243,26 +247,26 @@ impl EncodedSteps {
         }
         self.own_bytes += bytes.len();
         match self.parts.last_mut() {
-            Some(EncodedStepsPart::Bytes(last)) => last.extend_from_slice(bytes),
-            _ => self.parts.push(EncodedStepsPart::Bytes(bytes.to_vec())),
+            Some(EncodedBuildStepsPart::Bytes(last)) => last.extend_from_slice(bytes),
+            _ => self.parts.push(EncodedBuildStepsPart::Bytes(bytes.to_vec())),
         }
     }
 
     pub fn push_extra_input(&mut self, bytes: &[u8]) {
-        self.parts.push(EncodedStepsPart::ExtraInput(bytes.to_vec()));
+        self.parts.push(EncodedBuildStepsPart::ExtraInput(bytes.to_vec()));
     }
 
-    pub fn nested(&mut self, nested: &Rc<EncodedSteps>) {
+    pub fn nested(&mut self, nested: &Rc<EncodedBuildSteps>) {
         self.truncated |= nested.truncated;
-        self.parts.push(EncodedStepsPart::Nested(nested.clone()));
+        self.parts.push(EncodedBuildStepsPart::Nested(nested.clone()));
     }
 
-    fn replay(&self, sink: &mut dyn VersionSink) {
+    fn replay(&self, sink: &mut dyn VersionHashInputSink) {
         for part in &self.parts {
             match part {
-                EncodedStepsPart::Bytes(bytes) => sink.contents(bytes),
-                EncodedStepsPart::ExtraInput(bytes) => sink.extra_input(bytes),
-                EncodedStepsPart::Nested(nested) => nested.replay(sink),
+                EncodedBuildStepsPart::Bytes(bytes) => sink.contents(bytes),
+                EncodedBuildStepsPart::ExtraInput(bytes) => sink.extra_input(bytes),
+                EncodedBuildStepsPart::Nested(nested) => nested.replay(sink),
             }
         }
     }
@@ -271,11 +275,13 @@ impl EncodedSteps {
 #[cfg(test)]
 mod tests {
     use super::super::fixture::{container, VersionTestProject};
-    use super::super::{encode_container, VersionDataDump};
+    use super::super::{encode_container, VersionDataDumpSink};
     use super::*;
     use crate::config::document::YamlDocument;
     use crate::config::keys::HasConfigSchema;
-    use crate::vagga::build::step::{Build, Container, Copy, Depends, Step, Tar};
+    use crate::vagga::build::step::{
+        BaseContainerStep, CopyFromContainerStep, CopyStep, DependsStep, SetupStep, TarStep,
+    };
     use std::path::Path;
 
     fn step<T: HasConfigSchema + serde::de::DeserializeOwned>(text: &str) -> T {
@@ -286,11 +292,11 @@ mod tests {
     fn chained_containers(count: usize) -> VersionTestProject {
         let names: Vec<String> = (0..count).map(|n| format!("part{n}")).collect();
         let setup = |n: usize| {
-            let copy = step::<Copy>("{ source: /work/src, path: /src }");
-            let mut steps = vec![Step::Copy(copy)];
+            let copy = step::<CopyStep>("{ source: /work/src, path: /src }");
+            let mut steps = vec![SetupStep::Copy(copy)];
             for other in (n.saturating_sub(2)..n).map(|n| &names[n]) {
-                steps.push(Step::Container(Container(other.clone())));
-                steps.push(Step::Build(step::<Build>(&format!(
+                steps.push(SetupStep::Container(BaseContainerStep(other.clone())));
+                steps.push(SetupStep::Build(step::<CopyFromContainerStep>(&format!(
                     "{{ container: {other}, path: /x }}"
                 ))));
             }
@@ -304,13 +310,13 @@ mod tests {
 
     #[test]
     fn caching_does_not_change_versions() {
-        let (f, memory) = (chained_containers(7), VersionCache::silent());
+        let (f, memory) = (chained_containers(7), VersionHashCache::silent());
         for name in ["part2", "part6", "part5", "part6"] {
-            let mut digest = VersionHasher::new();
-            let mut dump = VersionDataDump::default();
+            let mut digest = ContainerVersionHasher::new();
+            let mut dump = VersionDataDumpSink::default();
             encode_container(&memory, &f.project, &f.storage, &f.ids, name, &mut digest).unwrap();
             encode_container(
-                &VersionCache::silent(),
+                &VersionHashCache::silent(),
                 &f.project,
                 &f.storage,
                 &f.ids,
@@ -318,7 +324,7 @@ mod tests {
                 &mut dump,
             )
             .unwrap();
-            let mut plain = VersionHasher::new();
+            let mut plain = ContainerVersionHasher::new();
             plain.contents(&dump.0);
             assert_eq!(digest.finish(), plain.finish(), "{name}");
         }
@@ -334,7 +340,7 @@ mod tests {
 
     #[test]
     fn stages_that_copy_from_one_another_hash_the_context_a_bounded_number_of_times() {
-        let step = Step::Dockerfile(step("Dockerfile"));
+        let step = SetupStep::Dockerfile(step("Dockerfile"));
         let mut f = VersionTestProject::new(vec![("c", container(vec![step]))]);
         let stage = |n: usize| {
             let copies = (n.saturating_sub(2)..n).map(|from| format!("COPY --from={from} /a /a\n"));
@@ -343,7 +349,7 @@ mod tests {
         f.write("Dockerfile", &(0..18).map(stage).collect::<String>());
         f.write("a", "first");
         crate::vagga::build::dockerfile::expand_all(&mut f.project.config, &f.project.root);
-        let memory = VersionCache::silent();
+        let memory = VersionHashCache::silent();
         let stages = f.project.config.containers.keys();
         let inlined = stages.filter(|name| !memory.is_too_large_to_inline(&f.project, name));
         assert_eq!(inlined.count(), 8);
@@ -354,24 +360,26 @@ mod tests {
 
     #[test]
     fn encoding_larger_than_the_cache_limit_is_not_cached() {
-        let mut encoded = EncodedSteps::default();
+        let mut encoded = EncodedBuildSteps::default();
         encoded.write(b"header");
         encoded.write(&vec![0; MAX_CACHED_BYTES]);
-        let memory = VersionCache::silent();
+        let memory = VersionHashCache::silent();
         memory.store_encoded("large", &Rc::new(encoded));
-        assert!(memory.replay("large", &mut VersionDataDump::default()).is_none());
+        assert!(memory
+            .replay("large", &mut VersionDataDumpSink::default())
+            .is_none());
     }
 
     #[test]
     fn recorded_version_is_used_until_a_file_changes() {
         let f = chained_containers(3);
         let recall = || {
-            VersionCache::silent()
+            VersionHashCache::silent()
                 .recorded_version(&f.project, &f.storage, &f.ids, "part2")
                 .map(|recorded| recorded.version)
         };
         let version = || {
-            VersionCache::silent()
+            VersionHashCache::silent()
                 .version(&f.project, &f.storage, &f.ids, "part2")
                 .unwrap()
         };
@@ -393,16 +401,16 @@ mod tests {
     #[test]
     fn archives_and_symlink_targets_affect_only_the_extra_hash() {
         let steps = vec![
-            Step::Tar(step::<Tar>("./a.tar")),
-            Step::Depends(step::<Depends>("link")),
+            SetupStep::Tar(step::<TarStep>("./a.tar")),
+            SetupStep::Depends(step::<DependsStep>("link")),
         ];
         let f = VersionTestProject::new(vec![("c", container(steps))]);
         f.write("target", "1");
         std::os::unix::fs::symlink(Path::new("target"), f.dir.0.join("link")).unwrap();
         let digest = || {
-            let mut digest = VersionHasher::new();
+            let mut digest = ContainerVersionHasher::new();
             encode_container(
-                &VersionCache::silent(),
+                &VersionHashCache::silent(),
                 &f.project,
                 &f.storage,
                 &f.ids,

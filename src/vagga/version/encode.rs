@@ -11,15 +11,15 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::cache::{EncodedSteps, VersionCache};
+use super::cache::{EncodedBuildSteps, VersionHashCache};
 use super::stamp::MetadataStampCollector;
-use super::{VersionHashError, VersionHasher, VersionSink};
+use super::{ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::document::symlink_escape_message;
 use crate::sys::at;
-use crate::sys::fs::FileStatus;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
-use crate::vagga::build::step::Step;
-use crate::vagga::config::{ConfiguredIdRange, ContainerConfig, VaggaProject};
+use crate::sys::fs::FileStatMetadata;
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::build::step::SetupStep;
+use crate::vagga::config::{ConfiguredIdRange, VaggaContainerConfig, VaggaProject};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::ProjectStorage;
 
@@ -33,37 +33,37 @@ const OVERFLOW_ID: u32 = 65534;
 pub(super) const MAX_NESTING_DEPTH: u32 = 100;
 
 /// Encodes the fields of build steps and project files as input for the version hash.
-pub struct VersionEncoder<'a> {
-    cache: &'a VersionCache,
+pub struct VersionHashInputEncoder<'a> {
+    cache: &'a VersionHashCache,
     pub project: &'a VaggaProject,
     pub storage: &'a ProjectStorage,
     pub ids: &'a ContainerIdMaps,
     /// The project directory. All project files are opened relative to it.
-    pub work: Rc<ConfinedRoot>,
+    pub work: Rc<ConfinedRootDir>,
     /// Current nesting depth of containers and sub-configurations, used to detect cycles.
     depth: u32,
     /// Collects the input files while a metadata fingerprint is computed. If this field is set, the encoder
     /// hashes the metadata of each file instead of its contents.
     pub(super) stamp_collector: Option<&'a MetadataStampCollector>,
     /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
-    recordings: Vec<EncodedSteps>,
-    sink: &'a mut dyn VersionSink,
+    recordings: Vec<EncodedBuildSteps>,
+    sink: &'a mut dyn VersionHashInputSink,
     item: Vec<u8>,
     buffer: Vec<u8>,
 }
 
-impl<'a> VersionEncoder<'a> {
+impl<'a> VersionHashInputEncoder<'a> {
     /// Opens the project directory and creates an encoder that writes to `sink`.
     pub fn new(
-        cache: &'a VersionCache,
+        cache: &'a VersionHashCache,
         project: &'a VaggaProject,
         storage: &'a ProjectStorage,
         ids: &'a ContainerIdMaps,
-        sink: &'a mut dyn VersionSink,
-    ) -> Result<VersionEncoder<'a>, VersionHashError> {
-        let work = ConfinedRoot::open(&project.root)
+        sink: &'a mut dyn VersionHashInputSink,
+    ) -> Result<VersionHashInputEncoder<'a>, VersionHashError> {
+        let work = ConfinedRootDir::open(&project.root)
             .map_err(|e| VersionHashError::failed(format!("cannot open project {:?}: {e}", project.root)))?;
-        Ok(VersionEncoder::with_root(
+        Ok(VersionHashInputEncoder::with_root(
             Rc::new(work),
             cache,
             project,
@@ -74,14 +74,14 @@ impl<'a> VersionEncoder<'a> {
     }
 
     fn with_root(
-        work: Rc<ConfinedRoot>,
-        cache: &'a VersionCache,
+        work: Rc<ConfinedRootDir>,
+        cache: &'a VersionHashCache,
         project: &'a VaggaProject,
         storage: &'a ProjectStorage,
         ids: &'a ContainerIdMaps,
-        sink: &'a mut dyn VersionSink,
-    ) -> VersionEncoder<'a> {
-        VersionEncoder {
+        sink: &'a mut dyn VersionHashInputSink,
+    ) -> VersionHashInputEncoder<'a> {
+        VersionHashInputEncoder {
             cache,
             project,
             storage,
@@ -191,7 +191,7 @@ impl<'a> VersionEncoder<'a> {
 
     /// If the encoder is computing a metadata fingerprint, encodes `stat` in place of the file's contents and
     /// returns `true`. Otherwise returns `false`, and the caller must encode the contents.
-    pub fn try_encode_metadata(&mut self, stat: &FileStatus) -> bool {
+    pub fn try_encode_metadata(&mut self, stat: &FileStatMetadata) -> bool {
         let Some(collector) = self.stamp_collector else {
             return false;
         };
@@ -204,11 +204,20 @@ impl<'a> VersionEncoder<'a> {
     /// existing images.
     ///
     /// Read errors are ignored here. The build reports them later.
-    pub fn extra_inputs(&mut self, encode: impl FnOnce(&mut VersionEncoder) -> Result<(), VersionHashError>) {
-        let mut digest = VersionHasher::new();
+    pub fn extra_inputs(
+        &mut self,
+        encode: impl FnOnce(&mut VersionHashInputEncoder) -> Result<(), VersionHashError>,
+    ) {
+        let mut digest = ContainerVersionHasher::new();
         let (work, ids) = (self.work.clone(), self.ids);
-        let mut sub =
-            VersionEncoder::with_root(work, self.cache, self.project, self.storage, ids, &mut digest);
+        let mut sub = VersionHashInputEncoder::with_root(
+            work,
+            self.cache,
+            self.project,
+            self.storage,
+            ids,
+            &mut digest,
+        );
         sub.stamp_collector = self.stamp_collector;
         if encode(&mut sub).is_err() {
             return;
@@ -250,7 +259,7 @@ impl<'a> VersionEncoder<'a> {
     }
 
     /// Returns the configuration of the container `name`, which a step refers to.
-    pub fn container(&self, name: &str) -> Result<&'a ContainerConfig, VersionHashError> {
+    pub fn container(&self, name: &str) -> Result<&'a VaggaContainerConfig, VersionHashError> {
         self.project
             .config
             .containers
@@ -260,10 +269,10 @@ impl<'a> VersionEncoder<'a> {
 
     /// Returns the directory name and the open root directory of the up-to-date image of the container
     /// `name`. Fails with `NotReady` if that image is not built.
-    pub fn image(&self, name: &str) -> Result<(PathBuf, ConfinedRoot), VersionHashError> {
+    pub fn image(&self, name: &str) -> Result<(PathBuf, ConfinedRootDir), VersionHashError> {
         let version = self.cache.version(self.project, self.storage, self.ids, name)?;
         let dir = self.storage.image_dir(name, &version.short());
-        let root = ConfinedRoot::open(dir.join("root")).map_err(|error| {
+        let root = ConfinedRootDir::open(dir.join("root")).map_err(|error| {
             VersionHashError::missing_or_failed(format_args!("image of container {name:?}"), &error)
         })?;
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
@@ -271,7 +280,7 @@ impl<'a> VersionEncoder<'a> {
 
     /// Encodes `steps` in order, including the containers that they refer to. An error names the failing
     /// step.
-    pub fn steps(&mut self, steps: &[Step]) -> Result<(), VersionHashError> {
+    pub fn steps(&mut self, steps: &[SetupStep]) -> Result<(), VersionHashError> {
         if self.depth > MAX_NESTING_DEPTH {
             return Err(VersionHashError::failed(
                 "containers are nested too deeply; at most 100 containers can be built from one \
@@ -315,7 +324,7 @@ impl<'a> VersionEncoder<'a> {
         let encoded = match self.cache.replay(&cache_key, self.sink) {
             Some(encoded) => encoded,
             None => {
-                self.recordings.push(EncodedSteps::default());
+                self.recordings.push(EncodedBuildSteps::default());
                 let result = self.steps(steps);
                 let encoded = Rc::new(self.recordings.pop().unwrap_or_default());
                 result?;
@@ -332,14 +341,24 @@ impl<'a> VersionEncoder<'a> {
         Ok(())
     }
 
-    fn encode_container_stamp(&mut self, steps: &[Step], cache_key: &str) -> Result<(), VersionHashError> {
+    fn encode_container_stamp(
+        &mut self,
+        steps: &[SetupStep],
+        cache_key: &str,
+    ) -> Result<(), VersionHashError> {
         let cached = self.cache.stamps.borrow().get(cache_key).cloned();
         let stamp = match cached {
             Some(stamp) => stamp,
             None => {
-                let (mut digest, collector) = (VersionHasher::new(), MetadataStampCollector::default());
-                let mut sub =
-                    VersionEncoder::new(self.cache, self.project, self.storage, self.ids, &mut digest)?;
+                let (mut digest, collector) =
+                    (ContainerVersionHasher::new(), MetadataStampCollector::default());
+                let mut sub = VersionHashInputEncoder::new(
+                    self.cache,
+                    self.project,
+                    self.storage,
+                    self.ids,
+                    &mut digest,
+                )?;
                 (sub.stamp_collector, sub.depth) = (Some(&collector), self.depth);
                 sub.steps(steps)?;
                 let stamp = collector.finish(digest);
@@ -357,14 +376,23 @@ impl<'a> VersionEncoder<'a> {
         Ok(())
     }
 
-    fn encode_container_digest(&mut self, steps: &[Step], cache_key: String) -> Result<(), VersionHashError> {
+    fn encode_container_digest(
+        &mut self,
+        steps: &[SetupStep],
+        cache_key: String,
+    ) -> Result<(), VersionHashError> {
         let cached = self.cache.digests.borrow().get(&cache_key).cloned();
         let digest = match cached {
             Some(digest) => digest,
             None => {
-                let mut digest = VersionHasher::new();
-                let mut sub =
-                    VersionEncoder::new(self.cache, self.project, self.storage, self.ids, &mut digest)?;
+                let mut digest = ContainerVersionHasher::new();
+                let mut sub = VersionHashInputEncoder::new(
+                    self.cache,
+                    self.project,
+                    self.storage,
+                    self.ids,
+                    &mut digest,
+                )?;
                 sub.depth = self.depth;
                 sub.steps(steps)?;
                 self.cache.digests.borrow_mut().insert(cache_key, digest.clone());
@@ -377,9 +405,9 @@ impl<'a> VersionEncoder<'a> {
     }
 
     /// Opens the project directory again, so that a caller can walk it while the encoder is mutably borrowed.
-    pub fn project_root(&self) -> Result<ConfinedRoot, VersionHashError> {
+    pub fn project_root(&self) -> Result<ConfinedRootDir, VersionHashError> {
         let path = &self.project.root;
-        ConfinedRoot::open(path)
+        ConfinedRootDir::open(path)
             .map_err(|error| VersionHashError::failed(format!("cannot open project {path:?}: {error}")))
     }
 

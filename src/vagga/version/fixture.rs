@@ -5,16 +5,16 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::sys::namespace::{IdMap, IdMapMethod, IdMapping};
+use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::{ContainerConfig, ProjectConfig, Step, VaggaSettings};
+use crate::vagga::config::{ProjectConfig, SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::vagga::storage::tests::StorageTestDir;
 
 /// Returns ID maps that map the owner of `dir` to root in the container.
 pub(crate) fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
     let meta = fs::metadata(dir).unwrap();
     let single = |outside| {
-        IdMap(vec![IdMapping {
+        UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside,
             count: 1,
@@ -23,7 +23,7 @@ pub(crate) fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
     ContainerIdMaps {
         uid: single(meta.uid()),
         gid: single(meta.gid()),
-        method: IdMapMethod::SingleId,
+        method: IdMapWriteMethod::SingleId,
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) struct VersionTestProject {
 }
 
 impl VersionTestProject {
-    pub(super) fn new(containers: Vec<(&str, ContainerConfig)>) -> VersionTestProject {
+    pub(super) fn new(containers: Vec<(&str, VaggaContainerConfig)>) -> VersionTestProject {
         let dir = StorageTestDir::new("version");
         let project = VaggaProject {
             root: dir.0.clone(),
@@ -68,7 +68,7 @@ impl VersionTestProject {
         }
     }
 
-    pub(super) fn version(&self, name: &str) -> Result<ContainerVersion, VersionHashError> {
+    pub(super) fn version(&self, name: &str) -> Result<ContainerVersionHash, VersionHashError> {
         version(&self.project, &self.storage, &self.ids, name)
     }
 
@@ -93,8 +93,8 @@ impl VersionTestProject {
     }
 }
 
-pub(super) fn container(setup: Vec<Step>) -> ContainerConfig {
-    ContainerConfig {
+pub(super) fn container(setup: Vec<SetupStep>) -> VaggaContainerConfig {
+    VaggaContainerConfig {
         setup,
         uids: default_ranges(),
         gids: default_ranges(),

@@ -27,33 +27,36 @@ use std::io;
 
 use rustc_serialize::hex::ToHex;
 
-use super::config::{ContainerConfig, Step, VaggaProject};
+use super::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use super::failure::{exit, VaggaError};
 use super::ids::ContainerIdMaps;
 use super::storage::ProjectStorage;
 use crate::cli::output::print_raw;
 
-pub use cache::VersionCache;
-pub use encode::{parse_json, strip_work_prefix, VersionEncoder};
-pub use record::RecordedVersion;
-pub use sink::{StepwiseVersionHasher, VersionDataDump, VersionDebugListing, VersionHasher, VersionSink};
+pub use cache::VersionHashCache;
+pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
+pub use record::RecordedContainerHashes;
+pub use sink::{
+    ContainerVersionHasher, StepwiseVersionHasher, VersionDataDumpSink, VersionDebugListingSink,
+    VersionHashInputSink,
+};
 
 /// Number of hex digits of the hash in the name of an image directory.
 pub const SHORT_HASH_LEN: usize = 8;
 
 /// The 64-byte BLAKE2b hash that identifies a version of a container.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct ContainerVersion(pub [u8; 64]);
+pub struct ContainerVersionHash(pub [u8; 64]);
 
-impl ContainerVersion {
+impl ContainerVersionHash {
     /// Returns the hash as 128 lowercase hex digits.
     pub fn hex(&self) -> String {
         self.0.to_hex()
     }
 
     /// Returns a random version, for an image that does not correspond to any configuration.
-    pub fn random() -> io::Result<ContainerVersion> {
-        crate::sys::random::bytes().map(ContainerVersion)
+    pub fn random() -> io::Result<ContainerVersionHash> {
+        crate::sys::random::bytes().map(ContainerVersionHash)
     }
 
     /// Returns the first 8 hex digits, as used in the name of the image directory.
@@ -64,7 +67,7 @@ impl ContainerVersion {
     }
 }
 
-impl fmt::Debug for ContainerVersion {
+impl fmt::Debug for ContainerVersionHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.short())
     }
@@ -105,10 +108,10 @@ pub fn version(
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
     container: &str,
-) -> Result<ContainerVersion, VersionHashError> {
-    let mut digest = VersionHasher::new();
+) -> Result<ContainerVersionHash, VersionHashError> {
+    let mut digest = ContainerVersionHasher::new();
     encode_container(
-        &VersionCache::silent(),
+        &VersionHashCache::silent(),
         project,
         storage,
         ids,
@@ -124,12 +127,15 @@ pub fn version(
 /// The layer cache uses these states to name its layers. If hashing fails, the list of states ends before the
 /// first step whose inputs are not available yet.
 pub fn version_by_steps(
-    cache: &VersionCache,
+    cache: &VersionHashCache,
     project: &VaggaProject,
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
     container: &str,
-) -> (Result<ContainerVersion, VersionHashError>, Vec<VersionHasher>) {
+) -> (
+    Result<ContainerVersionHash, VersionHashError>,
+    Vec<ContainerVersionHasher>,
+) {
     let mut steps = StepwiseVersionHasher::default();
     let encoded = encode_container(cache, project, storage, ids, container, &mut steps);
     let (version, boundaries) = steps.finish();
@@ -142,11 +148,11 @@ pub fn hash_next_step(
     project: &VaggaProject,
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
-    before: &VersionHasher,
-    step: &Step,
-) -> Result<VersionHasher, VersionHashError> {
-    let (mut digest, cache) = (before.clone(), VersionCache::silent());
-    let mut encoder = VersionEncoder::new(&cache, project, storage, ids, &mut digest)?;
+    before: &ContainerVersionHasher,
+    step: &SetupStep,
+) -> Result<ContainerVersionHasher, VersionHashError> {
+    let (mut digest, cache) = (before.clone(), VersionHashCache::silent());
+    let mut encoder = VersionHashInputEncoder::new(&cache, project, storage, ids, &mut digest)?;
     encoder.steps(std::slice::from_ref(step))?;
     Ok(digest)
 }
@@ -157,19 +163,19 @@ pub fn finish_version(
     project: &VaggaProject,
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
-    container: &ContainerConfig,
-    last: &VersionHasher,
-) -> Result<ContainerVersion, VersionHashError> {
-    let (mut digest, cache) = (last.clone(), VersionCache::silent());
+    container: &VaggaContainerConfig,
+    last: &ContainerVersionHasher,
+) -> Result<ContainerVersionHash, VersionHashError> {
+    let (mut digest, cache) = (last.clone(), VersionHashCache::silent());
     encode_trailer(
-        &mut VersionEncoder::new(&cache, project, storage, ids, &mut digest)?,
+        &mut VersionHashInputEncoder::new(&cache, project, storage, ids, &mut digest)?,
         container,
     );
     Ok(digest.finish())
 }
 
 /// Encodes the container settings that are hashed after the build steps.
-fn encode_trailer(encoder: &mut VersionEncoder, container: &ContainerConfig) {
+fn encode_trailer(encoder: &mut VersionHashInputEncoder, container: &VaggaContainerConfig) {
     if !container.data_dirs.is_empty() {
         encoder.list("data_dirs", &container.data_dirs);
     }
@@ -177,20 +183,20 @@ fn encode_trailer(encoder: &mut VersionEncoder, container: &ContainerConfig) {
 
 /// Writes the encoded form of `container` to `sink`.
 pub fn encode_container(
-    cache: &VersionCache,
+    cache: &VersionHashCache,
     project: &VaggaProject,
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
     container: &str,
-    sink: &mut dyn VersionSink,
+    sink: &mut dyn VersionHashInputSink,
 ) -> Result<(), VersionHashError> {
     encode(
-        &mut VersionEncoder::new(cache, project, storage, ids, sink)?,
+        &mut VersionHashInputEncoder::new(cache, project, storage, ids, sink)?,
         container,
     )
 }
 
-fn encode(encoder: &mut VersionEncoder, container: &str) -> Result<(), VersionHashError> {
+fn encode(encoder: &mut VersionHashInputEncoder, container: &str) -> Result<(), VersionHashError> {
     let containers = &encoder.project.config.containers;
     let config = containers.get(container).ok_or_else(|| {
         VersionHashError::Failed(VaggaError::new(format!("container {container:?} not found")))
@@ -226,11 +232,12 @@ pub fn print(
     container: &str,
     options: VersionHashPrintOptions,
 ) -> Result<u8, VaggaError> {
-    let mut listing = VersionDebugListing::default();
-    let mut dump = VersionDataDump::default();
-    let cache = VersionCache::default();
-    let encode =
-        |sink: &mut dyn VersionSink| encode_container(&cache, project, storage, ids, container, sink);
+    let mut listing = VersionDebugListingSink::default();
+    let mut dump = VersionDataDumpSink::default();
+    let cache = VersionHashCache::default();
+    let encode = |sink: &mut dyn VersionHashInputSink| {
+        encode_container(&cache, project, storage, ids, container, sink)
+    };
     let result = match options {
         VersionHashPrintOptions { dump: true, .. } => encode(&mut dump),
         VersionHashPrintOptions { debug: true, .. } => encode(&mut listing),

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustc_serialize::hex::FromHex;
 
 use super::stamp::FileMetadataStamp;
-use super::{ContainerVersion, VersionHasher, VersionSink};
+use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashInputSink};
 
 const VERSIONS_FILE: &str = ".versions";
 /// Maximum number of records kept in `.vagga/.versions`.
@@ -33,19 +33,19 @@ const MAX_TIMESTAMP_GRANULARITY: Duration = Duration::from_secs(2);
 
 /// The hashes of a container, as recorded in `.vagga/.versions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordedVersion {
-    pub version: ContainerVersion,
+pub struct RecordedContainerHashes {
+    pub version: ContainerVersionHash,
     /// Hash of the inputs that affect the image but are excluded from the version hash, if there are any.
     pub extra_hash: Option<String>,
 }
 
 /// The lines of `.vagga/.versions` that have a valid checksum.
 #[derive(Default)]
-pub struct VersionRecords(Vec<String>);
+pub struct ContainerVersionRecords(Vec<String>);
 
-impl VersionRecords {
+impl ContainerVersionRecords {
     /// Reads `.versions` from `vagga_dir`. A missing, oversized or unreadable file yields no records.
-    pub fn read(vagga_dir: &Path) -> VersionRecords {
+    pub fn read(vagga_dir: &Path) -> ContainerVersionRecords {
         let path = vagga_dir.join(VERSIONS_FILE);
         let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_FILE_BYTES);
         let text = match small {
@@ -57,19 +57,19 @@ impl VersionRecords {
             let parts = line.rsplit_once(' ');
             parts.is_some_and(|(rest, stored)| stored == checksum(rest))
         });
-        VersionRecords(valid.map(String::from).collect())
+        ContainerVersionRecords(valid.map(String::from).collect())
     }
 
     /// Returns the most recent version recorded for `stamp`.
-    pub fn find(&self, stamp: &FileMetadataStamp) -> Option<RecordedVersion> {
+    pub fn find(&self, stamp: &FileMetadataStamp) -> Option<RecordedContainerHashes> {
         let stamp = stamp.hex();
         let line = self.0.iter().rev().find(|line| line.starts_with(&stamp))?;
         let words: Vec<&str> = line.split(' ').collect();
         let [_, version, extra_hash, _] = *words.as_slice() else {
             return None;
         };
-        Some(RecordedVersion {
-            version: ContainerVersion(version.from_hex().ok()?.try_into().ok()?),
+        Some(RecordedContainerHashes {
+            version: ContainerVersionHash(version.from_hex().ok()?.try_into().ok()?),
             extra_hash: Some(extra_hash).filter(|o| *o != "-").map(String::from),
         })
     }
@@ -79,7 +79,12 @@ impl VersionRecords {
 /// `stamp` began. Nothing is recorded if the files may have changed since then.
 ///
 /// A write error is only logged, because the next run can read the files again.
-pub fn add(vagga_dir: &Path, stamp: &FileMetadataStamp, started: SystemTime, recorded: &RecordedVersion) {
+pub fn add(
+    vagga_dir: &Path,
+    stamp: &FileMetadataStamp,
+    started: SystemTime,
+    recorded: &RecordedContainerHashes,
+) {
     if let Err(e) = try_add(vagga_dir, stamp, started, recorded) {
         log::info!("cannot cache the version in {vagga_dir:?}: {e}");
     }
@@ -89,7 +94,7 @@ fn try_add(
     vagga_dir: &Path,
     stamp: &FileMetadataStamp,
     started: SystemTime,
-    recorded: &RecordedVersion,
+    recorded: &RecordedContainerHashes,
 ) -> io::Result<()> {
     // A file that changed very recently can change again without getting a new timestamp, so its metadata
     // cannot be trusted. As a fast path, detect most such files with the local clock.
@@ -114,7 +119,7 @@ fn try_add(
         }
         let extra_hash = recorded.extra_hash.as_deref().unwrap_or("-");
         let line = format!("{} {} {extra_hash}", stamp.hex(), recorded.version.hex());
-        let mut records = VersionRecords::read(vagga_dir).0;
+        let mut records = ContainerVersionRecords::read(vagga_dir).0;
         records.push(format!("{line} {}", checksum(&line)));
         let excess = records.len().saturating_sub(MAX_RECORDS);
         records.drain(..excess);
@@ -128,7 +133,7 @@ fn try_add(
 }
 
 fn checksum(line: &str) -> String {
-    let mut digest = VersionHasher::new();
+    let mut digest = ContainerVersionHasher::new();
     digest.contents(line.as_bytes());
     digest.finish().short()
 }

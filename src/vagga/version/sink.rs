@@ -3,10 +3,10 @@
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use super::{ContainerVersion, SHORT_HASH_LEN};
+use super::{ContainerVersionHash, SHORT_HASH_LEN};
 
 /// A destination for the encoded bytes from which a version hash is computed.
-pub trait VersionSink {
+pub trait VersionHashInputSink {
     /// Receives one complete item, already framed as `title ␀ value ␀ …`.
     fn item(&mut self, bytes: &[u8]);
     /// Receives an unframed chunk of a file's contents.
@@ -17,25 +17,25 @@ pub trait VersionSink {
     /// Marks the start of a top-level build step, or the end of the last one.
     fn boundary(&mut self) {}
     /// Returns the current hasher state, or `None` if this sink needs the actual bytes and cannot skip ahead.
-    fn state(&self) -> Option<VersionHasher> {
+    fn state(&self) -> Option<ContainerVersionHasher> {
         None
     }
     /// Skips ahead to a state that was previously returned by `state`.
-    fn resume(&mut self, _: VersionHasher) {}
+    fn resume(&mut self, _: ContainerVersionHasher) {}
 }
 
 /// Incrementally computes the version hash of a container. Inputs that affect the image but are excluded from
 /// the version hash go into a second, separate hash.
 #[derive(Clone)]
-pub struct VersionHasher {
+pub struct ContainerVersionHasher {
     version: Blake2b512,
     extra_inputs: Option<Blake2b512>,
 }
 
-impl VersionHasher {
+impl ContainerVersionHasher {
     /// Creates an unkeyed BLAKE2b hasher with 64 bytes of output.
-    pub fn new() -> VersionHasher {
-        VersionHasher {
+    pub fn new() -> ContainerVersionHasher {
+        ContainerVersionHasher {
             version: Blake2b512::new(),
             extra_inputs: None,
         }
@@ -50,23 +50,23 @@ impl VersionHasher {
     }
 
     /// Returns the version hash and the hash of the extra inputs, which together identify the hasher state.
-    pub fn hashes(&self) -> (ContainerVersion, Option<String>) {
+    pub fn hashes(&self) -> (ContainerVersionHash, Option<String>) {
         (self.clone().finish(), self.extra_hash())
     }
 
     /// Returns the version hash of all bytes received.
-    pub fn finish(self) -> ContainerVersion {
-        ContainerVersion(self.version.finalize().into())
+    pub fn finish(self) -> ContainerVersionHash {
+        ContainerVersionHash(self.version.finalize().into())
     }
 }
 
-impl Default for VersionHasher {
-    fn default() -> VersionHasher {
-        VersionHasher::new()
+impl Default for ContainerVersionHasher {
+    fn default() -> ContainerVersionHasher {
+        ContainerVersionHasher::new()
     }
 }
 
-impl VersionSink for VersionHasher {
+impl VersionHashInputSink for ContainerVersionHasher {
     fn item(&mut self, bytes: &[u8]) {
         self.version.update(bytes);
     }
@@ -81,11 +81,11 @@ impl VersionSink for VersionHasher {
             .update(bytes);
     }
 
-    fn state(&self) -> Option<VersionHasher> {
+    fn state(&self) -> Option<ContainerVersionHasher> {
         Some(self.clone())
     }
 
-    fn resume(&mut self, state: VersionHasher) {
+    fn resume(&mut self, state: ContainerVersionHasher) {
         *self = state;
     }
 }
@@ -93,19 +93,19 @@ impl VersionSink for VersionHasher {
 /// A version hasher that saves its state before each build step and after the last one.
 #[derive(Default)]
 pub struct StepwiseVersionHasher {
-    digest: VersionHasher,
+    digest: ContainerVersionHasher,
     /// The saved hasher states. There is one more state than there are steps.
-    pub boundaries: Vec<VersionHasher>,
+    pub boundaries: Vec<ContainerVersionHasher>,
 }
 
 impl StepwiseVersionHasher {
     /// Returns the version hash and the hasher state at each step boundary.
-    pub fn finish(self) -> (ContainerVersion, Vec<VersionHasher>) {
+    pub fn finish(self) -> (ContainerVersionHash, Vec<ContainerVersionHasher>) {
         (self.digest.finish(), self.boundaries)
     }
 }
 
-impl VersionSink for StepwiseVersionHasher {
+impl VersionHashInputSink for StepwiseVersionHasher {
     fn item(&mut self, bytes: &[u8]) {
         self.digest.item(bytes);
     }
@@ -118,11 +118,11 @@ impl VersionSink for StepwiseVersionHasher {
         self.digest.extra_input(bytes);
     }
 
-    fn state(&self) -> Option<VersionHasher> {
+    fn state(&self) -> Option<ContainerVersionHasher> {
         self.digest.state()
     }
 
-    fn resume(&mut self, state: VersionHasher) {
+    fn resume(&mut self, state: ContainerVersionHasher) {
         self.digest.resume(state);
     }
 
@@ -133,9 +133,9 @@ impl VersionSink for StepwiseVersionHasher {
 
 /// A sink that collects the raw hashed bytes for `--dump-version-data`.
 #[derive(Debug, Default)]
-pub struct VersionDataDump(pub Vec<u8>);
+pub struct VersionDataDumpSink(pub Vec<u8>);
 
-impl VersionSink for VersionDataDump {
+impl VersionHashInputSink for VersionDataDumpSink {
     fn item(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
@@ -148,15 +148,15 @@ impl VersionSink for VersionDataDump {
 /// A sink for `--debug-versioning` that lists the hashed items, one per line, and also computes the version
 /// hash.
 #[derive(Default)]
-pub struct VersionDebugListing {
+pub struct VersionDebugListingSink {
     lines: String,
     file_size: u64,
-    hasher: VersionHasher,
+    hasher: ContainerVersionHasher,
     /// A precomputed version to print instead of the result of `hasher`.
-    pub(super) digest: Option<ContainerVersion>,
+    pub(super) digest: Option<ContainerVersionHash>,
 }
 
-impl VersionDebugListing {
+impl VersionDebugListingSink {
     /// Returns the listing followed by a line with the version hash.
     pub fn text(mut self, short: bool) -> String {
         self.end_file();
@@ -177,7 +177,7 @@ impl VersionDebugListing {
     }
 }
 
-impl VersionSink for VersionDebugListing {
+impl VersionHashInputSink for VersionDebugListingSink {
     fn item(&mut self, bytes: &[u8]) {
         self.end_file();
         self.hasher.item(bytes);
@@ -207,11 +207,11 @@ mod tests {
 
     #[test]
     fn listing_names_items_and_ends_with_the_digest() {
-        let mut l = VersionDebugListing::default();
+        let mut l = VersionDebugListingSink::default();
         l.item(b"COMMAND\0Depends\0");
         l.item(b"filename\0/work/a\0");
         l.contents(b"hi\n");
-        let mut d = VersionHasher::new();
+        let mut d = ContainerVersionHasher::new();
         d.contents(b"COMMAND\0Depends\0filename\0/work/a\0hi\n");
         let expected = format!(
             "COMMAND Depends\n  filename: /work/a\n  contents: 3 bytes\n{}\n",

@@ -7,8 +7,8 @@
 
 use std::cell::Cell;
 
-use super::{VersionCache, VersionEncoder, VersionHashError, VersionHasher};
-use crate::sys::fs::{FileStatus, FileTimestamp};
+use super::{ContainerVersionHasher, VersionHashCache, VersionHashError, VersionHashInputEncoder};
+use crate::sys::fs::{FileStatMetadata, FileTimestamp};
 use crate::vagga::config::VaggaProject;
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::ProjectStorage;
@@ -16,7 +16,7 @@ use crate::vagga::storage::ProjectStorage;
 /// A fingerprint of a container's build steps and the metadata of its input files.
 #[derive(Clone)]
 pub struct FileMetadataStamp {
-    digest: VersionHasher,
+    digest: ContainerVersionHasher,
     /// Number of files whose contents are part of the version hash.
     pub file_count: u64,
     /// The most recent mtime or ctime of any input file.
@@ -33,14 +33,14 @@ pub struct MetadataStampCollector {
 impl FileMetadataStamp {
     /// Computes the stamp of the container `name` from the metadata of its input files.
     pub fn compute(
-        cache: &VersionCache,
+        cache: &VersionHashCache,
         project: &VaggaProject,
         storage: &ProjectStorage,
         ids: &ContainerIdMaps,
         name: &str,
     ) -> Result<FileMetadataStamp, VersionHashError> {
-        let (mut digest, collector) = (VersionHasher::new(), MetadataStampCollector::default());
-        let mut encoder = VersionEncoder::new(cache, project, storage, ids, &mut digest)?;
+        let (mut digest, collector) = (ContainerVersionHasher::new(), MetadataStampCollector::default());
+        let mut encoder = VersionHashInputEncoder::new(cache, project, storage, ids, &mut digest)?;
         encoder.stamp_collector = Some(&collector);
         super::encode(&mut encoder, name)?;
         Ok(collector.finish(digest))
@@ -54,11 +54,11 @@ impl FileMetadataStamp {
 
 impl MetadataStampCollector {
     /// Registers an input file and returns the metadata string that is hashed in place of its contents.
-    pub fn add_file(&self, stat: &FileStatus) -> String {
+    pub fn add_file(&self, stat: &FileStatMetadata) -> String {
         self.file_count.set(self.file_count.get() + 1);
         self.latest_change
             .set(self.latest_change.get().max(stat.mtime).max(stat.ctime));
-        let FileStatus {
+        let FileStatMetadata {
             dev,
             ino,
             size,
@@ -80,7 +80,7 @@ impl MetadataStampCollector {
     }
 
     /// Combines `digest` with the collected file count and change time into a stamp.
-    pub fn finish(&self, digest: VersionHasher) -> FileMetadataStamp {
+    pub fn finish(&self, digest: ContainerVersionHasher) -> FileMetadataStamp {
         FileMetadataStamp {
             digest,
             file_count: self.file_count.get(),

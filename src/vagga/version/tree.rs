@@ -3,20 +3,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{VersionEncoder, VersionHashError};
-use crate::sys::fs::{FileKind, FileStatus};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::selection::{walk, FileSelection, SelectionWalkError};
+use super::{VersionHashError, VersionHashInputEncoder};
+use crate::sys::fs::{FileKind, FileStatMetadata};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::selection::{walk, CompiledFileFilter, FilteredDirWalkError};
 
-impl From<SelectionWalkError> for VersionHashError {
-    fn from(e: SelectionWalkError) -> VersionHashError {
+impl From<FilteredDirWalkError> for VersionHashError {
+    fn from(e: FilteredDirWalkError) -> VersionHashError {
         VersionHashError::failed(e.to_string())
     }
 }
 
 /// Returns the target of the symlink at `path`, relative to the project. Returns `None` if `path` is not a
 /// symlink, or if the target is missing or outside the project.
-pub fn link_target(project: &ConfinedRoot, path: &Path) -> Option<PathBuf> {
+pub fn link_target(project: &ConfinedRootDir, path: &Path) -> Option<PathBuf> {
     if project.lstat(path).ok()?.kind() != FileKind::Symlink {
         return None;
     }
@@ -28,7 +28,7 @@ pub fn link_target(project: &ConfinedRoot, path: &Path) -> Option<PathBuf> {
 /// A directory tree to include in a version hash.
 pub struct HashedFileTree<'a> {
     /// The directory that `source` is resolved in.
-    pub root: &'a ConfinedRoot,
+    pub root: &'a ConfinedRootDir,
     /// Path of the tree inside `root`.
     pub source: &'a Path,
     /// The path under which the tree appears in the hash input. It replaces the tree's real location,
@@ -55,7 +55,11 @@ pub enum HashedFileAttributes {
 
 impl HashedFileTree<'_> {
     /// Hashes the entries that match `selection`.
-    pub fn hash(&self, e: &mut VersionEncoder, selection: &FileSelection) -> Result<(), VersionHashError> {
+    pub fn hash(
+        &self,
+        e: &mut VersionHashInputEncoder,
+        selection: &CompiledFileFilter,
+    ) -> Result<(), VersionHashError> {
         if let Err(error) = self.root.lstat(self.source) {
             return Err(VersionHashError::missing_or_failed(
                 format_args!("{:?}", self.hashed_path),
@@ -69,10 +73,10 @@ impl HashedFileTree<'_> {
 }
 
 fn hash_entry(
-    e: &mut VersionEncoder,
+    e: &mut VersionHashInputEncoder,
     tree: &HashedFileTree,
     relative: &Path,
-    stat: &FileStatus,
+    stat: &FileStatMetadata,
 ) -> Result<(), VersionHashError> {
     let (path, hashed_path) = match relative.as_os_str().is_empty() {
         true => (tree.source.to_path_buf(), tree.hashed_path.clone()),
@@ -117,7 +121,7 @@ fn hash_entry(
 }
 
 /// Returns the mode that `!Copy` assigns without `preserve-permissions`.
-fn copied_mode(stat: &FileStatus, umask: u32) -> u32 {
+fn copied_mode(stat: &FileStatMetadata, umask: u32) -> u32 {
     match stat.kind() {
         FileKind::Dir => 0o777 & !umask,
         _ if stat.mode & 0o100 != 0 => 0o777 & !umask,

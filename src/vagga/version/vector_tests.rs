@@ -8,11 +8,11 @@ use super::fixture::{container, VersionTestProject};
 use super::*;
 use crate::vagga::build::step::*;
 use crate::vagga::config::ConfiguredIdRange;
-use crate::vagga::selection::FileFilter;
+use crate::vagga::selection::BuildStepFileFilter;
 
 const SAMPLE_SHA256: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-fn short_hash(setup: Vec<Step>) -> String {
+fn short_hash(setup: Vec<SetupStep>) -> String {
     VersionTestProject::new(vec![("x", container(setup))])
         .version("x")
         .unwrap()
@@ -27,21 +27,30 @@ fn some(s: &str) -> Option<String> {
     Some(s.to_string())
 }
 
-fn alpine_with_packages() -> Vec<Step> {
+fn alpine_with_packages() -> Vec<SetupStep> {
     vec![
-        Step::Alpine(Alpine("v3.20".into())),
-        Step::Install(Install(strings(&["bash", "make"]))),
+        SetupStep::Alpine(AlpineStep("v3.20".into())),
+        SetupStep::Install(InstallStep(strings(&["bash", "make"]))),
     ]
 }
 
 #[test]
 fn base_system_steps_match_vectors() {
     assert_eq!(short_hash(vec![]), "4f6b3d28");
-    assert_eq!(short_hash(vec![Step::Alpine(Alpine("v3.15".into()))]), "86210ade");
-    assert_eq!(short_hash(vec![Step::Alpine(Alpine("v3.20".into()))]), "a9b71d29");
+    assert_eq!(
+        short_hash(vec![SetupStep::Alpine(AlpineStep("v3.15".into()))]),
+        "86210ade"
+    );
+    assert_eq!(
+        short_hash(vec![SetupStep::Alpine(AlpineStep("v3.20".into()))]),
+        "a9b71d29"
+    );
     assert_eq!(short_hash(alpine_with_packages()), "09b41fd9");
-    assert_eq!(short_hash(vec![Step::Ubuntu(Ubuntu("noble".into()))]), "13b56d80");
-    let release = UbuntuRelease {
+    assert_eq!(
+        short_hash(vec![SetupStep::Ubuntu(UbuntuStep("noble".into()))]),
+        "13b56d80"
+    );
+    let release = UbuntuReleaseStep {
         codename: some("noble"),
         version: None,
         url: None,
@@ -51,21 +60,24 @@ fn base_system_steps_match_vectors() {
         keyring: None,
         trusted: false,
     };
-    assert_eq!(short_hash(vec![Step::UbuntuRelease(release)]), "dec9ba66");
+    assert_eq!(short_hash(vec![SetupStep::UbuntuRelease(release)]), "dec9ba66");
 }
 
 #[test]
 fn full_hash_and_input_bytes_match_vector() {
-    let f = VersionTestProject::new(vec![("x", container(vec![Step::Alpine(Alpine("v3.20".into()))]))]);
+    let f = VersionTestProject::new(vec![(
+        "x",
+        container(vec![SetupStep::Alpine(AlpineStep("v3.20".into()))]),
+    )]);
     let hex = f.version("x").unwrap().hex();
     assert_eq!(
         hex,
         "a9b71d293f075e77794cbb38aec2a7312d20d26602dbc1ede52fd73d4bda978730220df65c98c94ee6a0f91fe1b3449f8910d73ba36f37e\
          5902020099a16d439"
     );
-    let mut dump = VersionDataDump::default();
+    let mut dump = VersionDataDumpSink::default();
     encode_container(
-        &VersionCache::silent(),
+        &VersionHashCache::silent(),
         &f.project,
         &f.storage,
         &f.ids,
@@ -82,11 +94,14 @@ fn full_hash_and_input_bytes_match_vector() {
 #[test]
 fn repository_steps_match_vectors() {
     assert_eq!(
-        short_hash(vec![Step::BuildDeps(BuildDeps(strings(&["gcc"])))]),
+        short_hash(vec![SetupStep::BuildDeps(BuildDepsStep(strings(&["gcc"])))]),
         "6b269338"
     );
-    assert_eq!(short_hash(vec![Step::Repo(Repo("community".into()))]), "899b8d87");
-    let alpine = AlpineRepo {
+    assert_eq!(
+        short_hash(vec![SetupStep::Repo(RepoStep("community".into()))]),
+        "899b8d87"
+    );
+    let alpine = AlpineRepoStep {
         url: None,
         branch: some("edge"),
         repo: "testing".into(),
@@ -94,36 +109,39 @@ fn repository_steps_match_vectors() {
         keys: Vec::new(),
         trusted: false,
     };
-    assert_eq!(short_hash(vec![Step::AlpineRepo(alpine)]), "624ec303");
-    let ubuntu = UbuntuRepo {
+    assert_eq!(short_hash(vec![SetupStep::AlpineRepo(alpine)]), "624ec303");
+    let ubuntu = UbuntuRepoStep {
         url: some("http://example.org/deb"),
         suite: some("noble"),
         components: strings(&["main", "extra"]),
         trusted: false,
     };
-    assert_eq!(short_hash(vec![Step::UbuntuRepo(ubuntu)]), "1825f338");
-    let trust = AptTrust {
+    assert_eq!(short_hash(vec![SetupStep::UbuntuRepo(ubuntu)]), "1825f338");
+    let trust = AptTrustStep {
         server: None,
         keys: strings(&["ABCD1234"]),
     };
-    assert_eq!(short_hash(vec![Step::AptTrust(trust)]), "ac573723");
+    assert_eq!(short_hash(vec![SetupStep::AptTrust(trust)]), "ac573723");
     assert_eq!(
-        short_hash(vec![Step::UbuntuPPA(UbuntuPPA("team/ppa".into()))]),
+        short_hash(vec![SetupStep::UbuntuPPA(UbuntuPPAStep("team/ppa".into()))]),
         "fcd88762"
     );
-    assert_eq!(short_hash(vec![Step::UbuntuUniverse]), "00c5ee26");
+    assert_eq!(short_hash(vec![SetupStep::UbuntuUniverse]), "00c5ee26");
 }
 
 #[test]
 fn command_steps_match_vectors() {
-    assert_eq!(short_hash(vec![Step::Sh(Sh("echo hi".into()))]), "54221543");
     assert_eq!(
-        short_hash(vec![Step::Cmd(Cmd(strings(&["/bin/true", "--x"])))]),
+        short_hash(vec![SetupStep::Sh(ShStep("echo hi".into()))]),
+        "54221543"
+    );
+    assert_eq!(
+        short_hash(vec![SetupStep::Cmd(CmdStep(strings(&["/bin/true", "--x"])))]),
         "286ccf48"
     );
     let env = [("B", "two"), ("A", "1")].map(|(k, v)| (k.to_string(), v.to_string()));
-    assert_eq!(short_hash(vec![Step::Env(Env(env.into()))]), "a508fb37");
-    let run_as = RunAs {
+    assert_eq!(short_hash(vec![SetupStep::Env(EnvStep(env.into()))]), "a508fb37");
+    let run_as = RunAsStep {
         user_id: 1,
         group_id: 0,
         external_user_id: None,
@@ -132,98 +150,104 @@ fn command_steps_match_vectors() {
         isolate_network: false,
         script: "id".into(),
     };
-    assert_eq!(short_hash(vec![Step::RunAs(run_as)]), "f11580df");
+    assert_eq!(short_hash(vec![SetupStep::RunAs(run_as)]), "f11580df");
 }
 
 #[test]
 fn file_steps_match_vectors() {
     let text = [(PathBuf::from("/etc/motd"), "hello\n".to_string())];
-    assert_eq!(short_hash(vec![Step::Text(Text(text.into()))]), "41937103");
     assert_eq!(
-        short_hash(vec![Step::EnsureDir(EnsureDir("/srv/data".into()))]),
+        short_hash(vec![SetupStep::Text(TextStep(text.into()))]),
+        "41937103"
+    );
+    assert_eq!(
+        short_hash(vec![SetupStep::EnsureDir(EnsureDirStep("/srv/data".into()))]),
         "97ddd6e7"
     );
     assert_eq!(
-        short_hash(vec![Step::EmptyDir(EmptyDir("/var/cache".into()))]),
+        short_hash(vec![SetupStep::EmptyDir(EmptyDirStep("/var/cache".into()))]),
         "8ba5300a"
     );
     assert_eq!(
-        short_hash(vec![Step::Remove(Remove("/usr/share/man".into()))]),
+        short_hash(vec![SetupStep::Remove(RemoveStep("/usr/share/man".into()))]),
         "95ee1bb2"
     );
     let caches = [(PathBuf::from("/root/.m2"), PathBuf::from("maven"))];
     assert_eq!(
-        short_hash(vec![Step::CacheDirs(CacheDirs(caches.into()))]),
+        short_hash(vec![SetupStep::CacheDirs(CacheDirsStep(caches.into()))]),
         "3a5bbc9f"
     );
 }
 
 #[test]
 fn archive_and_download_steps_match_vectors() {
-    let mut download = Download {
+    let mut download = DownloadStep {
         url: "http://example.org/tool.bin".into(),
         path: "/usr/bin/tool".into(),
         mode: 0o644,
         sha256: None,
     };
-    assert_eq!(short_hash(vec![Step::Download(download.clone())]), "e23d7ad0");
+    assert_eq!(
+        short_hash(vec![SetupStep::Download(download.clone())]),
+        "e23d7ad0"
+    );
     download.sha256 = some(SAMPLE_SHA256);
     download.mode = 0o755;
-    assert_eq!(short_hash(vec![Step::Download(download)]), "98f8d868");
-    let mut tar = Tar {
+    assert_eq!(short_hash(vec![SetupStep::Download(download)]), "98f8d868");
+    let mut tar = TarStep {
         url: "http://example.org/a.tar.gz".into(),
         sha256: None,
         path: "/".into(),
         subdir: "".into(),
     };
-    assert_eq!(short_hash(vec![Step::Tar(tar.clone())]), "650b4be2");
+    assert_eq!(short_hash(vec![SetupStep::Tar(tar.clone())]), "650b4be2");
     tar.sha256 = some(SAMPLE_SHA256);
     tar.path = "/opt/a".into();
     tar.subdir = "a-1.0".into();
-    assert_eq!(short_hash(vec![Step::Tar(tar)]), "4e728daa");
-    let unzip = Unzip {
+    assert_eq!(short_hash(vec![SetupStep::Tar(tar)]), "4e728daa");
+    let unzip = UnzipStep {
         url: "./a.zip".into(),
         sha256: None,
         path: "/".into(),
         subdir: "".into(),
     };
-    assert_eq!(short_hash(vec![Step::Unzip(unzip)]), "0570f7cc");
-    let install = TarInstall {
+    assert_eq!(short_hash(vec![SetupStep::Unzip(unzip)]), "0570f7cc");
+    let install = TarInstallStep {
         url: "http://example.org/a.tar.gz".into(),
         sha256: None,
         subdir: None,
         script: "./configure --prefix=/usr\nmake\nmake install\n".into(),
     };
-    assert_eq!(short_hash(vec![Step::TarInstall(install)]), "f4483c39");
+    assert_eq!(short_hash(vec![SetupStep::TarInstall(install)]), "f4483c39");
 }
 
 #[test]
 fn git_steps_match_vectors() {
-    let git = Git {
+    let git = GitStep {
         url: "https://example.org/r.git".into(),
         revision: None,
         branch: None,
         path: "/opt/r".into(),
     };
-    assert_eq!(short_hash(vec![Step::Git(git)]), "30e09b89");
-    let install = GitInstall {
+    assert_eq!(short_hash(vec![SetupStep::Git(git)]), "30e09b89");
+    let install = GitInstallStep {
         url: "https://example.org/r.git".into(),
         revision: some("abc123"),
         branch: None,
         subdir: ".".into(),
         script: "make install".into(),
     };
-    assert_eq!(short_hash(vec![Step::GitInstall(install)]), "f914720a");
+    assert_eq!(short_hash(vec![SetupStep::GitInstall(install)]), "f914720a");
 }
 
 #[test]
 fn git_describe_at_and_after_a_tag() {
-    let step = GitDescribe {
+    let step = GitDescribeStep {
         repo: "/work".into(),
         output_file: Some("/version.txt".into()),
         pattern: None,
     };
-    let f = VersionTestProject::new(vec![("x", container(vec![Step::GitDescribe(step.clone())]))]);
+    let f = VersionTestProject::new(vec![("x", container(vec![SetupStep::GitDescribe(step.clone())]))]);
     assert!(
         matches!(f.version("x"), Err(VersionHashError::Failed(_))),
         "no repository"
@@ -238,7 +262,7 @@ fn git_describe_at_and_after_a_tag() {
     assert_eq!(f.version("x").unwrap().short(), "25948bf2");
     f.git(&["commit", "-q", "--allow-empty", "-m", "two"]);
     f.git(&["tag", "-a", "-m", "t", "other1"]);
-    let matched = GitDescribe {
+    let matched = GitDescribeStep {
         pattern: some("v*"),
         ..step
     };
@@ -248,7 +272,7 @@ fn git_describe_at_and_after_a_tag() {
 
 #[test]
 fn python_steps_match_vectors() {
-    let config = PipConfig {
+    let config = PipConfigStep {
         find_links: Vec::new(),
         index_urls: Vec::new(),
         trusted_hosts: Vec::new(),
@@ -259,14 +283,18 @@ fn python_steps_match_vectors() {
         python_exe: None,
         get_pip_args: Vec::new(),
     };
-    assert_eq!(short_hash(vec![Step::PipConfig(config)]), "514324e4");
+    assert_eq!(short_hash(vec![SetupStep::PipConfig(config)]), "514324e4");
     assert_eq!(
-        short_hash(vec![Step::Py3Install(Py3Install(strings(&["flask==3.0.0"])))]),
+        short_hash(vec![SetupStep::Py3Install(Py3InstallStep(strings(&[
+            "flask==3.0.0"
+        ])))]),
         "8db42105"
     );
     let f = VersionTestProject::new(vec![(
         "x",
-        container(vec![Step::Py3Requirements(Py3Requirements("r.txt".into()))]),
+        container(vec![SetupStep::Py3Requirements(Py3RequirementsStep(
+            "r.txt".into(),
+        ))]),
     )]);
     f.write("r.txt", "flask==3.0.0\n# comment\n\njinja2\n");
     assert_eq!(f.version("x").unwrap().short(), "3e5148e7");
@@ -282,19 +310,19 @@ fn python_steps_match_vectors() {
 
 #[test]
 fn node_ruby_and_php_steps_match_vectors() {
-    let npm = NpmConfig {
+    let npm = NpmConfigStep {
         npm_exe: "npm".into(),
         install_node: true,
         install_yarn: true,
         yarn_exe: "/usr/bin/yarn".into(),
         yarn_version: None,
     };
-    assert_eq!(short_hash(vec![Step::NpmConfig(npm)]), "d2b92e58");
+    assert_eq!(short_hash(vec![SetupStep::NpmConfig(npm)]), "d2b92e58");
     assert_eq!(
-        short_hash(vec![Step::NpmInstall(NpmInstall(strings(&["webpack"])))]),
+        short_hash(vec![SetupStep::NpmInstall(NpmInstallStep(strings(&["webpack"])))]),
         "bb178fb5"
     );
-    let dependencies = NpmDependencies {
+    let dependencies = NpmDependenciesStep {
         file: "package.json".into(),
         package: true,
         dev: true,
@@ -302,23 +330,26 @@ fn node_ruby_and_php_steps_match_vectors() {
         bundled: true,
         optional: false,
     };
-    let f = VersionTestProject::new(vec![("x", container(vec![Step::NpmDependencies(dependencies)]))]);
+    let f = VersionTestProject::new(vec![(
+        "x",
+        container(vec![SetupStep::NpmDependencies(dependencies)]),
+    )]);
     f.write(
         "package.json",
         r#"{"dependencies":{"z":{},"a":"^1.0"},"devDependencies":{"jest":"29"}}"#,
     );
     assert_eq!(f.version("x").unwrap().short(), "00c46f70");
-    let gem = GemConfig {
+    let gem = GemConfigStep {
         install_ruby: true,
         gem_exe: None,
         update_gem: true,
     };
-    assert_eq!(short_hash(vec![Step::GemConfig(gem)]), "d71053be");
+    assert_eq!(short_hash(vec![SetupStep::GemConfig(gem)]), "d71053be");
     assert_eq!(
-        short_hash(vec![Step::GemInstall(GemInstall(strings(&["rake"])))]),
+        short_hash(vec![SetupStep::GemInstall(GemInstallStep(strings(&["rake"])))]),
         "73ca1e40"
     );
-    let composer = ComposerConfig {
+    let composer = ComposerConfigStep {
         runtime_exe: None,
         include_path: None,
         install_runtime: true,
@@ -326,12 +357,14 @@ fn node_ruby_and_php_steps_match_vectors() {
         keep_composer: false,
         vendor_dir: None,
     };
-    assert_eq!(short_hash(vec![Step::ComposerConfig(composer)]), "6eeed7e4");
+    assert_eq!(short_hash(vec![SetupStep::ComposerConfig(composer)]), "6eeed7e4");
     assert_eq!(
-        short_hash(vec![Step::ComposerInstall(ComposerInstall(strings(&["x/y"])))]),
+        short_hash(vec![SetupStep::ComposerInstall(ComposerInstallStep(strings(&[
+            "x/y"
+        ])))]),
         "b5938a05"
     );
-    let dependencies = ComposerDependencies {
+    let dependencies = ComposerDependenciesStep {
         working_dir: None,
         dev: true,
         prefer: None,
@@ -344,7 +377,7 @@ fn node_ruby_and_php_steps_match_vectors() {
     };
     let f = VersionTestProject::new(vec![(
         "x",
-        container(vec![Step::ComposerDependencies(dependencies)]),
+        container(vec![SetupStep::ComposerDependencies(dependencies)]),
     )]);
     f.write("composer.json", r#"{"require":{"php":">=8.1"}}"#);
     assert_eq!(f.version("x").unwrap().short(), "5abd5479");
@@ -355,7 +388,7 @@ fn node_ruby_and_php_steps_match_vectors() {
 /// versions.
 #[test]
 fn lock_files_change_the_version() {
-    let npm = Step::NpmDependencies(NpmDependencies {
+    let npm = SetupStep::NpmDependencies(NpmDependenciesStep {
         file: "package.json".into(),
         package: true,
         dev: true,
@@ -363,7 +396,7 @@ fn lock_files_change_the_version() {
         bundled: true,
         optional: false,
     });
-    let gems = Step::GemBundle(GemBundle {
+    let gems = SetupStep::GemBundle(GemBundleStep {
         gemfile: "Gemfile".into(),
         without: Vec::new(),
         trust_policy: None,
@@ -399,10 +432,10 @@ fn container_references_and_settings_match_vectors() {
         f.version("x").unwrap().short()
     };
     assert_eq!(
-        hash_with_base(Step::Container(Container("base".into()))),
+        hash_with_base(SetupStep::Container(BaseContainerStep("base".into()))),
         "b7374682"
     );
-    let build = Build {
+    let build = CopyFromContainerStep {
         container: "base".into(),
         source: "/x".into(),
         path: Some("/y".into()),
@@ -410,8 +443,8 @@ fn container_references_and_settings_match_vectors() {
         rules: Vec::new(),
         content_hash: false,
     };
-    assert_eq!(hash_with_base(Step::Build(build)), "03f5a407");
-    let mut ids = container(vec![Step::Alpine(Alpine("v3.20".into()))]);
+    assert_eq!(hash_with_base(SetupStep::Build(build)), "03f5a407");
+    let mut ids = container(vec![SetupStep::Alpine(AlpineStep("v3.20".into()))]);
     ids.uids = vec![
         ConfiguredIdRange { start: 0, end: 1001 },
         ConfiguredIdRange {
@@ -419,15 +452,15 @@ fn container_references_and_settings_match_vectors() {
             end: 65535,
         },
     ];
-    let mut data = container(vec![Step::Alpine(Alpine("v3.20".into()))]);
+    let mut data = container(vec![SetupStep::Alpine(AlpineStep("v3.20".into()))]);
     data.data_dirs = vec!["/srv/data".into()];
     let f = VersionTestProject::new(vec![("ids", ids), ("data", data)]);
     assert_eq!(f.version("ids").unwrap().short(), "26bc6b6b");
     assert_eq!(f.version("data").unwrap().short(), "a1b31895");
 }
 
-fn copy_step(source: &str, path: &str) -> Step {
-    Step::Copy(Copy {
+fn copy_step(source: &str, path: &str) -> SetupStep {
+    SetupStep::Copy(CopyStep {
         source: source.into(),
         path: path.into(),
         owner_uid: None,
@@ -435,12 +468,12 @@ fn copy_step(source: &str, path: &str) -> Step {
         umask: 0o002,
         preserve_permissions: false,
         preserve_times: false,
-        filter: FileFilter::default(),
+        filter: BuildStepFileFilter::default(),
     })
 }
 
-fn depends_step(path: &str, filter: FileFilter) -> Step {
-    Step::Depends(Depends {
+fn depends_step(path: &str, filter: BuildStepFileFilter) -> SetupStep {
+    SetupStep::Depends(DependsStep {
         path: path.into(),
         filter,
     })
@@ -456,7 +489,7 @@ fn copied_files_match_vectors() {
         ),
         (
             "depends",
-            container(vec![depends_step("hello.txt", FileFilter::default())]),
+            container(vec![depends_step("hello.txt", BuildStepFileFilter::default())]),
         ),
         ("dir", container(vec![copy_step("/work/d", "/d")])),
     ]);
@@ -473,13 +506,13 @@ fn copied_files_match_vectors() {
 
 #[test]
 fn depends_hashes_only_selected_contents_and_executable_bit() {
-    let regex = FileFilter {
+    let regex = BuildStepFileFilter {
         include_regex: some("(^hello|(^|.*/)file)$"),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     };
-    let globs = FileFilter {
+    let globs = BuildStepFileFilter {
         rules: strings(&["/hello", "/**/file"]),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     };
     let f = VersionTestProject::new(vec![
         ("regex", container(vec![depends_step("dir", regex)])),

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::verwalter::render::report::WrittenFile;
+use crate::verwalter::render::report::RenderedFileState;
 
 /// Interval between two checks of the rendered files.
 const CHECK_INTERVAL_MS: u64 = 60_000;
@@ -16,8 +16,8 @@ const CHECK_INTERVAL_MS: u64 = 60_000;
 type FileStatSignature = (u64, u64, u64, u32, i64, i64, i64, i64);
 
 #[derive(Debug)]
-struct TrackedFile {
-    written: WrittenFile,
+struct TrackedRenderedFile {
+    written: RenderedFileState,
     /// The file's metadata when its content was last read.
     stat: Option<FileStatSignature>,
     is_changed: bool,
@@ -25,18 +25,18 @@ struct TrackedFile {
 
 /// Tracks the rendered files of all roles and detects external changes.
 #[derive(Debug, Default)]
-pub struct DriftDetector {
-    roles: BTreeMap<String, Vec<TrackedFile>>,
+pub struct RenderedFileDriftDetector {
+    roles: BTreeMap<String, Vec<TrackedRenderedFile>>,
     /// Monotonic time of the next check, in milliseconds.
     next_check_at: Option<u64>,
 }
 
-impl DriftDetector {
+impl RenderedFileDriftDetector {
     /// Starts tracking the `files` that a render of `role` has written.
-    pub fn watch(&mut self, role: &str, files: Vec<WrittenFile>, now: u64) {
+    pub fn watch(&mut self, role: &str, files: Vec<RenderedFileState>, now: u64) {
         self.unwatch(role);
         if !files.is_empty() {
-            let file = |written: WrittenFile| TrackedFile {
+            let file = |written: RenderedFileState| TrackedRenderedFile {
                 stat: stat_signature(&written.path).ok(),
                 written,
                 is_changed: false,
@@ -70,7 +70,7 @@ impl DriftDetector {
         self.next_check_at = Some(now + CHECK_INTERVAL_MS);
         let mut to_correct = Vec::new();
         for (role, files) in &mut self.roles {
-            files.iter_mut().for_each(TrackedFile::check);
+            files.iter_mut().for_each(TrackedRenderedFile::check);
             if files
                 .iter()
                 .any(|file| file.is_changed && file.written.correct_drift)
@@ -87,7 +87,7 @@ impl DriftDetector {
         let mut changed = Vec::new();
         for (role, files) in &mut self.roles {
             let before = files.iter().filter(|file| file.is_changed).count();
-            files.iter_mut().for_each(TrackedFile::check);
+            files.iter_mut().for_each(TrackedRenderedFile::check);
             if files.iter().filter(|file| file.is_changed).count() > before {
                 changed.push(role.clone());
             }
@@ -105,7 +105,7 @@ impl DriftDetector {
     }
 }
 
-impl TrackedFile {
+impl TrackedRenderedFile {
     fn check(&mut self) {
         let stat = stat_signature(&self.written.path).ok();
         if stat.is_none() || stat != self.stat {
@@ -149,13 +149,13 @@ mod tests {
             fs::rename(t.0.join(".new"), &path).unwrap();
         };
         write("one", 0o644);
-        let mut drift = DriftDetector::default();
+        let mut drift = RenderedFileDriftDetector::default();
         assert_eq!(drift.deadline(), None);
-        let mut written = WrittenFile::new(&path).read_current_state().unwrap();
+        let mut written = RenderedFileState::new(&path).read_current_state().unwrap();
         written.correct_drift = true;
         drift.watch("web", vec![written], 5);
         let mut now = 5;
-        let mut has_drifted = |drift: &mut DriftDetector| {
+        let mut has_drifted = |drift: &mut RenderedFileDriftDetector| {
             assert_eq!(drift.check_if_due(now), [""; 0]);
             now += CHECK_INTERVAL_MS;
             let to_correct = drift.check_if_due(now);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use sha1::{Digest, Sha1};
 
-use super::RoleVariables;
+use super::RoleTemplateVariables;
 use crate::config::document::{normalize_relative, read_limited};
 use crate::verwalter::template::directory;
 
@@ -25,14 +25,14 @@ struct TemplateDirDigest {
 
 /// A digest of the inputs from which a role is rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RoleFingerprint {
+pub struct RoleRenderFingerprint {
     /// The digest of the role's variables and templates.
     pub digest: String,
     /// Whether the templates use `full_schedule`.
     pub uses_schedule: bool,
 }
 
-impl RoleFingerprint {
+impl RoleRenderFingerprint {
     /// Returns a string that identifies all inputs of the render. It includes `schedule_hash` if the
     /// templates use the full schedule.
     pub fn with_schedule(&self, schedule_hash: &str) -> String {
@@ -57,7 +57,7 @@ impl TemplateDigestCache {
     }
 
     /// Returns the fingerprint of a role with `variables`.
-    pub fn fingerprint(&mut self, variables: &RoleVariables) -> RoleFingerprint {
+    pub fn fingerprint(&mut self, variables: &RoleTemplateVariables) -> RoleRenderFingerprint {
         let template = variables
             .get("template")
             .and_then(|t| t.as_str())
@@ -76,7 +76,7 @@ impl TemplateDigestCache {
             hash_field(&mut hasher, value.to_string().as_bytes());
         }
         hash_field(&mut hasher, tree.digest.as_bytes());
-        RoleFingerprint {
+        RoleRenderFingerprint {
             digest: format!("{:x}", hasher.finalize()),
             uses_schedule: tree.uses_schedule,
         }

@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::records::AppliedRoleStore;
-use super::RoleVariables;
+use super::RoleTemplateVariables;
 
 /// The deployed images that this node has not fully received, and the roles that wait for them.
 #[derive(Debug, Default)]
-pub struct PendingImages {
+pub struct PendingRoleImages {
     /// The received fraction (0 to 1) of each incomplete image, by name.
     incomplete: BTreeMap<String, f64>,
     /// The name of the image that each waiting role needs, by role.
     waiting: BTreeMap<String, String>,
 }
 
-impl PendingImages {
+impl PendingRoleImages {
     /// Replaces the incomplete images. Returns `true` if the set of image names has changed.
     pub fn set(&mut self, incomplete: BTreeMap<String, f64>) -> bool {
         let is_new = !self.incomplete.keys().eq(incomplete.keys());
@@ -29,9 +29,9 @@ impl PendingImages {
     /// waits for an image is omitted.
     pub fn renderable_roles(
         &mut self,
-        scheduled: &BTreeMap<String, RoleVariables>,
+        scheduled: &BTreeMap<String, RoleTemplateVariables>,
         records: &AppliedRoleStore,
-    ) -> BTreeMap<String, RoleVariables> {
+    ) -> BTreeMap<String, RoleTemplateVariables> {
         self.waiting.clear();
         let mut renderable = BTreeMap::new();
         for (role, variables) in scheduled {
@@ -101,7 +101,7 @@ mod tests {
             ("news".to_string(), role("news.1")),
             ("shop".to_string(), role("shop.2")),
         ]);
-        let mut images = PendingImages::default();
+        let mut images = PendingRoleImages::default();
         assert_eq!(images.renderable_roles(&scheduled, &records), scheduled);
         assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.waiting.is_empty());
         let renderable = images.renderable_roles(&scheduled, &records);

@@ -4,11 +4,11 @@
 use std::io;
 use std::path::Path;
 
-use super::queue::RenderFailure;
-use super::RoleVariables;
+use super::queue::RoleRenderFailure;
+use super::RoleTemplateVariables;
 use crate::sys::random;
 use crate::verwalter::logs::marker::DeploymentLogMarker;
-use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogs, LogRetentionLimits};
+use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
 
 /// Delay before writing to the logs is retried after an error.
 const RETRY_INTERVAL_MS: u64 = 30_000;
@@ -16,7 +16,7 @@ const RETRY_INTERVAL_MS: u64 = 30_000;
 /// The daemon's writer for the deployment logs.
 #[derive(Debug)]
 pub struct DeploymentJournal {
-    logs: DeploymentLogs,
+    logs: DeploymentLogWriter,
     /// The latest write error.
     error: Option<String>,
     /// Monotonic time of the next retry, in milliseconds.
@@ -27,9 +27,9 @@ impl DeploymentJournal {
     /// Opens the logs in `dir`. Fails if the directory is missing or inaccessible.
     pub fn open(dir: &Path, dry_run: bool) -> io::Result<DeploymentJournal> {
         let logs = if dry_run {
-            DeploymentLogs::stdout()
+            DeploymentLogWriter::stdout()
         } else {
-            DeploymentLogs::open(dir)?
+            DeploymentLogWriter::open(dir)?
         };
         Ok(DeploymentJournal {
             logs,
@@ -119,7 +119,7 @@ impl DeploymentJournal {
     }
 
     /// Logs the start of a role's render, including its variables.
-    pub fn role_started(&mut self, deployment: &str, role_started: &str, variables: &RoleVariables) {
+    pub fn role_started(&mut self, deployment: &str, role_started: &str, variables: &RoleTemplateVariables) {
         let written = self
             .logs
             .open_rotating(&DeploymentLogStream::Role(role_started.into()))
@@ -133,7 +133,7 @@ impl DeploymentJournal {
     }
 
     /// Logs the result of a role's render.
-    pub fn role_finished(&mut self, deployment: &str, role: &str, result: &Result<(), RenderFailure>) {
+    pub fn role_finished(&mut self, deployment: &str, role: &str, result: &Result<(), RoleRenderFailure>) {
         let line = match result {
             Ok(()) => format!("Role {role:?} is applied\n"),
             Err(failure) => format!("ERROR: role {role:?} is not applied\n{}\n", failure.message),

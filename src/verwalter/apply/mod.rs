@@ -71,47 +71,47 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use self::drift::DriftDetector;
+use self::drift::RenderedFileDriftDetector;
 use self::fingerprint::TemplateDigestCache;
-use self::images::PendingImages;
+use self::images::PendingRoleImages;
 use self::journal::DeploymentJournal;
-use self::queue::{RenderFailure, RenderQueue, RoleGoal, RoleRenderState};
+use self::queue::{RoleDeploymentState, RoleRenderFailure, RoleRenderQueue, RoleRenderState};
 use self::records::{AppliedRoleStore, RoleStateSnapshot};
-use self::renderer::{failure_with_side_effects, RenderRunOptions, RendererProcess};
+use self::renderer::{failure_with_side_effects, RendererInvocationOptions, RendererProcess};
 use self::sources::RoleInputSelector;
-use self::watch::TemplateWatch;
+use self::watch::TemplateDirWatcher;
 use super::logs::is_role_name;
 use super::render::VERSION;
 use super::roles::roles_for_node;
-use super::schedule::{canonical, Schedule};
+use super::schedule::{canonical, ClusterSchedule};
 use crate::sys::calendar::UtcDateTime;
-use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::poller::{EpollInterest, EpollPoller};
 
 pub use journal::deployment_id;
 pub use queue::RoleRenderState as RenderState;
 pub use renderer::RendererProgram;
-pub use settings::ApplySettings;
+pub use settings::ScheduleApplierSettings;
 pub use status::RoleStatus;
 
 /// The template variables of a role, by name.
-pub type RoleVariables = serde_json::Map<String, Value>;
+pub type RoleTemplateVariables = serde_json::Map<String, Value>;
 
 /// The schedule to apply, with the roles that it assigns to this node.
 #[derive(Debug)]
-struct TargetSchedule {
-    schedule: Rc<Schedule>,
+struct ScheduleToApply {
+    schedule: Rc<ClusterSchedule>,
     /// The roles that are scheduled on this node, with their merged variables.
-    scheduled_roles: BTreeMap<String, RoleVariables>,
+    scheduled_roles: BTreeMap<String, RoleTemplateVariables>,
     /// The roles to render. A role that waits for an image keeps its previous variables, or is omitted if it
     /// is new.
-    renderable_roles: BTreeMap<String, RoleVariables>,
+    renderable_roles: BTreeMap<String, RoleTemplateVariables>,
     /// The scheduler's output, if the scheduler ran on this node.
     scheduler_output: Option<String>,
 }
 
 /// A render or removal of a role that is in progress.
 #[derive(Debug)]
-struct RenderTask {
+struct RoleRenderTask {
     process: RendererProcess,
     /// The input of the render, or `None` if the role is being removed.
     source: Option<RoleStateSnapshot>,
@@ -122,18 +122,18 @@ struct RenderTask {
 /// Applies schedules on this node by rendering their roles. See the [module documentation](self).
 #[derive(Debug)]
 pub struct ScheduleApplier {
-    settings: ApplySettings,
+    settings: ScheduleApplierSettings,
     poller: EpollPoller,
     token: u64,
-    watch: TemplateWatch,
+    watch: TemplateDirWatcher,
     journal: DeploymentJournal,
     records: AppliedRoleStore,
     sources: RoleInputSelector,
-    drift: DriftDetector,
-    images: PendingImages,
-    queue: RenderQueue,
-    tasks: BTreeMap<String, RenderTask>,
-    target: Option<TargetSchedule>,
+    drift: RenderedFileDriftDetector,
+    images: PendingRoleImages,
+    queue: RoleRenderQueue,
+    tasks: BTreeMap<String, RoleRenderTask>,
+    target: Option<ScheduleToApply>,
     /// Whether the current schedule still has to be written to the deployment logs.
     has_unlogged_schedule: bool,
     /// The IDs of the deployments that are still in progress. A deployment is a batch of role renders that
@@ -146,7 +146,11 @@ impl ScheduleApplier {
     ///
     /// Fails if the log directory or the storage directory is missing or inaccessible. The error names the
     /// directory.
-    pub fn new(settings: ApplySettings, poller: &EpollPoller, token: u64) -> io::Result<ScheduleApplier> {
+    pub fn new(
+        settings: ScheduleApplierSettings,
+        poller: &EpollPoller,
+        token: u64,
+    ) -> io::Result<ScheduleApplier> {
         let with_path =
             |dir: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", dir.display()));
         let journal = DeploymentJournal::open(&settings.log_dir, settings.dry_run)
@@ -157,13 +161,13 @@ impl ScheduleApplier {
         let sources = RoleInputSelector::open(&settings.storage_dir, &known);
         Ok(ScheduleApplier {
             sources: sources.map_err(|e| with_path(&settings.storage_dir, e))?,
-            drift: DriftDetector::default(),
-            images: PendingImages::default(),
-            queue: RenderQueue::new(settings.queue_limits, known),
+            drift: RenderedFileDriftDetector::default(),
+            images: PendingRoleImages::default(),
+            queue: RoleRenderQueue::new(settings.queue_limits, known),
             settings,
             poller: poller.clone(),
             token,
-            watch: TemplateWatch::new(poller, token),
+            watch: TemplateDirWatcher::new(poller, token),
             journal,
             records,
             tasks: BTreeMap::new(),
@@ -177,7 +181,12 @@ impl ScheduleApplier {
     ///
     /// Running renders continue, and all later renders use the new schedule. `scheduler_output` is written to
     /// the log; it is `None` if the scheduler ran on another node.
-    pub fn set_schedule(&mut self, schedule: Rc<Schedule>, scheduler_output: Option<String>, now: u64) {
+    pub fn set_schedule(
+        &mut self,
+        schedule: Rc<ClusterSchedule>,
+        scheduler_output: Option<String>,
+        now: u64,
+    ) {
         let roles = roles_for_node(
             schedule.data(),
             &self.settings.hostname,
@@ -193,14 +202,14 @@ impl ScheduleApplier {
     /// `query.wasm` module has derived from the schedule. Otherwise the same as `set_schedule`.
     pub fn set_schedule_with_roles(
         &mut self,
-        schedule: Rc<Schedule>,
-        mut roles: BTreeMap<String, RoleVariables>,
+        schedule: Rc<ClusterSchedule>,
+        mut roles: BTreeMap<String, RoleTemplateVariables>,
         scheduler_output: Option<String>,
         now: u64,
     ) {
         once::mark(&mut roles, schedule.data());
         self.has_unlogged_schedule = true;
-        self.target = Some(TargetSchedule {
+        self.target = Some(ScheduleToApply {
             schedule,
             scheduled_roles: roles,
             renderable_roles: BTreeMap::new(),
@@ -242,7 +251,7 @@ impl ScheduleApplier {
 
     /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
     /// this node. The second has the variables in use, which are older while a role waits for its image.
-    pub fn roles(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
+    pub fn roles(&self) -> Option<[&BTreeMap<String, RoleTemplateVariables>; 2]> {
         self.target
             .as_ref()
             .map(|order| [&order.scheduled_roles, &order.renderable_roles])
@@ -277,7 +286,7 @@ impl ScheduleApplier {
         Ok(())
     }
 
-    fn variables(&self, role: &str) -> Result<&RoleVariables, String> {
+    fn variables(&self, role: &str) -> Result<&RoleTemplateVariables, String> {
         let order = self.target.as_ref().ok_or("there is no schedule yet")?;
         let variables = order.renderable_roles.get(role);
         variables.ok_or_else(|| {
@@ -389,8 +398,8 @@ impl ScheduleApplier {
         }
     }
 
-    fn start(&mut self, role: &str, goal: &RoleGoal, now: u64) {
-        let is_removal = *goal == RoleGoal::Removed;
+    fn start(&mut self, role: &str, goal: &RoleDeploymentState, now: u64) {
+        let is_removal = *goal == RoleDeploymentState::Removed;
         if is_removal && !self.records.contains(role) {
             // The operator has deleted the role's on-disk record. The role then counts as removed, and its
             // cleanup commands do not run.
@@ -410,7 +419,7 @@ impl ScheduleApplier {
                 let is_touched = is_role_name(role) && self.records.contains(role);
                 self.finish_role(
                     role,
-                    Err(RenderFailure {
+                    Err(RoleRenderFailure {
                         message,
                         may_have_side_effects: is_touched,
                     }),
@@ -421,7 +430,7 @@ impl ScheduleApplier {
     }
 
     /// Starts the render or removal of `role`. If this fails, no process has been started.
-    fn spawn_task(&mut self, role: &str, is_removal: bool, now: u64) -> Result<RenderTask, String> {
+    fn spawn_task(&mut self, role: &str, is_removal: bool, now: u64) -> Result<RoleRenderTask, String> {
         if !is_role_name(role) {
             return Err(format!("invalid role name {role:?}; rename it in the scheduler"));
         }
@@ -436,7 +445,7 @@ impl ScheduleApplier {
             },
         };
         let is_new = !self.records.contains(role);
-        let mut purpose = RenderRunOptions {
+        let mut purpose = RendererInvocationOptions {
             is_removal,
             unfinished: false,
         };
@@ -457,14 +466,14 @@ impl ScheduleApplier {
         })?;
         if let Some(Err(e)) = work
             .fd()
-            .map(|fd| self.poller.add(fd, self.token, PollInterest::Read))
+            .map(|fd| self.poller.add(fd, self.token, EpollInterest::Read))
         {
             log::warn!(
                 "cannot watch the process that applies a role (verwalter_render): {e}; its result may \
                  be noticed late, so check the limits on open files and memory"
             );
         }
-        Ok(RenderTask {
+        Ok(RoleRenderTask {
             process: work,
             source: (!is_removal).then_some(source),
             is_new,
@@ -477,7 +486,7 @@ impl ScheduleApplier {
         &mut self,
         role: &str,
         source: &RoleStateSnapshot,
-        schedule: &Schedule,
+        schedule: &ClusterSchedule,
     ) -> Result<Vec<u8>, String> {
         let mut variables = source.variables.clone();
         variables.remove("full_schedule");
@@ -548,7 +557,7 @@ impl ScheduleApplier {
         }
     }
 
-    fn finish_role(&mut self, role: &str, result: Result<(), RenderFailure>, now: u64) {
+    fn finish_role(&mut self, role: &str, result: Result<(), RoleRenderFailure>, now: u64) {
         if is_role_name(role) {
             self.journal
                 .role_finished(&self.deployment_of(role), role, &result);
@@ -561,8 +570,8 @@ impl ScheduleApplier {
     fn update_records(
         &mut self,
         role: &str,
-        task: &RenderTask,
-        result: &Result<(), RenderFailure>,
+        task: &RoleRenderTask,
+        result: &Result<(), RoleRenderFailure>,
     ) -> io::Result<()> {
         match (&task.source, result) {
             (Some(source), Ok(())) => self.sources.record_applied(role, source),

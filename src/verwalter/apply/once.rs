@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::RoleVariables;
+use super::RoleTemplateVariables;
 use crate::verwalter::render::ONCE_DAEMONS;
 
 /// Sets the `once_daemons` variable of each role to the role's `once` daemons (daemons that must never run
 /// twice) on this node. Removes the variable from roles that have no such daemon.
-pub fn mark(roles: &mut BTreeMap<String, RoleVariables>, schedule: &Map<String, Value>) {
+pub fn mark(roles: &mut BTreeMap<String, RoleTemplateVariables>, schedule: &Map<String, Value>) {
     for variables in roles.values_mut() {
         variables.remove(ONCE_DAEMONS);
     }
@@ -33,7 +33,7 @@ pub fn mark(roles: &mut BTreeMap<String, RoleVariables>, schedule: &Map<String, 
 ///
 /// A role that waits for an image is rendered from its previous variables. That render must not start a
 /// second copy of a daemon that has moved to another node.
-pub fn remove_departed(previous: &mut RoleVariables, scheduled: &RoleVariables) {
+pub fn remove_departed(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVariables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
     let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {
         return;
@@ -41,7 +41,7 @@ pub fn remove_departed(previous: &mut RoleVariables, scheduled: &RoleVariables) 
     daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(scheduled, daemon));
 }
 
-fn runs(variables: &RoleVariables, daemon: &str) -> bool {
+fn runs(variables: &RoleTemplateVariables, daemon: &str) -> bool {
     variables
         .get("daemons")
         .is_some_and(|daemons| daemons.get(daemon).is_some())

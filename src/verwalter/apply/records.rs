@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::RoleVariables;
+use super::RoleTemplateVariables;
 use crate::sys::fs::replace;
 
 /// The last applied variables of each role, stored as `roles/ROLE.json` in the storage directory. Only the
@@ -50,7 +50,7 @@ impl AppliedRoleStore {
     }
 
     /// Loads the variables of `role`. The error is a message for the operator.
-    pub fn variables(&self, role: &str) -> Result<RoleVariables, String> {
+    pub fn variables(&self, role: &str) -> Result<RoleTemplateVariables, String> {
         let file = self.file(role);
         let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         serde_json::from_slice(&text).map_err(|e| {
@@ -68,7 +68,7 @@ impl AppliedRoleStore {
     }
 
     /// Writes the variables of `role` durably.
-    pub fn save(&self, role: &str, variables: &RoleVariables) -> io::Result<()> {
+    pub fn save(&self, role: &str, variables: &RoleTemplateVariables) -> io::Result<()> {
         replace(&self.file(role), &serde_json::to_vec(variables)?, 0o600)
     }
 
@@ -85,9 +85,9 @@ impl AppliedRoleStore {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleStateSnapshot {
     /// The role's template variables.
-    pub variables: RoleVariables,
+    pub variables: RoleTemplateVariables,
     /// The full schedule, if the templates use it.
-    pub full_schedule: Option<RoleVariables>,
+    pub full_schedule: Option<RoleTemplateVariables>,
 }
 
 /// An earlier state of a role that the operator has restored. It overrides the schedule.

@@ -8,13 +8,13 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use super::queue::RenderFailure;
-use super::ApplySettings;
+use super::queue::RoleRenderFailure;
+use super::ScheduleApplierSettings;
 use crate::sys::handover;
 use crate::sys::pidfd;
 use crate::sys::process::{kill, kill_group, name_of_signal};
 use crate::verwalter::render::exit;
-use crate::verwalter::render::report::WrittenFile;
+use crate::verwalter::render::report::RenderedFileState;
 
 /// The program name of the renderer.
 const RENDERER_NAME: &str = "verwalter_render";
@@ -63,7 +63,7 @@ impl RendererProgram {
 
 /// The options for one run of the renderer.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RenderRunOptions {
+pub struct RendererInvocationOptions {
     /// Whether the role is being removed from this node.
     pub is_removal: bool,
     /// Whether the previous render did not finish.
@@ -88,9 +88,9 @@ impl RendererProcess {
     ///
     /// Fails if the program is missing, or if the system is out of processes, file descriptors or memory.
     pub fn start(
-        settings: &ApplySettings,
+        settings: &ScheduleApplierSettings,
         variables: &[u8],
-        options: RenderRunOptions,
+        options: RendererInvocationOptions,
         now: u64,
     ) -> io::Result<RendererProcess> {
         let mut input = handover::data(c"variables", variables)?;
@@ -151,7 +151,7 @@ impl RendererProcess {
     ///
     /// A renderer that exceeds its time limit receives SIGTERM, which also stops its commands, and later
     /// SIGKILL.
-    pub fn poll(&mut self, now: u64) -> Option<Result<Vec<WrittenFile>, RenderFailure>> {
+    pub fn poll(&mut self, now: u64) -> Option<Result<Vec<RenderedFileState>, RoleRenderFailure>> {
         match self.child.try_wait() {
             Ok(None) => {}
             Ok(Some(status)) => return Some(self.result(status)),
@@ -186,7 +186,7 @@ impl RendererProcess {
         self.signals_sent = self.signals_sent.saturating_add(1);
     }
 
-    fn result(&mut self, status: ExitStatus) -> Result<Vec<WrittenFile>, RenderFailure> {
+    fn result(&mut self, status: ExitStatus) -> Result<Vec<RenderedFileState>, RoleRenderFailure> {
         if status.success() {
             // If the output is not a valid report, the renderer was replaced by a different program. The
             // files that it wrote are then unknown.
@@ -204,7 +204,7 @@ impl RendererProcess {
             true => exit_description,
             false => format!("{exit_description}: {stderr}"),
         };
-        Err(RenderFailure {
+        Err(RoleRenderFailure {
             message,
             may_have_side_effects: status
                 .code()
@@ -230,8 +230,8 @@ fn read_captured(file: &mut File, max_bytes: u64) -> Vec<u8> {
 }
 
 /// Creates a failure after which the role may be partly applied.
-pub fn failure_with_side_effects(message: String) -> RenderFailure {
-    RenderFailure {
+pub fn failure_with_side_effects(message: String) -> RoleRenderFailure {
+    RoleRenderFailure {
         message,
         may_have_side_effects: true,
     }

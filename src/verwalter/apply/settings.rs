@@ -8,7 +8,7 @@ use crate::verwalter::logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.
 #[derive(Debug, Clone)]
-pub struct ApplySettings {
+pub struct ScheduleApplierSettings {
     /// The name of this node in schedules (`--hostname`).
     pub hostname: String,
     /// The configuration directory (`--config-dir`).
@@ -29,15 +29,15 @@ pub struct ApplySettings {
     pub logs: LogRetentionLimits,
 }
 
-impl ApplySettings {
+impl ScheduleApplierSettings {
     /// Creates default settings: the renderer is the current executable, with a time limit of 180 s per role.
     pub fn new(
         hostname: &str,
         config_dir: impl Into<PathBuf>,
         log_dir: impl Into<PathBuf>,
         storage_dir: impl Into<PathBuf>,
-    ) -> ApplySettings {
-        ApplySettings {
+    ) -> ScheduleApplierSettings {
+        ScheduleApplierSettings {
             hostname: hostname.to_string(),
             config_dir: config_dir.into(),
             log_dir: log_dir.into(),

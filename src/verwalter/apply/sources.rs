@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use super::fingerprint::{RoleFingerprint, TemplateDigestCache};
+use super::fingerprint::{RoleRenderFingerprint, TemplateDigestCache};
 use super::records::{RestoredRoleState, RoleHistoryStore, RoleStateSnapshot};
-use super::RoleVariables;
+use super::RoleTemplateVariables;
 
 /// Selects the render input of each role and maintains the roles' state history.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct RoleInputSelector {
     restored: BTreeMap<String, RestoredRoleState>,
     /// The digest of each role's scheduled variables and templates. An earlier state that the operator has
     /// restored does not affect this digest.
-    fingerprints: BTreeMap<String, RoleFingerprint>,
+    fingerprints: BTreeMap<String, RoleRenderFingerprint>,
 }
 
 impl RoleInputSelector {
@@ -38,7 +38,7 @@ impl RoleInputSelector {
     /// scheduled variables or templates have changed.
     pub fn update_fingerprints(
         &mut self,
-        roles: &BTreeMap<String, RoleVariables>,
+        roles: &BTreeMap<String, RoleTemplateVariables>,
         templates: &mut TemplateDigestCache,
         schedule_hash: &str,
     ) -> BTreeMap<String, String> {
@@ -72,8 +72,8 @@ impl RoleInputSelector {
     pub fn input_for(
         &self,
         role: &str,
-        variables: &RoleVariables,
-        schedule: &RoleVariables,
+        variables: &RoleTemplateVariables,
+        schedule: &RoleTemplateVariables,
     ) -> RoleStateSnapshot {
         let hold = self.restored.get(role).map(|hold| hold.source.clone());
         hold.unwrap_or_else(|| self.scheduled(role, variables, schedule))
@@ -82,8 +82,8 @@ impl RoleInputSelector {
     fn scheduled(
         &self,
         role: &str,
-        variables: &RoleVariables,
-        schedule: &RoleVariables,
+        variables: &RoleTemplateVariables,
+        schedule: &RoleTemplateVariables,
     ) -> RoleStateSnapshot {
         let mut variables = variables.clone();
         variables.remove("timestamp");
@@ -102,8 +102,8 @@ impl RoleInputSelector {
     pub fn restore_previous(
         &mut self,
         role: &str,
-        variables: &RoleVariables,
-        schedule: &RoleVariables,
+        variables: &RoleTemplateVariables,
+        schedule: &RoleTemplateVariables,
     ) -> Result<(), String> {
         let mut states = self.history.load(role);
         let earlier = states

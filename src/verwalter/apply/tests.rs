@@ -23,7 +23,7 @@ mv "$$" "input.$role"
 exit 0
 "#;
 
-struct ApplyTestNode {
+struct ScheduleApplierTestNode {
     temp: TestTempDir,
     poller: EpollPoller,
     applier: ScheduleApplier,
@@ -31,14 +31,15 @@ struct ApplyTestNode {
     clock_offset_ms: u64,
 }
 
-fn settings(dir: &Path) -> ApplySettings {
-    let mut settings = ApplySettings::new("h", dir.join("conf"), dir.join("log"), dir.join("store"));
+fn settings(dir: &Path) -> ScheduleApplierSettings {
+    let mut settings =
+        ScheduleApplierSettings::new("h", dir.join("conf"), dir.join("log"), dir.join("store"));
     settings.program = RendererProgram::Other(dir.join("renderer"));
     settings
 }
 
-impl ApplyTestNode {
-    fn new() -> ApplyTestNode {
+impl ScheduleApplierTestNode {
+    fn new() -> ScheduleApplierTestNode {
         let t = TestTempDir::new();
         for dir in ["conf/templates/web/v1", "log", "store"] {
             fs::create_dir_all(t.0.join(dir)).unwrap();
@@ -48,7 +49,7 @@ impl ApplyTestNode {
         fs::write(t.0.join("conf/templates/web/v1/a.trm"), "x").unwrap();
         let poller = EpollPoller::new().unwrap();
         let applier = ScheduleApplier::new(settings(&t.0), &poller, 5).unwrap();
-        ApplyTestNode {
+        ScheduleApplierTestNode {
             temp: t,
             poller,
             applier,
@@ -65,7 +66,7 @@ impl ApplyTestNode {
         let Value::Object(data) = data else { panic!() };
         let origin = "0123456789abcdef0123456789abcdef".parse().unwrap();
         self.applier
-            .set_schedule(Rc::new(Schedule::new(data, 5, origin)), None, self.now());
+            .set_schedule(Rc::new(ClusterSchedule::new(data, 5, origin)), None, self.now());
     }
 
     /// Runs the daemon's event loop until no render is running or due.
@@ -108,7 +109,7 @@ impl ApplyTestNode {
 
 #[test]
 fn renders_only_changed_roles() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     let roles = |n: u32| {
         json!({
             "web": {"template": "web/v1", "n": n, "timestamp": n},
@@ -157,7 +158,7 @@ fn renders_only_changed_roles() {
 
 #[test]
 fn detects_template_changes_after_debounce() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     m.set_schedule(
         "1",
         json!({"web": {"template": "web/v1"}, "db": {"template": "db/v1"}, "bad": {"template": "../x"}}),
@@ -188,7 +189,7 @@ fn detects_template_changes_after_debounce() {
 
 #[test]
 fn removes_unscheduled_roles_even_after_restart() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     m.set_schedule("1", json!({"web": {"a": [1]}, "db": {}, "mail": {}}));
     m.run();
     assert_eq!(m.take_calls(), ["db", "mail", "web"]);
@@ -225,7 +226,7 @@ fn removes_unscheduled_roles_even_after_restart() {
 
 #[test]
 fn retries_failed_roles_without_blocking_others() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     fs::write(m.temp.0.join("fail.web"), "10").unwrap();
     m.set_schedule("1", json!({"web": {}, "db": {}, "a/b": {}}));
     m.run();
@@ -255,7 +256,7 @@ fn retries_failed_roles_without_blocking_others() {
 
 #[test]
 fn kills_renderer_that_exceeds_time_limit() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     fs::write(m.temp.0.join("hang.web"), "").unwrap();
     m.set_schedule("1", json!({"web": {}, "db": {}}));
     m.applier.advance(millis());
@@ -275,7 +276,7 @@ fn kills_renderer_that_exceeds_time_limit() {
 
 #[test]
 fn logs_deployments_with_index_records() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     m.set_schedule("1", json!({"web": {"n": 1}}));
     let hash = m.applier.target.as_ref().unwrap().schedule.stamp().hash.clone();
     m.run();
@@ -304,7 +305,7 @@ fn logs_deployments_with_index_records() {
 
 #[test]
 fn index_record_points_to_failure_in_role_log() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     fs::write(m.temp.0.join("fail.web"), "10").unwrap();
     m.set_schedule("1", json!({"web": {}, "db": {}}));
     m.run();
@@ -322,12 +323,12 @@ fn index_record_points_to_failure_in_role_log() {
 
 #[test]
 fn reports_drift_and_corrects_it_where_configured() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     let mut files = Vec::new();
     for (role, corrects) in [("web", false), ("db", true)] {
         let path = m.temp.0.join(format!("target.{role}"));
         fs::write(&path, "written").unwrap();
-        let mut written = super::super::render::report::WrittenFile::new(&path)
+        let mut written = super::super::render::report::RenderedFileState::new(&path)
             .read_current_state()
             .unwrap();
         written.correct_drift = corrects;
@@ -345,7 +346,7 @@ fn reports_drift_and_corrects_it_where_configured() {
     m.run();
     assert_eq!(m.take_calls(), [""; 0]);
     files.iter().for_each(|file| fs::write(file, "by hand").unwrap());
-    let drift = |m: &ApplyTestNode| -> Vec<usize> {
+    let drift = |m: &ScheduleApplierTestNode| -> Vec<usize> {
         let status = m.applier.status(m.now());
         status.iter().map(|role| role.drift.len()).collect()
     };
@@ -362,8 +363,8 @@ fn reports_drift_and_corrects_it_where_configured() {
 
 #[test]
 fn restored_state_stays_until_the_role_changes() {
-    let mut m = ApplyTestNode::new();
-    let image = |m: &mut ApplyTestNode| {
+    let mut m = ScheduleApplierTestNode::new();
+    let image = |m: &mut ScheduleApplierTestNode| {
         m.run();
         let input: Value = serde_json::from_str(&m.file("input.web")).unwrap();
         input["image"].as_u64().unwrap()
@@ -408,7 +409,7 @@ fn restored_state_stays_until_the_role_changes() {
 
 #[test]
 fn passes_unfinished_flag_after_failed_render() {
-    let mut m = ApplyTestNode::new();
+    let mut m = ScheduleApplierTestNode::new();
     fs::write(m.temp.0.join("fail.web"), "20").unwrap();
     m.set_schedule("1", json!({"web": {}}));
     m.run();

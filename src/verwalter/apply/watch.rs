@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::document::normalize_relative;
 use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::verwalter::template::directory;
 
 /// Time without further template changes after which the templates are rescanned. The delay is needed because
@@ -18,7 +18,7 @@ const MAX_DEBOUNCE_MS: u64 = 10_000;
 
 /// Watches the template directories that are in use.
 #[derive(Debug)]
-pub struct TemplateWatch {
+pub struct TemplateDirWatcher {
     poller: EpollPoller,
     token: u64,
     watch: Option<InotifyWatcher>,
@@ -26,10 +26,10 @@ pub struct TemplateWatch {
     changed: Option<(u64, u64)>,
 }
 
-impl TemplateWatch {
+impl TemplateDirWatcher {
     /// Creates a watcher without any directories. `poller` reports `token` when something changes.
-    pub fn new(poller: &EpollPoller, token: u64) -> TemplateWatch {
-        TemplateWatch {
+    pub fn new(poller: &EpollPoller, token: u64) -> TemplateDirWatcher {
+        TemplateDirWatcher {
             poller: poller.clone(),
             token,
             watch: None,
@@ -76,7 +76,7 @@ impl TemplateWatch {
                 _ => {}
             }
         }
-        self.poller.add(&watch, self.token, PollInterest::Read)?;
+        self.poller.add(&watch, self.token, EpollInterest::Read)?;
         Ok(watch)
     }
 
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn unreadable_directory_is_an_error_but_missing_one_is_not() {
         let t = TestTempDir::new();
-        let watch = TemplateWatch::new(&EpollPoller::new().unwrap(), 0);
+        let watch = TemplateDirWatcher::new(&EpollPoller::new().unwrap(), 0);
         let watched = || watch.watch(&t.0, &BTreeSet::from(["a"]));
         assert!(watched().is_ok(), "it may appear later");
         std::fs::create_dir_all(t.0.join("a/b")).unwrap();

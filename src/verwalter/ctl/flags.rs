@@ -1,7 +1,8 @@
 //! The command line of `verwalter_ctl`.
 
 use crate::cli::{
-    CliCommand, CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
+    ShellCompletionSource,
 };
 
 /// Exit code of `status` if there are errors, and of `diff` and `action --dry-run` if there are differences.
@@ -183,75 +184,75 @@ const NO_ACCEPT: CliOption<VerwalterCtlOption> = CliOption::new(
 
 const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Name of the role",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 };
 const OPTIONAL_ROLE: PositionalArg = PositionalArg {
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     ..ROLE
 };
 
 const fn rest(name: &'static str, help: &'static str) -> PositionalArg {
     PositionalArg {
         name,
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help,
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     }
 }
 
 /// The commands, options and manual page of `verwalter_ctl`.
-pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
     commands: &[
-        CliCommand {
+        CliSubcommandSpec {
             name: "status",
             about: "Show the leader, the status of the schedule, and errors",
             flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "roles",
             about: "List roles with their versions, nodes and problems",
             flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "nodes",
             about: "List nodes with their status and roles",
             flags: &[NODE, JSON],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "images",
             about: "List deployed images, the nodes that have them, and why they are retained",
             flags: &[NODE, JSON],
             positionals: &[PositionalArg { name: "APPLICATION", help: "List only the images of this application", ..OPTIONAL_ROLE }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
             flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, PARTIAL, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
-                completion: CompletionSource::Files,
+                completion: ShellCompletionSource::Files,
                 ..ROLE
             }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "init",
             about: "Create a cluster on this node: write the cluster key and options, and start the daemons",
             flags: &[OWNER, NETWORK, ZONE],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "join",
             about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
             flags: &[NETWORK, ZONE, NO_ACCEPT],
             positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "events",
             about: "Print the cluster history: leader changes, failures, moves, releases and operator actions",
             flags: &[NODE, JSON, CLUSTER_KEY],
@@ -261,19 +262,19 @@ pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
                 ..OPTIONAL_ROLE
             }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "files",
             about: "List nodes whose scheduler, templates or runtime metadata differ from the leader's",
             flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "logs",
             about: "Print the deployment log of a role on one node, or the scheduler's change log if no role is given",
             flags: &[NODE, FOLLOW, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "action",
             about: "Send an action to the scheduler and print its response",
             flags: &[NODE, DRY_RUN, CLUSTER_KEY],
@@ -283,7 +284,7 @@ pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
                     JSON in place of ROLE"),
             ],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "drain",
             about: "Move all instances off a node and stop scheduling new ones on it",
             flags: &[NODE, UNDO, NO_WAIT, DRY_RUN, CLUSTER_KEY],
@@ -293,25 +294,25 @@ pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
                 ..ROLE
             }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "balance",
             about: "Spread the instances of one role, or of all roles, evenly across the nodes",
             flags: &[NODE, DRY_RUN, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "retry",
             about: "Retry the version of a role that was rolled back",
             flags: &[NODE, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "diff",
             about: "Compare an earlier schedule with the current one, or two earlier schedules",
             flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[rest("BACKUP", "Backup names from `verwalter diff list` (default: the latest backup that differs)")],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "rollback",
             about: "Restore an earlier schedule of the whole cluster; the scheduler continues from it",
             flags: &[NODE, CLUSTER_KEY],
@@ -321,32 +322,32 @@ pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
                 ..ROLE
             }],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "render",
             about: "Render a role again from the current schedule",
             flags: &[NODE, ALL, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "restore",
             about: "Restore the previous rendered state of a role until the schedule changes it",
             flags: &[NODE, ALL, CLUSTER_KEY],
             positionals: &[ROLE],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "login",
             about: "Print a URL that logs a browser in to the web UI for 12 hours, for logs and actions",
             flags: &[NODE, CLUSTER_KEY],
             positionals: &[],
         },
-        CliCommand {
+        CliSubcommandSpec {
             name: "rotate-key",
             about: "Generate a new cluster key and print the commands that distribute it",
             flags: &[NODE, CLUSTER_KEY],
             positionals: &[rest("LOST", "Lost or compromised nodes that must not receive the new key")],
         },
     ],
-    value_completions: &[("FILE", CompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionSource::Files)],
     manual: ManPageContent {
         section: 1,
         description: &[
@@ -372,5 +373,5 @@ pub const TOOL: CliDefinition<VerwalterCtlOption> = CliDefinition {
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],
     },
-    ..CliDefinition::new("verwalter_ctl", "queries and controls a verwalter cluster")
+    ..CliProgramSpec::new("verwalter_ctl", "queries and controls a verwalter cluster")
 };

@@ -19,11 +19,11 @@ use serde_json::{json, Map, Value};
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
 use self::show::NodeStatusResponses;
 use super::remote;
-use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
+use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
-use crate::cluster::{auth, ClusterKey, KEY_FILE};
+use crate::cluster::{auth, ClusterSecretKey, KEY_FILE};
 
 /// Error message for commands that cannot run without the cluster key.
 const MISSING_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
@@ -91,7 +91,7 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
             Ok(0)
         }
         ["drain", host] => {
-            let drain = placement::DrainCommand {
+            let drain = placement::NodeDrainArgs {
                 host,
                 undo: parsed.has(VerwalterCtlOption::Undo),
                 dry_run: parsed.has(VerwalterCtlOption::DryRun),
@@ -199,8 +199,8 @@ fn key_file(parsed: &ParsedArgs<VerwalterCtlOption>) -> &str {
     parsed.last(VerwalterCtlOption::ClusterKey).unwrap_or(KEY_FILE)
 }
 
-fn load_cluster_key(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<Option<ClusterKey>, String> {
-    ClusterKey::load(parsed.last(VerwalterCtlOption::ClusterKey))
+fn load_cluster_key(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<Option<ClusterSecretKey>, String> {
+    ClusterSecretKey::load(parsed.last(VerwalterCtlOption::ClusterKey))
 }
 
 fn resolve_node_name(
@@ -309,7 +309,7 @@ fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) ->
 
 fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> Result<i32, String> {
     let preview = client.remote.post(leader, "/v1/try_action", action)?;
-    let differences: Vec<RoleChange> =
+    let differences: Vec<ScheduledRoleChange> =
         serde_json::from_value(preview["changes"].clone()).map_err(|e| format!("{leader}: {e}"))?;
     let notes = preview["notes"].as_array().into_iter().flatten();
     let notes: String = notes

@@ -10,7 +10,7 @@ use super::{submit_action, VerwalterClient};
 use crate::cli::output::print;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
-use crate::verwalter::schedule::rollout::RolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutState;
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const MAX_FAILED_POLLS: u32 = 30;
 const MAX_POLLS_WITH_ERRORS: u32 = 30;
 
 /// The arguments of the `drain` command.
-pub struct DrainCommand<'a> {
+pub struct NodeDrainArgs<'a> {
     pub host: &'a str,
     /// Whether to make the node available for scheduling again (`--undo`).
     pub undo: bool,
@@ -31,7 +31,7 @@ pub struct DrainCommand<'a> {
     pub no_wait: bool,
 }
 
-impl DrainCommand<'_> {
+impl NodeDrainArgs<'_> {
     /// Sends the drain action and waits until all movable instances have left the node. Returns the exit
     /// code.
     pub fn run(&self, client: &mut VerwalterClient) -> Result<i32, String> {
@@ -47,7 +47,7 @@ impl DrainCommand<'_> {
         if self.dry_run {
             return Ok(code);
         }
-        let is_drained = DrainProgress::fetch(client, host)?.is_some();
+        let is_drained = NodeDrainProgress::fetch(client, host)?.is_some();
         match (self.undo, is_drained) {
             (true, true) | (false, false) => Err(
                 "the scheduler does not support this command; it must use plan:spread of \
@@ -70,7 +70,7 @@ impl DrainCommand<'_> {
         let (mut last_printed, mut failures) = (String::new(), 0);
         let mut polls_with_errors = 0;
         loop {
-            match DrainProgress::fetch(client, self.host) {
+            match NodeDrainProgress::fetch(client, self.host) {
                 Ok(None) => {
                     return Err(format!(
                         "the drain of {} was cancelled; the node is no longer marked as drained, so run \
@@ -111,7 +111,7 @@ impl DrainCommand<'_> {
 
 /// The daemons and roles that remain on a node during a drain.
 #[derive(Debug, PartialEq)]
-struct DrainProgress {
+struct NodeDrainProgress {
     /// The daemons that still have to move, as `ROLE/DAEMON`, each with the reason why it is waiting.
     remaining: Map<String, Value>,
     /// Whether daemons remain and none of them can be placed on another node.
@@ -123,9 +123,9 @@ struct DrainProgress {
     has_errors: bool,
 }
 
-impl DrainProgress {
+impl NodeDrainProgress {
     /// Fetches the progress of draining `host`. Returns `None` if the node is not marked as drained.
-    fn fetch(client: &mut VerwalterClient, host: &str) -> Result<Option<DrainProgress>, String> {
+    fn fetch(client: &mut VerwalterClient, host: &str) -> Result<Option<NodeDrainProgress>, String> {
         let leader = client.leader()?;
         let schedule = client.remote.get(leader, "/v1/schedule")?;
         let nodes = client.nodes()?;
@@ -145,14 +145,14 @@ impl DrainProgress {
         };
         // There are no instances to wait for on a node that is down.
         let progress =
-            DrainProgress::from_schedule(&schedule["data"], host, is_settled || member["alive"] == false);
-        Ok(progress.map(|progress| DrainProgress {
+            NodeDrainProgress::from_schedule(&schedule["data"], host, is_settled || member["alive"] == false);
+        Ok(progress.map(|progress| NodeDrainProgress {
             has_errors,
             ..progress
         }))
     }
 
-    fn from_schedule(schedule: &Value, host: &str, is_settled: bool) -> Option<DrainProgress> {
+    fn from_schedule(schedule: &Value, host: &str, is_settled: bool) -> Option<NodeDrainProgress> {
         let drained = schedule["drained"].get(host)?;
         let remaining = drained["left"].as_object().cloned().unwrap_or_default();
         let problems = &schedule["problems"];
@@ -162,7 +162,7 @@ impl DrainProgress {
                 .keys()
                 .all(|name| name.split('/').next() != Some(role.as_str()))
         };
-        Some(DrainProgress {
+        Some(NodeDrainProgress {
             is_stuck: !remaining.is_empty() && remaining.keys().all(|name| !problems[name].is_null()),
             roles: roles
                 .into_iter()
@@ -227,7 +227,7 @@ pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
     let leader = client.leader()?;
     let schedule = client.remote.get(leader, "/v1/schedule")?;
     let rollout = match schedule["data"].as_object() {
-        Some(data) => RolloutState::for_role(data, role)?,
+        Some(data) => RoleRolloutState::for_role(data, role)?,
         None => None,
     };
     let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
@@ -257,7 +257,7 @@ mod tests {
             })
         };
         let summary = |schedule: &Value, is_settled| {
-            let progress = DrainProgress::from_schedule(schedule, "beta", is_settled).unwrap();
+            let progress = NodeDrainProgress::from_schedule(schedule, "beta", is_settled).unwrap();
             (progress.text("beta"), progress.exit_code())
         };
         let moving = schedule(json!({"shop/web": "moving to another node"}), Value::Null);
@@ -273,6 +273,6 @@ mod tests {
         assert!(text.ends_with("explicitly: proxy, shop") && end == Some(0));
         empty["nodes"] = json!({});
         assert_eq!(summary(&empty, true), ("beta is empty".into(), Some(0)));
-        assert_eq!(DrainProgress::from_schedule(&empty, "gamma", true), None);
+        assert_eq!(NodeDrainProgress::from_schedule(&empty, "gamma", true), None);
     }
 }

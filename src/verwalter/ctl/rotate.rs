@@ -17,7 +17,7 @@ use crate::cluster::{generate_next_key, KEY_FILE};
 
 /// A node's hostname and machine ID, validated for use in shell commands.
 #[derive(Debug, Clone, PartialEq)]
-struct ShellSafeNode {
+struct ShellSafeNodeIdentity {
     host: String,
     id: String,
 }
@@ -52,7 +52,7 @@ pub fn run(
 fn partition_peers(
     peers: &[Value],
     names: &[&str],
-) -> Result<(Vec<ShellSafeNode>, Vec<ShellSafeNode>), String> {
+) -> Result<(Vec<ShellSafeNodeIdentity>, Vec<ShellSafeNodeIdentity>), String> {
     let has_name =
         |peer: &Value, name: &str| peer["hostname"] == name || peer["name"] == name || peer["id"] == name;
     if let Some(name) = names
@@ -81,11 +81,11 @@ fn partition_peers(
 
 /// Extracts a node's hostname and ID. Fails if either contains shell metacharacters, because a compromised
 /// node can choose its own name.
-fn shell_safe_node(status: &Value) -> Result<ShellSafeNode, String> {
+fn shell_safe_node(status: &Value) -> Result<ShellSafeNodeIdentity, String> {
     let text = |key: &str| status[key].as_str().unwrap_or_default().to_string();
     let (host, id) = (text("hostname"), text("id"));
     match is_shell_safe(&host, "-_.") && !host.starts_with('-') && is_shell_safe(&id, "") {
-        true => Ok(ShellSafeNode { host, id }),
+        true => Ok(ShellSafeNodeIdentity { host, id }),
         false => Err(format!(
             "node name {host:?} is not a valid host name for ssh; change it with verwalter's --hostname option"
         )),
@@ -101,14 +101,19 @@ fn is_shell_safe(text: &str, extra_chars: &str) -> bool {
 
 /// Returns the shell script that rotates the key. Its `sleep` commands give all daemons time to reload the
 /// key files.
-fn rotation_script(file: &Path, local: &str, others: &[ShellSafeNode], lost: &[ShellSafeNode]) -> String {
+fn rotation_script(
+    file: &Path,
+    local: &str,
+    others: &[ShellSafeNodeIdentity],
+    lost: &[ShellSafeNodeIdentity],
+) -> String {
     let file = file.display();
     let hosts = || std::iter::once(local).chain(others.iter().map(|node| &*node.host));
     let mut text = format!(
         "# The new key is {file}.new on {local}. Save this script on a host with root SSH access to all nodes, and run it with sh -ex.\n\
          # Make every node accept the new key in addition to the current one.\n"
     );
-    for ShellSafeNode { host, .. } in others {
+    for ShellSafeNodeIdentity { host, .. } in others {
         let _ = writeln!(
             text,
             "ssh root@{local} cat {file}.new | ssh root@{host} 'cp -p {file} {file}.next && cat > {file}.next && test -s {file}.next && \
@@ -135,7 +140,7 @@ fn rotation_script(file: &Path, local: &str, others: &[ShellSafeNode], lost: &[S
         true => String::new(),
         false => format!(" --cluster-key {file}"),
     };
-    for ShellSafeNode { host, id } in lost {
+    for ShellSafeNodeIdentity { host, id } in lost {
         let _ = writeln!(text, "ssh root@{local} cantal remove-host{option} {id} # {host}");
     }
     text

@@ -19,7 +19,7 @@ use crate::cli::output::print;
 use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{error_message, DaemonApiClient};
 use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::cluster::{ClusterKey, KEY_FILE};
+use crate::cluster::{ClusterSecretKey, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinInfo;
@@ -45,7 +45,7 @@ configuration:
 ";
 
 /// A configuration file to create: its path, content and permission bits.
-type SetupFile = (&'static str, String, u32);
+type NodeSetupConfigFile = (&'static str, String, u32);
 
 /// Sets up this host as the first node of a new cluster.
 pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
@@ -102,7 +102,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
             "{KEY_FILE} is missing; copy it from {other} and keep its mode 0600"
         ));
     }
-    let key = ClusterKey::read(KEY_FILE.as_ref())?;
+    let key = ClusterSecretKey::read(KEY_FILE.as_ref())?;
     let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT_MS)?;
     let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let mut candidates = resolve_addresses(other)?;
@@ -113,7 +113,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
     for address in candidates {
         contacted = contacted.or_else(|_| contact(&mut remote, &key, address, &requested));
     }
-    let JoinContact {
+    let ClusterJoinContactNode {
         distribution_address,
         welcome,
         cluster_name,
@@ -191,7 +191,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
 }
 
 /// The existing node that `join` has contacted, and the cluster settings that it reported.
-struct JoinContact {
+struct ClusterJoinContactNode {
     /// The address of the node's distribution process.
     distribution_address: SocketAddr,
     welcome: ClusterJoinInfo,
@@ -203,10 +203,10 @@ struct JoinContact {
 /// is in the `requested` networks (from `--network`) and in the networks that the cluster uses.
 fn contact(
     remote: &mut DaemonApiClient,
-    key: &ClusterKey,
+    key: &ClusterSecretKey,
     distribution_address: SocketAddr,
     requested: &[IpSubnet],
-) -> Result<JoinContact, String> {
+) -> Result<ClusterJoinContactNode, String> {
     let ip = distribution_address.ip();
     let require_within = |networks: &[IpSubnet]| match IpSubnet::allow(networks, ip) {
         true => Ok(()),
@@ -239,7 +239,7 @@ fn contact(
             )
         })?;
     require_within(&networks)?;
-    Ok(JoinContact {
+    Ok(ClusterJoinContactNode {
         distribution_address,
         welcome,
         cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
@@ -251,7 +251,7 @@ fn contact(
 /// must be authentic, because they determine who may deploy to this node.
 fn fetch_welcome(
     remote: &mut DaemonApiClient,
-    key: &ClusterKey,
+    key: &ClusterSecretKey,
     distribution_address: SocketAddr,
 ) -> Result<ClusterJoinInfo, String> {
     let path = "/v1/welcome";
@@ -296,7 +296,7 @@ fn option_files(
     is_v6: bool,
     cantal: &str,
     verwalter: &str,
-) -> Result<Vec<SetupFile>, String> {
+) -> Result<Vec<NodeSetupConfigFile>, String> {
     let zone = match parsed.last(VerwalterCtlOption::Zone) {
         Some(zone) if zone.len() > MAX_ZONE_BYTES => {
             return Err(format!("--zone is longer than {MAX_ZONE_BYTES} bytes"))
@@ -329,7 +329,7 @@ fn option_files(
 
 /// Writes the missing files and returns whether there were any. Fails without writing anything if an existing
 /// file has different content.
-fn write_missing_files(files: &[SetupFile]) -> Result<bool, String> {
+fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {
         match fs::read(path) {
@@ -359,7 +359,7 @@ fn write_missing_files(files: &[SetupFile]) -> Result<bool, String> {
 }
 
 /// Writes the configuration and starts the daemons. Returns false if the system has no systemd.
-fn install(files: &[SetupFile]) -> Result<bool, String> {
+fn install(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let options_changed = write_missing_files(files)?;
     services::prepare_lithos()?;
     services::start(options_changed)

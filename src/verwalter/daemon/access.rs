@@ -17,7 +17,7 @@ use super::VerwalterDaemon;
 use crate::cluster::{auth, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
 use crate::verwalter::error_subject::DaemonErrorSubject;
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::schedule::ClusterSchedule;
 
 /// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
 const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
@@ -137,7 +137,7 @@ pub fn may_read_full_schedule(
     daemon: &VerwalterDaemon,
     client: HttpConnectionId,
     request: &HttpRequest,
-    schedule: &Schedule,
+    schedule: &ClusterSchedule,
     now: ClockReading,
 ) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
@@ -175,7 +175,7 @@ pub fn redacted_status(mut redacted_status: Value) -> Value {
 }
 
 /// Returns the public part of `schedule` with its timestamp, hash and origin.
-pub fn redacted_schedule(schedule: &Schedule) -> Value {
+pub fn redacted_schedule(schedule: &ClusterSchedule) -> Value {
     let stamp = schedule.stamp();
     json!({
         "timestamp": stamp.timestamp,
@@ -187,7 +187,7 @@ pub fn redacted_schedule(schedule: &Schedule) -> Value {
 }
 
 /// Returns the public part of the schedule's data, without metadata.
-pub fn redacted_data(schedule: &Schedule) -> Value {
+pub fn redacted_data(schedule: &ClusterSchedule) -> Value {
     select_paths(schedule.data(), &PUBLIC_SCHEDULE_PATHS)
 }
 

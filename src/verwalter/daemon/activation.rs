@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::active_schedule::ActiveScheduleManager;
-use super::network::ClusterNetwork;
+use super::network::ClusterProtocolDriver;
 use super::scheduling::SchedulerDriver;
 use crate::verwalter::apply::{RenderState, RoleStatus};
 use crate::verwalter::distribution::ipc::ConfigActivationReport;
@@ -19,7 +19,7 @@ const REPORT_PERIOD_MS: u64 = 300_000;
 const FAILURES_TO_REPORT: u32 = 2;
 
 /// Tracks the effects of the configuration that this node installed most recently.
-pub struct InstalledConfiguration {
+pub struct ConfigActivationTracker {
     pub version: String,
     installed_at: u64,
     /// Roles that were already failing for other reasons when the configuration was installed.
@@ -29,13 +29,13 @@ pub struct InstalledConfiguration {
     broken_roles: BTreeSet<String>,
 }
 
-impl InstalledConfiguration {
+impl ConfigActivationTracker {
     pub fn new(
         version: String,
-        previous: Option<InstalledConfiguration>,
+        previous: Option<ConfigActivationTracker>,
         active_schedule: &ActiveScheduleManager,
         now: u64,
-    ) -> InstalledConfiguration {
+    ) -> ConfigActivationTracker {
         let was_broken = |role: &String| {
             previous
                 .as_ref()
@@ -46,7 +46,7 @@ impl InstalledConfiguration {
             .into_iter()
             .map(String::from)
             .partition(was_broken);
-        InstalledConfiguration {
+        ConfigActivationTracker {
             version,
             installed_at: now,
             already_failing,
@@ -62,7 +62,7 @@ impl InstalledConfiguration {
     /// Reports the current effects of the configuration. Returns `None` outside of the reporting period.
     pub fn report(
         &mut self,
-        network: &ClusterNetwork,
+        network: &ClusterProtocolDriver,
         scheduling: &SchedulerDriver,
         active_schedule: &ActiveScheduleManager,
         now: u64,

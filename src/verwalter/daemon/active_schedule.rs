@@ -7,14 +7,16 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::flags::VerwalterDaemonOptions;
-use super::query_module::{QueryModule, QueryModuleResult, QueryModuleRoles};
+use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::poller::EpollPoller;
-use crate::verwalter::apply::{ApplySettings, RendererProgram, RoleStatus, RoleVariables, ScheduleApplier};
-use crate::verwalter::instances::roles::{PartialSchedule, RoleProgress};
+use crate::verwalter::apply::{
+    RendererProgram, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
+};
+use crate::verwalter::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
 use crate::verwalter::roles;
-use crate::verwalter::schedule::{backup, disk, Schedule};
+use crate::verwalter::schedule::{backup, disk, ClusterSchedule};
 
 /// Delay before retrying to save a schedule.
 const SAVE_RETRY_INTERVAL_MS: u64 = 5000;
@@ -32,21 +34,21 @@ pub struct ActiveScheduleManager {
     hash: Option<String>,
     /// A new schedule and its scheduler log, which are applied in the next iteration of the event loop. The
     /// work is split because parsing and saving several megabytes in one iteration would delay a heartbeat.
-    pending: Option<(Rc<Schedule>, Option<String>)>,
+    pending: Option<(Rc<ClusterSchedule>, Option<String>)>,
     /// Whether the daemon has learned which images are complete on this node. No new schedule is applied
     /// until then.
     has_image_status: bool,
     unsaved: Option<UnsavedSchedule>,
-    query_module: QueryModule,
+    query_module: WasmQueryModule,
     /// The result of `query.wasm` for the active schedule. `None` if there is no query module.
-    query_result: Option<Result<QueryModuleRoles, String>>,
+    query_result: Option<Result<WasmQueryAssignedRoles, String>>,
     /// Time at which a failed `query.wasm` is retried, in monotonic milliseconds.
     query_retry_at: Option<u64>,
 }
 
 /// A schedule that could not be saved to disk.
 struct UnsavedSchedule {
-    schedule: Rc<Schedule>,
+    schedule: Rc<ClusterSchedule>,
     error: String,
     /// Time of the next attempt to save the schedule.
     retry_at: u64,
@@ -59,13 +61,13 @@ impl ActiveScheduleManager {
         poller: &EpollPoller,
         token: u64,
     ) -> Result<ActiveScheduleManager, String> {
-        let defaults = ApplySettings::new(
+        let defaults = ScheduleApplierSettings::new(
             &options.hostname,
             &options.config,
             &options.logs,
             &options.storage,
         );
-        let settings = ApplySettings {
+        let settings = ScheduleApplierSettings {
             program: if options.sudo {
                 RendererProgram::Sudo
             } else {
@@ -84,7 +86,7 @@ impl ActiveScheduleManager {
             pending: None,
             has_image_status: false,
             unsaved: None,
-            query_module: QueryModule::new(&options.config, &options.hostname, poller, token),
+            query_module: WasmQueryModule::new(&options.config, &options.hostname, poller, token),
             query_result: None,
             query_retry_at: None,
         })
@@ -93,7 +95,7 @@ impl ActiveScheduleManager {
     /// Queues `schedule` to be applied by the next call to `turn`, unless it is already active.
     ///
     /// `scheduler_log` is the scheduler's output if the scheduler ran on this node.
-    pub fn adopt(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>) {
+    pub fn adopt(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>) {
         let hash = &schedule.stamp().hash;
         if self.hash.as_ref() != Some(hash) {
             self.hash = Some(hash.clone());
@@ -101,14 +103,14 @@ impl ActiveScheduleManager {
         }
     }
 
-    fn start_applying(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>, now: u64) {
+    fn start_applying(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>, now: u64) {
         if !self.dry_run {
             self.save(schedule, now);
         }
         self.find_roles(schedule, scheduler_log, now);
     }
 
-    fn find_roles(&mut self, schedule: &Rc<Schedule>, scheduler_log: Option<String>, now: u64) {
+    fn find_roles(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>, now: u64) {
         self.query_retry_at = None;
         if !self.query_module.exists() {
             self.query_result = None;
@@ -124,7 +126,7 @@ impl ActiveScheduleManager {
     pub fn submit_query(
         &mut self,
         client: HttpConnectionId,
-        schedule: &Schedule,
+        schedule: &ClusterSchedule,
         path: &str,
         body: Value,
         now: u64,
@@ -135,9 +137,9 @@ impl ActiveScheduleManager {
     /// Applies the roles that `query.wasm` returned. After an error, nothing is rendered for the schedule.
     fn handle_query_result(
         &mut self,
-        schedule: Rc<Schedule>,
+        schedule: Rc<ClusterSchedule>,
         scheduler_log: Option<String>,
-        roles: Result<QueryModuleRoles, String>,
+        roles: Result<WasmQueryAssignedRoles, String>,
         now: u64,
     ) {
         if self.hash.as_ref() != Some(&schedule.stamp().hash) {
@@ -158,7 +160,7 @@ impl ActiveScheduleManager {
         self.query_result = Some(roles);
     }
 
-    fn save(&mut self, schedule: &Rc<Schedule>, now: u64) {
+    fn save(&mut self, schedule: &Rc<ClusterSchedule>, now: u64) {
         let stored = disk::store(&self.storage, schedule)
             .and_then(|()| backup::rotate(&self.storage, schedule, UtcDateTime::now()));
         let before = self.unsaved.take().map(|unsaved| unsaved.error);
@@ -175,10 +177,10 @@ impl ActiveScheduleManager {
     }
 
     /// Returns this node's roles in `schedule` with their variables, and the names of all roles.
-    pub fn roles(&self, schedule: &Schedule) -> QueryModuleRoles {
+    pub fn roles(&self, schedule: &ClusterSchedule) -> WasmQueryAssignedRoles {
         match &self.query_result {
             Some(Ok(roles)) => roles.clone(),
-            _ => QueryModuleRoles {
+            _ => WasmQueryAssignedRoles {
                 to_render: roles::roles_for_node(
                     schedule.data(),
                     &self.hostname,
@@ -207,7 +209,7 @@ impl ActiveScheduleManager {
 
     /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
     /// this node. The second has the variables in use, which are older while a role waits for its image.
-    pub fn variables(&self) -> Option<[&BTreeMap<String, RoleVariables>; 2]> {
+    pub fn variables(&self) -> Option<[&BTreeMap<String, RoleTemplateVariables>; 2]> {
         self.apply.roles()
     }
 
@@ -237,10 +239,10 @@ impl ActiveScheduleManager {
         let mut responses = Vec::new();
         while let Some(result) = self.query_module.next_result(now) {
             match result {
-                QueryModuleResult::Roles(schedule, scheduler_log, roles) => {
+                WasmQueryResult::Roles(schedule, scheduler_log, roles) => {
                     self.handle_query_result(schedule, scheduler_log, roles, now)
                 }
-                QueryModuleResult::ClientResponse(client, response) => responses.push((client, response)),
+                WasmQueryResult::ClientResponse(client, response) => responses.push((client, response)),
             }
         }
         if self.query_retry_at.is_some_and(|at| now >= at) {
@@ -300,12 +302,12 @@ impl ActiveScheduleManager {
     }
 
     /// Returns which roles have failed, and which have not been applied for the current schedule.
-    pub fn role_progress(&self) -> RoleProgress {
+    pub fn role_progress(&self) -> RoleApplyProgress {
         let is_partial = self.has_queued_all_roles() && !self.apply.is_settled();
         let hash = self.hash.as_ref().filter(|_| is_partial);
-        RoleProgress {
+        RoleApplyProgress {
             failed: self.apply.failed().map(String::from).collect(),
-            partial: hash.map(|hash| PartialSchedule {
+            partial: hash.map(|hash| PartiallyAppliedSchedule {
                 hash: hash.clone(),
                 unapplied: self.apply.unapplied().map(String::from).collect(),
             }),
@@ -357,7 +359,7 @@ mod tests {
         ));
         let options = options.unwrap();
         let mut manager = ActiveScheduleManager::new(&options, &EpollPoller::new().unwrap(), 1).unwrap();
-        let schedule = Rc::new(Schedule::new(serde_json::Map::new(), 7, options.id));
+        let schedule = Rc::new(ClusterSchedule::new(serde_json::Map::new(), 7, options.id));
         manager.adopt(&schedule, None);
         let now = millis();
         assert_eq!(manager.deadline(now), None, "images may be missing");

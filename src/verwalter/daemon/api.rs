@@ -13,20 +13,20 @@ use super::routes::{VerwalterEndpoint, ROUTES};
 use super::{access, charts, files, frontend, graphql, history, status, web_ui, VerwalterDaemon};
 use crate::cluster::{api_client, ClockReading};
 use crate::http::{
-    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, RouteMatch,
+    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
 };
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::verwalter::instances;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
-use crate::verwalter::schedule::{backup, Schedule, ScheduleStamp};
+use crate::verwalter::schedule::{backup, ClusterSchedule, ScheduleIdentityStamp};
 
 /// Caches the serialized schedule, because all followers fetch it at the same time.
 #[derive(Default)]
-pub struct ScheduleResponseCache(Option<(ScheduleStamp, CachedHttpBody)>);
+pub struct ScheduleResponseCache(Option<(ScheduleIdentityStamp, CachedHttpBody)>);
 
 impl ScheduleResponseCache {
-    fn get(&mut self, schedule: &Schedule) -> &CachedHttpBody {
+    fn get(&mut self, schedule: &ClusterSchedule) -> &CachedHttpBody {
         let cached = self.0.take().filter(|(stamp, _)| stamp == schedule.stamp());
         let make = || {
             let text = schedule.to_json().into_bytes();
@@ -100,7 +100,7 @@ fn dispatch(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
     request: &HttpRequest,
-    matched: &RouteMatch<VerwalterEndpoint>,
+    matched: &HttpRouteMatch<VerwalterEndpoint>,
     now: ClockReading,
 ) -> Result<Option<HttpResponse>, HttpResponse> {
     let response = match matched.handler {
@@ -267,7 +267,7 @@ fn not_found(message: &str) -> HttpResponse {
     HttpResponse::error(404, message)
 }
 
-fn latest_schedule(daemon: &VerwalterDaemon) -> Result<&Rc<Schedule>, HttpResponse> {
+fn latest_schedule(daemon: &VerwalterDaemon) -> Result<&Rc<ClusterSchedule>, HttpResponse> {
     let schedule = daemon.network.exchange().last();
     schedule.ok_or_else(|| {
         not_found(
@@ -298,7 +298,7 @@ fn serve_schedule_backup(
 
 fn serve_wasm_module(daemon: &VerwalterDaemon, name: &str) -> Result<HttpResponse, HttpResponse> {
     let is_known = ["scheduler.wasm", "query.wasm"].contains(&name);
-    let root = ConfinedRoot::open(daemon.options.config.join("scheduler/v1")).ok();
+    let root = ConfinedRootDir::open(daemon.options.config.join("scheduler/v1")).ok();
     let file = if is_known {
         root.and_then(|root| root.open_read(name).ok())
     } else {
@@ -423,7 +423,7 @@ fn serve_log(
 
 /// Serves the stderr log of a role's containers from lithos's default log directory.
 fn serve_container_log(role: &str) -> Result<HttpResponse, HttpResponse> {
-    let file = ConfinedRoot::open(instances::log::STDIO_LOG_DIR)
+    let file = ConfinedRootDir::open(instances::log::STDIO_LOG_DIR)
         .and_then(|root| root.open_read(format!("{role}.log")));
     let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
     response.map_err(|_| {

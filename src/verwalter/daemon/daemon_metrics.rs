@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::daemon::metric_files::CANTAL_PATH;
-use crate::metrics::{schedule, MetricDefinition, MetricsWriter};
+use crate::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
 
 /// Index of the counter of operator actions in the daemon's metric files.
 const ACTIONS_INDEX: usize = 0;
@@ -32,15 +32,15 @@ impl VerwalterDaemonMetrics {
     /// Opens the metric files. A failure is only logged, because scheduling works without metrics.
     pub fn open() -> VerwalterDaemonMetrics {
         let mut metrics = vec![
-            MetricDefinition::counter("global", "actions_executed"),
+            PublishedMetricSpec::counter("global", "actions_executed"),
             // The misspelled name is kept for compatibility with older releases.
-            MetricDefinition::counter("global", "errors_occured"),
-            MetricDefinition::counter("global", "roles_failed"),
-            MetricDefinition::level("global", "current_errors"),
-            MetricDefinition::level("global", "current_failing"),
-            MetricDefinition::level("peers", "known"),
+            PublishedMetricSpec::counter("global", "errors_occured"),
+            PublishedMetricSpec::counter("global", "roles_failed"),
+            PublishedMetricSpec::level("global", "current_errors"),
+            PublishedMetricSpec::level("global", "current_failing"),
+            PublishedMetricSpec::level("peers", "known"),
         ];
-        metrics.extend(STATES.map(MetricDefinition::state));
+        metrics.extend(STATES.map(PublishedMetricSpec::state));
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| MetricsWriter::open(path.as_ref(), &metrics));
         let writer = writer.and_then(|writer| {

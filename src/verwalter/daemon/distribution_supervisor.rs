@@ -12,27 +12,27 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
-use super::activation::InstalledConfiguration;
+use super::activation::ConfigActivationTracker;
 use super::active_schedule::ActiveScheduleManager;
 use super::flags::VerwalterDaemonOptions;
 use super::instances::InstanceHealthTracker;
-use super::network::ClusterNetwork;
+use super::network::ClusterProtocolDriver;
 use super::scheduling::SchedulerDriver;
 use crate::sys::calendar;
 use crate::sys::monotonic::millis;
-use crate::sys::poller::{EpollPoller, PollInterest};
-use crate::sys::process::{spawn, wait, ChildProcess, SpawnOptions, WaitOptions};
+use crate::sys::poller::{EpollInterest, EpollPoller};
+use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::verwalter::apply::RenderState;
-use crate::verwalter::distribution::accept::{AcceptRules, ACCEPT_FILE};
+use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::verwalter::distribution::ipc::{
-    ConfigActivationReport, DeploymentMetadata, DistributionInputs, DistributionReport, DistributionSettings,
-    JsonLineChannel, RoleImageUsage, RoleRunState,
+    ConfigActivationReport, DeploymentMetadata, ImageDistributionInputs, ImageDistributionReport,
+    ImageDistributionSettings, JsonLineChannel, RoleHealthLevel, RoleImageUsage,
 };
 use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
 use crate::verwalter::distribution::{image_dir, sandbox, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
 use crate::verwalter::schedule::disk;
-use crate::verwalter::schedule::rollout::RolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutState;
 
 /// Initial and maximum exponential backoff before the distribution process is restarted.
 const RESTART_BACKOFF_MS: (u64, u64) = (1000, 60_000);
@@ -50,25 +50,25 @@ const MAX_ERROR_LINES: usize = 4;
 
 /// The daemon's handle to the image distribution process. It starts the process, sends it updates and keeps
 /// its latest report.
-pub struct DistributionSupervisor {
+pub struct ImageDistributionSupervisor {
     poller: EpollPoller,
     token: u64,
-    process: Option<DistributionChild>,
+    process: Option<ImageDistributionChildProcess>,
     /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
     files_revision: u64,
-    last_inputs: DistributionInputs,
+    last_inputs: ImageDistributionInputs,
     next_update_at: u64,
     /// Whether the distribution process may not have received the latest state yet.
     update_pending: bool,
-    report: DistributionReport,
-    configuration: Option<InstalledConfiguration>,
+    report: ImageDistributionReport,
+    configuration: Option<ConfigActivationTracker>,
     /// The reason why the distribution process is not running although `accept.yaml` exists.
     error: Option<String>,
     start_at: u64,
     failures: u32,
 }
 
-struct DistributionChild {
+struct ImageDistributionChildProcess {
     /// Whether the process has sent its first report.
     has_reported: bool,
     started_at: u64,
@@ -76,26 +76,26 @@ struct DistributionChild {
     channel: JsonLineChannel,
 }
 
-impl Drop for DistributionChild {
+impl Drop for ImageDistributionChildProcess {
     fn drop(&mut self) {
         // SIGKILL is safe, because the next process verifies all partially written data before using it.
         let _ = self.child.signal(libc::SIGKILL);
-        let _ = wait(Some(self.child.pid), WaitOptions::default());
+        let _ = wait(Some(self.child.pid), ChildWaitOptions::default());
     }
 }
 
-impl DistributionSupervisor {
+impl ImageDistributionSupervisor {
     /// Creates the supervisor without starting the process.
-    pub fn new(poller: &EpollPoller, token: u64) -> DistributionSupervisor {
-        DistributionSupervisor {
+    pub fn new(poller: &EpollPoller, token: u64) -> ImageDistributionSupervisor {
+        ImageDistributionSupervisor {
             poller: poller.clone(),
             token,
             process: None,
             files_revision: 0,
-            last_inputs: DistributionInputs::default(),
+            last_inputs: ImageDistributionInputs::default(),
             next_update_at: 0,
             update_pending: false,
-            report: DistributionReport::default(),
+            report: ImageDistributionReport::default(),
             configuration: None,
             error: None,
             start_at: 0,
@@ -108,7 +108,7 @@ impl DistributionSupervisor {
     pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: u64) {
         if options.dry_run || !options.config.join(ACCEPT_FILE).exists() {
             (self.process, self.error, self.files_revision) = (None, None, 0);
-            self.report = DistributionReport::default();
+            self.report = ImageDistributionReport::default();
             return;
         }
         let files = config_fingerprint(&options.config);
@@ -120,7 +120,7 @@ impl DistributionSupervisor {
             return;
         }
         self.files_revision = files;
-        let rules = AcceptRules::read(&settings(options));
+        let rules = DeployAcceptanceRules::read(&settings(options));
         self.error = match rules {
             Err(reason) => Some(reason),
             Ok(_) if options.keys.all().is_empty() => Some(
@@ -142,23 +142,23 @@ impl DistributionSupervisor {
         let settings = serde_json::to_string(&settings(options))?;
         let (daemon_socket, child_socket) = UnixStream::pair()?;
         let log = std::env::var_os("RUST_LOG").map(|value| ("RUST_LOG".into(), value));
-        let child = spawn(&SpawnOptions {
+        let child = spawn(&ProcessSpawnOptions {
             program: Path::new("/proc/self/exe"),
             argv: &[PROCESS_NAME.into(), settings.into()],
             env: &log.into_iter().collect::<Vec<_>>(),
             descriptors: &[(child_socket.as_fd(), DAEMON_SOCKET_FD)],
             signals_to_reset: 0,
         })?;
-        let running = DistributionChild {
+        let running = ImageDistributionChildProcess {
             has_reported: false,
             started_at: millis(),
             child,
             channel: JsonLineChannel::new(daemon_socket)?,
         };
         self.poller
-            .add(&running.channel, self.token, PollInterest::Read)?;
+            .add(&running.channel, self.token, EpollInterest::Read)?;
         self.process = Some(running);
-        self.last_inputs = DistributionInputs::default();
+        self.last_inputs = ImageDistributionInputs::default();
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl DistributionSupervisor {
     pub fn turn(
         &mut self,
         (network, active_schedule, instances, scheduling): (
-            &ClusterNetwork,
+            &ClusterProtocolDriver,
             &ActiveScheduleManager,
             &InstanceHealthTracker,
             &SchedulerDriver,
@@ -181,7 +181,7 @@ impl DistributionSupervisor {
         };
         let mut has_changed = false;
         if is_readable {
-            match running.channel.receive_latest::<DistributionReport>() {
+            match running.channel.receive_latest::<ImageDistributionReport>() {
                 Ok(Some(report)) => {
                     has_changed = complete_images(&report) != complete_images(&self.report)
                         || report.versions != self.report.versions
@@ -210,7 +210,7 @@ impl DistributionSupervisor {
             .filter(|version| Some(*version) != watched)
         {
             let previous = self.configuration.take();
-            self.configuration = Some(InstalledConfiguration::new(
+            self.configuration = Some(ConfigActivationTracker::new(
                 version.clone(),
                 previous,
                 active_schedule,
@@ -220,7 +220,7 @@ impl DistributionSupervisor {
         self.update_pending = now < self.next_update_at;
         if !self.update_pending {
             self.next_update_at = now + UPDATE_INTERVAL_MS;
-            let inputs = DistributionInputs {
+            let inputs = ImageDistributionInputs {
                 files_revision: self.files_revision,
                 activation: self
                     .configuration
@@ -268,7 +268,7 @@ impl DistributionSupervisor {
     /// Returns the fraction of each image that each node has, indexed by image name and node name. Returns
     /// `None` while a newly started distribution process has not sent its first report.
     pub fn images_if_reported(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
-        let awaits_report = |running: &DistributionChild| {
+        let awaits_report = |running: &ImageDistributionChildProcess| {
             !running.has_reported && now < running.started_at + FIRST_REPORT_TIMEOUT_MS
         };
         (!self.process.as_ref().is_some_and(awaits_report)).then_some(&self.report.images)
@@ -322,10 +322,10 @@ impl DistributionSupervisor {
     }
 }
 
-fn settings(options: &VerwalterDaemonOptions) -> DistributionSettings {
+fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
     let mut address = options.address;
     address.set_port(address.port().saturating_add(DISTRIBUTION_PORT_OFFSET));
-    DistributionSettings {
+    ImageDistributionSettings {
         config: options.config.clone(),
         storage: options.storage.clone(),
         schedule: disk::path(&options.storage),
@@ -338,11 +338,11 @@ fn settings(options: &VerwalterDaemonOptions) -> DistributionSettings {
 }
 
 fn collect_inputs(
-    network: &ClusterNetwork,
+    network: &ClusterProtocolDriver,
     active_schedule: &ActiveScheduleManager,
     instances: &InstanceHealthTracker,
     now: u64,
-) -> DistributionInputs {
+) -> ImageDistributionInputs {
     let wall_millis = calendar::now().unsigned_abs() * 1000;
     let peer_entry = |id| {
         let mut address = network.address(id)?;
@@ -377,8 +377,8 @@ fn collect_inputs(
     let schedule = network.exchange().last();
     let rollouts = schedule
         .into_iter()
-        .flat_map(|schedule| RolloutState::all(schedule.data()));
-    DistributionInputs {
+        .flat_map(|schedule| RoleRolloutState::all(schedule.data()));
+    ImageDistributionInputs {
         peers: network.peers().keys().filter_map(|id| peer_entry(*id)).collect(),
         unreachable_nodes: instances
             .unreachable_nodes(network, now)
@@ -406,7 +406,7 @@ fn role_state(
     rendering: RenderState,
     error: Option<String>,
     instances: &InstancesByRole,
-) -> RoleRunState {
+) -> RoleHealthLevel {
     let problem = instance_problems("", instances).find(|problem| problem.role == role);
     let mut role_instances = instances
         .get(role)
@@ -416,7 +416,7 @@ fn role_state(
     match (rendering, problem, error) {
         (RenderState::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
             let reason = format!("{role}/{} {}", problem.daemon, problem.text);
-            RoleRunState::Failing(
+            RoleHealthLevel::Failing(
                 [
                     vec![reason],
                     instances::log::read_failure_lines(role, instances).unwrap_or_default(),
@@ -425,12 +425,12 @@ fn role_state(
             )
         }
         (_, None, Some(error)) => {
-            RoleRunState::Failing(error.lines().take(MAX_ERROR_LINES).map(String::from).collect())
+            RoleHealthLevel::Failing(error.lines().take(MAX_ERROR_LINES).map(String::from).collect())
         }
         (RenderState::Applied, ..) if role_instances.all(|instance| instance.is_ready()) => {
-            RoleRunState::Running
+            RoleHealthLevel::Running
         }
-        _ => RoleRunState::Starting,
+        _ => RoleHealthLevel::Starting,
     }
 }
 
@@ -445,13 +445,13 @@ fn observe(
     let instances = daemons.into_iter().flat_map(BTreeMap::values).flatten();
     for instance in instances.filter(|instance| wall_millis.abs_diff(instance.since) < OBSERVATION_MILLIS) {
         role.is_observed = true;
-        if instance.restarts > 0 && role.state == RoleRunState::Running {
-            role.state = RoleRunState::Starting;
+        if instance.restarts > 0 && role.state == RoleHealthLevel::Running {
+            role.state = RoleHealthLevel::Starting;
         }
     }
 }
 
-fn complete_images(report: &DistributionReport) -> BTreeSet<(&String, &String)> {
+fn complete_images(report: &ImageDistributionReport) -> BTreeSet<(&String, &String)> {
     let fractions = report
         .images
         .iter()

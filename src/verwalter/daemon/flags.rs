@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use crate::cli::{CliDefinition, CliOption, ManPageContent, ParsedArgs};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use crate::cluster::{ClusterKeyring, MachineId, MACHINE_ID};
 use crate::http::page::parse_path_prefix;
 use crate::sys::hostnames;
@@ -58,7 +58,7 @@ pub enum VerwalterDaemonFlag {
 }
 
 /// The flags and the manual page of the `verwalter` daemon.
-pub const TOOL: CliDefinition<VerwalterDaemonFlag> = CliDefinition {
+pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(VerwalterDaemonFlag::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
         CliOption::new(VerwalterDaemonFlag::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
@@ -131,7 +131,7 @@ pub const TOOL: CliDefinition<VerwalterDaemonFlag> = CliDefinition {
         ],
         see_also: &["verwalter_render(1)", "cantal-agent(8)", "lithos_switch(8)"],
     },
-    ..CliDefinition::new("verwalter", "schedules services across the nodes of a cluster")
+    ..CliProgramSpec::new("verwalter", "schedules services across the nodes of a cluster")
 };
 
 /// The parsed command-line options of the `verwalter` daemon.

@@ -10,7 +10,7 @@ use rustc_serialize::base64::{ToBase64, STANDARD};
 use sha2::{Digest, Sha256};
 
 use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Subdirectories of a frontend whose files are served directly. All other paths return `index.html`, for
 /// client-side routing.
@@ -53,7 +53,7 @@ fn serve_file(config: &Path, name: &str, path: &str) -> HttpResponse {
     } else {
         None
     };
-    let file = found.and_then(|folder| ConfinedRoot::open(folder).ok()?.open_read(path).ok());
+    let file = found.and_then(|folder| ConfinedRootDir::open(folder).ok()?.open_read(path).ok());
     let file = file.filter(|file| file.metadata().is_ok_and(|m| m.is_file()));
     let response = file.and_then(|file| file_response(content_type(path), file).ok());
     response.unwrap_or_else(|| HttpResponse::error(404, &format!("frontend/{name} has no file {path}")))

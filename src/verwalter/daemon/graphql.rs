@@ -8,10 +8,10 @@ use serde_json::{json, Value};
 use super::{access, status, VerwalterDaemon};
 use crate::cluster::ClockReading;
 use crate::daemon::usage::ResourceUsageMonitor;
-use crate::graphql::{FieldResolver, GraphqlSchema, SelectedField, SubscriptionUpdatePolicy};
+use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
 use crate::http::{HttpConnectionId, WebSocketMessage};
 use crate::verwalter::exchange::ScheduleFetchState;
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::schedule::ClusterSchedule;
 
 /// The daemon's GraphQL schema.
 pub static SCHEMA: LazyLock<GraphqlSchema> =
@@ -26,7 +26,7 @@ const LEGACY_DEFAULT_FRONTEND: &str = "common";
 /// A snapshot of the daemon's state from which GraphQL queries are resolved.
 pub struct GraphqlStatusSnapshot {
     status: Value,
-    schedule: Option<Rc<Schedule>>,
+    schedule: Option<Rc<ClusterSchedule>>,
     /// Whether the client may see the schedule's variables.
     may_read_secrets: bool,
     usage: Rc<ResourceUsageMonitor>,
@@ -46,8 +46,8 @@ impl GraphqlStatusSnapshot {
     }
 }
 
-impl FieldResolver for GraphqlStatusSnapshot {
-    fn resolve(&self, selection: &SelectedField) -> Value {
+impl GraphqlFieldResolver for GraphqlStatusSnapshot {
+    fn resolve(&self, selection: &SelectedGraphqlField) -> Value {
         if selection.name != "status" {
             return json!({ "ok": true });
         }

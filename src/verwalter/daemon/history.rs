@@ -8,13 +8,13 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::instances::InstanceHealthTracker;
-use super::network::{ClusterNetwork, ELECTION_GRACE_PERIOD_MS};
+use super::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD_MS};
 use crate::cluster::ClockReading;
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
 
 /// The cluster event log, and the last observed state against which changes are detected.
-pub struct ClusterHistory {
+pub struct ClusterEventRecorder {
     events: ClusterEventLog,
     leader: Option<String>,
     /// Time since which the cluster has had no leader, in monotonic milliseconds.
@@ -26,10 +26,10 @@ pub struct ClusterHistory {
     error: Option<String>,
 }
 
-impl ClusterHistory {
+impl ClusterEventRecorder {
     /// Opens the event log in the persistent `storage` directory.
-    pub fn new(storage: &Path) -> ClusterHistory {
-        ClusterHistory {
+    pub fn new(storage: &Path) -> ClusterEventRecorder {
+        ClusterEventRecorder {
             events: ClusterEventLog::new(storage),
             leader: None,
             leaderless_since: None,
@@ -57,7 +57,7 @@ impl ClusterHistory {
     pub fn turn(
         &mut self,
         hostname: &str,
-        network: &ClusterNetwork,
+        network: &ClusterProtocolDriver,
         instances: &InstanceHealthTracker,
         now: ClockReading,
     ) {
@@ -79,7 +79,7 @@ impl ClusterHistory {
         }
     }
 
-    fn record_leader_change(&mut self, hostname: &str, network: &ClusterNetwork, now: ClockReading) {
+    fn record_leader_change(&mut self, hostname: &str, network: &ClusterProtocolDriver, now: ClockReading) {
         let status = network.status();
         let other = status.leader.and_then(|id| network.peers().get(&id));
         let leader = match status.is_leader {
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn crash_loop_is_one_event_and_unreachable_node_is_not_a_recovery() {
         let t = TestTempDir::new();
-        let mut history = ClusterHistory::new(&t.0);
+        let mut history = ClusterEventRecorder::new(&t.0);
         let problem = |text: &str| ClusterProblem {
             node: "beta".into(),
             role: "shop".into(),

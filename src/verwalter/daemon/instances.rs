@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use super::network::ClusterNetwork;
+use super::network::ClusterProtocolDriver;
 use super::TIMER_SLACK_MS;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::instances::lithos::LithosStateReader;
-use crate::verwalter::instances::roles::{RoleHealth, RoleProgress};
+use crate::verwalter::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
 use crate::verwalter::instances::{
     self, ClusterProblem, ClusterProblemKind, InstancesByRole, NodeHealthReport,
 };
@@ -57,13 +57,13 @@ pub struct InstanceHealthTracker {
     next_scan_at: u64,
     was_applied: bool,
     /// The roles on this node that have failed or are not applied yet.
-    role_progress: RoleProgress,
+    role_progress: RoleApplyProgress,
     /// The monotonic time at which this node last had its whole schedule applied.
     last_settled_at: u64,
     /// The failed and unapplied roles at the time of the last scan of the instances. Both are published
     /// together. A role therefore never appears as applied while the report still lists the instances of its
     /// previous version.
-    published_progress: RoleProgress,
+    published_progress: RoleApplyProgress,
     /// Whether the failed or unapplied roles of any node have changed since the scheduler was last notified.
     has_role_changes: bool,
     /// The latest report from each peer, with its digest.
@@ -103,9 +103,9 @@ impl InstanceHealthTracker {
             local_services: InstancesByRole::new(),
             next_scan_at: 0,
             was_applied: false,
-            role_progress: RoleProgress::default(),
+            role_progress: RoleApplyProgress::default(),
             last_settled_at: 0,
-            published_progress: RoleProgress::default(),
+            published_progress: RoleApplyProgress::default(),
             has_role_changes: false,
             peer_reports: BTreeMap::new(),
             pending_fetches: BTreeMap::new(),
@@ -143,7 +143,7 @@ impl InstanceHealthTracker {
 
     /// Records which roles on this node have failed or are not applied yet. If that differs from the
     /// published report, requests an immediate scan of the instances, which publishes a new report.
-    pub fn set_role_progress(&mut self, mut progress: RoleProgress, now: ClockReading) {
+    pub fn set_role_progress(&mut self, mut progress: RoleApplyProgress, now: ClockReading) {
         if self.was_applied {
             self.last_settled_at = now.monotonic;
         }
@@ -163,9 +163,13 @@ impl InstanceHealthTracker {
     }
 
     /// Returns the health of each role on a peer, or on this node if `id` is `None`.
-    pub fn role_health(&self, id: Option<MachineId>, newest_schedule: Option<&str>) -> RoleHealth {
+    pub fn role_health(&self, id: Option<MachineId>, newest_schedule: Option<&str>) -> NodeRoleHealthFields {
         let Some(id) = id else {
-            return RoleHealth::new(&self.published_progress, &self.local_services, newest_schedule);
+            return NodeRoleHealthFields::new(
+                &self.published_progress,
+                &self.local_services,
+                newest_schedule,
+            );
         };
         match self.peer_reports.get(&id) {
             Some((
@@ -175,8 +179,8 @@ impl InstanceHealthTracker {
                     instances,
                     ..
                 },
-            )) => RoleHealth::new(progress, instances, newest_schedule),
-            _ => RoleHealth::default(),
+            )) => NodeRoleHealthFields::new(progress, instances, newest_schedule),
+            _ => NodeRoleHealthFields::default(),
         }
     }
 
@@ -187,7 +191,7 @@ impl InstanceHealthTracker {
     }
 
     /// Returns whether this node has the latest report of the peer `id`.
-    pub fn is_up_to_date(&self, id: MachineId, network: &ClusterNetwork) -> bool {
+    pub fn is_up_to_date(&self, id: MachineId, network: &ClusterProtocolDriver) -> bool {
         let fetched_digest = self.peer_reports.get(&id).map(|(digest, _)| digest);
         network
             .service_revisions()
@@ -199,7 +203,7 @@ impl InstanceHealthTracker {
     /// send.
     pub fn turn(
         &mut self,
-        network: &mut ClusterNetwork,
+        network: &mut ClusterProtocolDriver,
         now: ClockReading,
     ) -> Vec<(MachineId, OutgoingHttpRequest)> {
         let status = network.status();
@@ -228,7 +232,7 @@ impl InstanceHealthTracker {
         self.due_fetches(network, now)
     }
 
-    fn scan(&mut self, network: &ClusterNetwork, now: ClockReading) {
+    fn scan(&mut self, network: &ClusterProtocolDriver, now: ClockReading) {
         if self.role_progress != self.published_progress {
             self.published_progress = self.role_progress.clone();
             (self.update_pending, self.has_role_changes) = (true, true);
@@ -258,7 +262,7 @@ impl InstanceHealthTracker {
         self.peer_reports.retain(|id, _| network.peers().contains_key(id));
     }
 
-    fn find_nodes_with_errors(&self, network: &ClusterNetwork) -> BTreeSet<String> {
+    fn find_nodes_with_errors(&self, network: &ClusterProtocolDriver) -> BTreeSet<String> {
         let name_if_failing = |member: &ElectionMember| {
             let errors = network.exchange().report(member.id)?.errors as usize;
             if errors == 0 {
@@ -285,7 +289,7 @@ impl InstanceHealthTracker {
     }
 
     /// Collects the current problems and rebuilds the report that peers fetch.
-    fn publish_report(&mut self, network: &ClusterNetwork, now: ClockReading) {
+    fn publish_report(&mut self, network: &ClusterProtocolDriver, now: ClockReading) {
         let members = network.election().members();
         self.update_pending = false;
         self.cluster_problems = self.collect_problems(network, members);
@@ -316,7 +320,11 @@ impl InstanceHealthTracker {
         }
     }
 
-    fn collect_problems(&self, network: &ClusterNetwork, members: &[ElectionMember]) -> Vec<ClusterProblem> {
+    fn collect_problems(
+        &self,
+        network: &ClusterProtocolDriver,
+        members: &[ElectionMember],
+    ) -> Vec<ClusterProblem> {
         let local_problems = instances::instance_problems(&self.hostname, &self.local_services);
         let mut all: Vec<ClusterProblem> = local_problems.collect();
         all.extend(self.duplicate_ids.iter().cloned());
@@ -368,7 +376,7 @@ impl InstanceHealthTracker {
 
     fn due_fetches(
         &mut self,
-        network: &ClusterNetwork,
+        network: &ClusterProtocolDriver,
         now: ClockReading,
     ) -> Vec<(MachineId, OutgoingHttpRequest)> {
         if self.pending_fetches.is_empty() {
@@ -398,7 +406,7 @@ impl InstanceHealthTracker {
         &mut self,
         id: MachineId,
         response: Result<Vec<u8>, String>,
-        network: &ClusterNetwork,
+        network: &ClusterProtocolDriver,
         now: ClockReading,
     ) {
         // The HTTP response is not authenticated. Verify it against the digest in the peer's election packet,
@@ -460,7 +468,11 @@ impl InstanceHealthTracker {
 
     /// Returns the nodes that the leader cannot reach. Without a leader, returns the nodes that this node
     /// cannot reach.
-    pub fn unreachable_nodes<'a>(&'a self, network: &'a ClusterNetwork, now: u64) -> BTreeSet<&'a str> {
+    pub fn unreachable_nodes<'a>(
+        &'a self,
+        network: &'a ClusterProtocolDriver,
+        now: u64,
+    ) -> BTreeSet<&'a str> {
         let reported = self
             .cluster_problems
             .iter()

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use serde_derive::Deserialize;
 use serde_json::Value;
 
-use super::network::ClusterNetwork;
+use super::network::ClusterProtocolDriver;
 use crate::http::{HttpMethod, OutgoingHttpRequest};
 use crate::verwalter::instances::ClusterProblem;
 
@@ -40,7 +40,7 @@ impl NodeIsolationProbe {
     /// Returns the next status request and its destination, if a probe is due.
     pub fn next_request(
         &mut self,
-        network: &ClusterNetwork,
+        network: &ClusterProtocolDriver,
         now: u64,
     ) -> Option<(SocketAddr, OutgoingHttpRequest)> {
         let Some(unreachable) = network.unreachable_while_leaderless(now) else {

@@ -20,7 +20,7 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The scheduler's metric queries and the latest results from each node.
 #[derive(Debug, Default)]
-pub struct SchedulerMetrics {
+pub struct SchedulerInputMetrics {
     rules: Map<String, Value>,
     /// The latest results of each node, with the monotonic time of their arrival in milliseconds.
     responses: BTreeMap<MachineId, (u64, Value)>,
@@ -30,17 +30,17 @@ pub struct SchedulerMetrics {
     error: Option<String>,
 }
 
-impl SchedulerMetrics {
+impl SchedulerInputMetrics {
     /// Takes the query rules from the active schedule. `None` stops polling; pass it when this node is not
     /// the leader.
     pub fn update_rules(&mut self, schedule: Option<&Map<String, Value>>) {
         let rules = schedule.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
         if rules.is_none_or(Map::is_empty) {
-            *self = SchedulerMetrics::default();
+            *self = SchedulerInputMetrics::default();
         } else if rules != Some(&self.rules) {
-            *self = SchedulerMetrics {
+            *self = SchedulerInputMetrics {
                 rules: rules.cloned().unwrap_or_default(),
-                ..SchedulerMetrics::default()
+                ..SchedulerInputMetrics::default()
             };
         }
     }
@@ -88,7 +88,7 @@ impl SchedulerMetrics {
                 self.responses.insert(id, (now.monotonic, datasets.collect()));
                 self.error = None;
             }
-            // Only store the error here. `SchedulerMetrics::error` reports it if no node returns results,
+            // Only store the error here. `SchedulerInputMetrics::error` reports it if no node returns results,
             // which indicates an invalid rule. A single unreachable node is normal.
             Err(reason) => self.error = Some(reason),
         }
@@ -180,7 +180,7 @@ mod tests {
     fn polls_agents_with_the_rules_from_the_schedule() {
         let id: MachineId = "11111111111111111111111111111111".parse().unwrap();
         let agents = || [(id, "127.0.0.1:5".parse().unwrap())].into_iter();
-        let mut metrics = SchedulerMetrics::default();
+        let mut metrics = SchedulerInputMetrics::default();
         let rules = json!({"query_metrics": {"rules": {"a": {"functions": [["Sum", "Ignore"]]}, "b": {"functions": []}}}});
         assert!(metrics.due_requests(agents(), NOW).is_empty());
         metrics.update_rules(rules.as_object());

@@ -56,28 +56,28 @@ use std::rc::Rc;
 
 use self::active_schedule::ActiveScheduleManager;
 use self::daemon_metrics::VerwalterDaemonMetrics;
-use self::distribution_supervisor::DistributionSupervisor;
+use self::distribution_supervisor::ImageDistributionSupervisor;
 use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
-use self::history::ClusterHistory;
+use self::history::ClusterEventRecorder;
 use self::instances::InstanceHealthTracker;
 use self::isolation::NodeIsolationProbe;
-use self::metrics::SchedulerMetrics;
-use self::network::{ClusterNetwork, NodeStatusReport};
+use self::metrics::SchedulerInputMetrics;
+use self::network::{ClusterProtocolDriver, NodeStatusReport};
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::SchedulerDriver;
 use super::error_subject::DaemonErrorSubject;
 use super::exchange::ScheduleExchangeAction;
 use super::instances::lithos::LithosStateReader;
-use super::schedule::{disk, rollback, Schedule};
+use super::schedule::{disk, rollback, ClusterSchedule};
 use super::scheduler::standalone;
 use crate::cli::output::print_stderr;
-use crate::cluster::{AuthChallenges, ClockReading, DualClock, MachineId};
+use crate::cluster::{AuthChallengeIssuer, ClockReading, MachineId, WallAndMonotonicClock};
 use crate::daemon::signals::SignalPipe;
 use crate::daemon::usage::ResourceUsageMonitor;
 use crate::graphql::GraphqlSubscriptions;
 use crate::http::{self, HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 
 const PACKETS_TOKEN: u64 = 1;
 const SIGNALS_TOKEN: u64 = 2;
@@ -98,20 +98,20 @@ const EXIT_HTTP_BIND_FAILED: i32 = 81;
 /// The state of the verwalter daemon, including all of its file descriptors.
 struct VerwalterDaemon {
     options: VerwalterDaemonOptions,
-    clock: DualClock,
+    clock: WallAndMonotonicClock,
     poller: EpollPoller,
     signals: SignalPipe,
     server: HttpServer,
     client: HttpClient,
     pending_requests: BTreeMap<HttpRequestId, OutgoingRequestKind>,
-    network: ClusterNetwork,
+    network: ClusterProtocolDriver,
     isolation_probe: NodeIsolationProbe,
     scheduling: SchedulerDriver,
-    metrics: SchedulerMetrics,
+    metrics: SchedulerInputMetrics,
     active_schedule: ActiveScheduleManager,
-    distribution: DistributionSupervisor,
+    distribution: ImageDistributionSupervisor,
     instances: InstanceHealthTracker,
-    history: ClusterHistory,
+    history: ClusterEventRecorder,
     /// Time of the next request for cantal's node list.
     next_peer_poll_at: u64,
     /// The time at which cantal last returned its node list, in milliseconds since the Unix epoch, or the
@@ -119,7 +119,7 @@ struct VerwalterDaemon {
     cantal: Result<u64, String>,
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
-    challenges: AuthChallenges,
+    challenges: AuthChallengeIssuer,
     own_metrics: VerwalterDaemonMetrics,
     started: ClockReading,
     schedule_response_cache: api::ScheduleResponseCache,
@@ -166,13 +166,13 @@ impl VerwalterDaemon {
         // Make the monotonic clock include suspended time, because the other nodes keep running while this
         // node is suspended.
         monotonic::include_suspend_time();
-        let mut clock = DualClock::default();
+        let mut clock = WallAndMonotonicClock::default();
         let now = clock.read();
         let poller = EpollPoller::new().map_err(|e| fail(format!("epoll: {e}")))?;
         let signals = SignalPipe::new(&[libc::SIGTERM, libc::SIGINT])
             .and_then(|signals| {
                 poller
-                    .add(signals.fd(), SIGNALS_TOKEN, PollInterest::Read)
+                    .add(signals.fd(), SIGNALS_TOKEN, EpollInterest::Read)
                     .map(|()| signals)
             })
             .map_err(|e| fail(format!("signals: {e}")))?;
@@ -194,8 +194,9 @@ impl VerwalterDaemon {
         let active_schedule = ActiveScheduleManager::new(&options, &poller, APPLY_TOKEN).map_err(fail)?;
         let instances =
             InstanceHealthTracker::new(&options.hostname, LithosStateReader::new(options.lithos.clone()));
-        let network = ClusterNetwork::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
-            .map_err(fail)?;
+        let network =
+            ClusterProtocolDriver::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
+                .map_err(fail)?;
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, HttpLimits::default())
             .with_path_prefix(&options.proxy_path);
         let address = options.address;
@@ -209,11 +210,11 @@ impl VerwalterDaemon {
             )
         })?;
         Ok(VerwalterDaemon {
-            distribution: DistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
+            distribution: ImageDistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
-            metrics: SchedulerMetrics::default(),
-            history: ClusterHistory::new(&options.storage),
+            metrics: SchedulerInputMetrics::default(),
+            history: ClusterEventRecorder::new(&options.storage),
             options,
             clock,
             poller,
@@ -227,7 +228,7 @@ impl VerwalterDaemon {
             next_peer_poll_at: now.monotonic,
             cantal: Err("no response yet".into()),
             key_error: None,
-            challenges: AuthChallenges::new().map_err(|e| {
+            challenges: AuthChallengeIssuer::new().map_err(|e| {
                 fail(format!(
                     "cannot generate random numbers: {e}; verwalter cannot start, so check that no \
                      seccomp filter blocks getrandom(2)"
@@ -544,7 +545,7 @@ impl VerwalterDaemon {
     }
 
     /// Applies a schedule from this leader locally and replicates it to all other nodes.
-    fn publish_schedule(&mut self, schedule: &Rc<Schedule>, now: ClockReading) {
+    fn publish_schedule(&mut self, schedule: &Rc<ClusterSchedule>, now: ClockReading) {
         self.network
             .on_schedule_computed(Rc::clone(schedule), now.monotonic);
         let scheduler_log = self.scheduling.log().to_string();
@@ -555,7 +556,7 @@ impl VerwalterDaemon {
     /// schedule, and does not retry the versions that this rollback removes (see [`rollback`]).
     ///
     /// Fails if this node is not the leader, has no schedule yet, or is in the middle of a scheduler run.
-    fn roll_back(&mut self, earlier: &Schedule, now: ClockReading) -> Result<(), &'static str> {
+    fn roll_back(&mut self, earlier: &ClusterSchedule, now: ClockReading) -> Result<(), &'static str> {
         let current = self
             .network
             .exchange()
@@ -571,7 +572,7 @@ impl VerwalterDaemon {
             return Err("cannot roll back while a schedule is being computed; try again in a second");
         }
         let data = rollback::restored_data(earlier.data(), current.data());
-        let schedule = Schedule::new(data, now.wall, self.options.id);
+        let schedule = ClusterSchedule::new(data, now.wall, self.options.id);
         self.publish_schedule(&Rc::new(schedule), now);
         self.scheduling.request_run(now);
         Ok(())

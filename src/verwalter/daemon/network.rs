@@ -9,19 +9,19 @@ use nix::sys::socket::{setsockopt, sockopt};
 
 use super::flags::VerwalterDaemonOptions;
 use super::last_vote::ElectionVoteFile;
-use super::peers::{CantalPeerList, DiscoveredPeer, PeerDirectory};
+use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
 use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
-use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
 use crate::verwalter::election::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec,
-    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElection, LeaderReachability,
+    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachability,
     MAX_PACKET_BYTES,
 };
-use crate::verwalter::exchange::{self, ScheduleExchange};
-use crate::verwalter::facts::NodeFacts;
+use crate::verwalter::exchange::{self, ScheduleExchangeStateMachine};
+use crate::verwalter::facts::NodeZoneAndResources;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::schedule::ClusterSchedule;
 
 /// Maximum number of packets to read per event loop iteration, so that other work is not starved.
 const MAX_PACKETS_PER_POLL: usize = 1000;
@@ -54,18 +54,18 @@ impl NodeStatusReport {
 }
 
 /// Runs the leader election and the schedule exchange. Owns their UDP socket and the saved election vote.
-pub struct ClusterNetwork {
+pub struct ClusterProtocolDriver {
     id: MachineId,
     /// The name of this node in schedules.
     hostname: String,
     socket: UdpSocket,
     codec: ElectionPacketCodec,
     gate: ElectionPacketFilter,
-    election: LeaderElection,
-    exchange: ScheduleExchange,
-    peers: PeerDirectory,
+    election: LeaderElectionStateMachine,
+    exchange: ScheduleExchangeStateMachine,
+    peers: ClusterPeerTable,
     /// The zone, memory size and CPU count of this node, and of each peer that has reported them.
-    facts: BTreeMap<MachineId, NodeFacts>,
+    facts: BTreeMap<MachineId, NodeZoneAndResources>,
     /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     source_addresses: BTreeMap<MachineId, SocketAddr>,
     /// Peers that run an older release, which fetches schedules without authentication.
@@ -96,22 +96,22 @@ pub struct ClusterNetwork {
 /// 4. The numbers of reachable and known nodes, if this node is the leader.
 type ElectionSnapshot = (u64, Option<MachineId>, bool, Option<LeaderReachability>);
 
-impl ClusterNetwork {
+impl ClusterProtocolDriver {
     /// Binds the UDP socket and registers it with `poller`. `saved_schedule` is the schedule that was loaded
     /// from disk.
     ///
     /// The error message names the address or file that caused the failure.
     pub fn new(
         options: &VerwalterDaemonOptions,
-        saved_schedule: Option<Rc<Schedule>>,
+        saved_schedule: Option<Rc<ClusterSchedule>>,
         poller: &EpollPoller,
         token: u64,
         now: u64,
-    ) -> Result<ClusterNetwork, String> {
+    ) -> Result<ClusterProtocolDriver, String> {
         let socket_error = |e: io::Error| format!("{} (UDP): {e}", options.address);
         let socket = listen(options.address).map_err(socket_error)?;
         poller
-            .add(&socket, token, PollInterest::Read)
+            .add(&socket, token, EpollInterest::Read)
             .map_err(socket_error)?;
         let last_vote = ElectionVoteFile::new(&options.storage);
         let durable = last_vote.load().unwrap_or_else(|e| {
@@ -137,17 +137,17 @@ impl ClusterNetwork {
             allow_minority: options.allow_minority,
             force_leader: options.force_leader,
         };
-        Ok(ClusterNetwork {
+        Ok(ClusterProtocolDriver {
             id: options.id,
             hostname: options.hostname.clone(),
             socket,
             gate: ElectionPacketFilter::new(codec.clone()),
             codec,
-            exchange: ScheduleExchange::new(saved_schedule, SeededRng::new(random.next_u64()))
+            exchange: ScheduleExchangeStateMachine::new(saved_schedule, SeededRng::new(random.next_u64()))
                 .with_hostname(&options.hostname),
-            election: LeaderElection::new(settings, durable, random, now),
-            peers: PeerDirectory::default(),
-            facts: BTreeMap::from([(options.id, NodeFacts::detect(options.zone.clone()))]),
+            election: LeaderElectionStateMachine::new(settings, durable, random, now),
+            peers: ClusterPeerTable::default(),
+            facts: BTreeMap::from([(options.id, NodeZoneAndResources::detect(options.zone.clone()))]),
             source_addresses: BTreeMap::new(),
             legacy_peers: BTreeSet::new(),
             last_vote,
@@ -163,12 +163,12 @@ impl ClusterNetwork {
     }
 
     /// Returns the election state machine, for status output and for the scheduler.
-    pub fn election(&self) -> &LeaderElection {
+    pub fn election(&self) -> &LeaderElectionStateMachine {
         &self.election
     }
 
     /// Returns the schedule exchange state machine, for status output and for the scheduler.
-    pub fn exchange(&self) -> &ScheduleExchange {
+    pub fn exchange(&self) -> &ScheduleExchangeStateMachine {
         &self.exchange
     }
 
@@ -178,7 +178,7 @@ impl ClusterNetwork {
     }
 
     /// Returns the zone and resources that node `id` has reported.
-    pub fn facts(&self, id: MachineId) -> NodeFacts {
+    pub fn facts(&self, id: MachineId) -> NodeZoneAndResources {
         self.facts.get(&id).cloned().unwrap_or_default()
     }
 
@@ -417,18 +417,18 @@ impl ClusterNetwork {
     }
 
     /// Handles a finished schedule download. `schedule` is `None` if the download failed.
-    pub fn on_schedule_fetched(&mut self, from: MachineId, schedule: Option<Rc<Schedule>>, now: u64) {
+    pub fn on_schedule_fetched(&mut self, from: MachineId, schedule: Option<Rc<ClusterSchedule>>, now: u64) {
         self.step_exchange(exchange::ScheduleExchangeEvent::Fetched(from, schedule), now);
     }
 
     /// Returns the earlier schedules from which the next scheduler run computes the new schedule.
-    pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
+    pub fn parents(&mut self) -> Vec<Rc<ClusterSchedule>> {
         self.exchange.parents()
     }
 
     /// Publishes a schedule from the local scheduler. If its hash is new, the peers are notified immediately.
-    pub fn on_schedule_computed(&mut self, schedule: Rc<Schedule>, now: u64) {
-        let hash = |stamp: &super::super::schedule::ScheduleStamp| stamp.hash.clone();
+    pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: u64) {
+        let hash = |stamp: &super::super::schedule::ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
         self.step_exchange(exchange::ScheduleExchangeEvent::Computed(schedule), now);
         if self.exchange.stamp().map(hash) != before {

@@ -11,7 +11,7 @@ use crate::cluster::{api_client, auth, ClockReading, MachineId};
 use crate::http::{
     self, HttpConnectionId, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use crate::verwalter::schedule::{Schedule, MAX_SCHEDULE_BYTES};
+use crate::verwalter::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 /// Maximum number of client requests that are being relayed to other servers at one time.
 const MAX_RELAYED_REQUESTS: usize = 40;
@@ -120,7 +120,7 @@ impl VerwalterDaemon {
                 self.server.respond(client, response);
             }
             Some(OutgoingRequestKind::Schedule(from)) => {
-                let schedule = response.and_then(|body| Schedule::read(&body));
+                let schedule = response.and_then(|body| ClusterSchedule::read(&body));
                 if let Err(e) = &schedule {
                     log::warn!(
                         "cannot fetch the schedule from {}: {e}; this node keeps its current schedule \

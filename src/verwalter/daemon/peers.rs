@@ -51,7 +51,7 @@ pub struct CantalPeerList {
 /// unreachable. The peers from before the restart are therefore retained, so that a restart does not shrink
 /// the cluster.
 #[derive(Debug, Default)]
-pub struct PeerDirectory {
+pub struct ClusterPeerTable {
     all: BTreeMap<MachineId, DiscoveredPeer>,
     /// The names that peers have announced for use in schedules. Cantal only knows their system hostnames.
     hostnames: BTreeMap<MachineId, String>,
@@ -66,7 +66,7 @@ pub struct PeerDirectory {
     unlisted_expire_at: u64,
 }
 
-impl PeerDirectory {
+impl ClusterPeerTable {
     /// Returns all peers by machine ID.
     pub fn all(&self) -> &BTreeMap<MachineId, DiscoveredPeer> {
         &self.all
@@ -287,7 +287,7 @@ mod tests {
     fn announced_hostname_overrides_system_hostname() {
         let response = r#"{"peers": [{"id": "11111111111111111111111111111111", "hostname": "system"}]}"#;
         let id = MachineId::from_bytes(&[0x11; 16]).unwrap();
-        let mut peers = PeerDirectory::default();
+        let mut peers = ClusterPeerTable::default();
         peers.update(list(response), 0);
         for (announced, expected) in [
             ("", "system"),
@@ -304,7 +304,7 @@ mod tests {
 
     #[test]
     fn reports_isolation_when_no_join_address_responds() {
-        let mut peers = PeerDirectory::default();
+        let mut peers = ClusterPeerTable::default();
         let mut isolation_error = |response: &str| {
             peers.update(list(response), 0);
             peers.isolation_error(|| true)
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn agent_restart_does_not_shrink_the_cluster() {
-        let mut peers = PeerDirectory::default();
+        let mut peers = ClusterPeerTable::default();
         let mut now = 0;
         let mut check_update = |started: u64, ids: &str, expected: &str| {
             let listed = ids

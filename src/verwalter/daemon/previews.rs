@@ -6,18 +6,18 @@ use serde_json::Value;
 
 use crate::cluster::ClockReading;
 use crate::http::{HttpConnectionId, HttpResponse};
-use crate::verwalter::scheduler::{OneShotWorker, SchedulerInput, SchedulerRunner};
+use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerInput, SchedulerRunner};
 
 const MAX_QUEUED_PREVIEWS: usize = 20;
 
 /// The queue of action previews that HTTP clients have requested.
 #[derive(Default)]
-pub struct PreviewQueue {
+pub struct ActionPreviewQueue {
     waiting: VecDeque<(HttpConnectionId, Value)>,
-    running: Option<(HttpConnectionId, OneShotWorker)>,
+    running: Option<(HttpConnectionId, OneShotSchedulerWorker)>,
 }
 
-impl PreviewQueue {
+impl ActionPreviewQueue {
     /// Queues a preview of `action` for `client`. Returns `false` if the queue is full.
     pub fn enqueue(&mut self, client: HttpConnectionId, action: Value) -> bool {
         let has_capacity = self.waiting.len() < MAX_QUEUED_PREVIEWS;

@@ -10,58 +10,62 @@ use serde_json::{json, Value};
 
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
-use crate::verwalter::apply::{deployment_id, RoleVariables};
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::apply::{deployment_id, RoleTemplateVariables};
+use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::query::{WasmQueryRequest, WasmQueryRunner};
-use crate::verwalter::scheduler::SchedulerLimits;
+use crate::verwalter::scheduler::SchedulerResourceLimits;
 
 /// Maximum number of concurrent queries. Each query runs in its own process.
 const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// The roles that `query.wasm` assigns to this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct QueryModuleRoles {
+pub struct WasmQueryAssignedRoles {
     /// The roles to render on this node, with their template variables.
-    pub to_render: BTreeMap<String, RoleVariables>,
+    pub to_render: BTreeMap<String, RoleTemplateVariables>,
     /// The names of all roles in the cluster.
     pub all_roles: Vec<String>,
 }
 
 /// The reason for which a query was started.
 #[derive(Debug)]
-enum QueryPurpose {
+enum WasmQueryPurpose {
     /// Finds the roles in a schedule that is about to be applied. The string is the scheduler's output.
-    Schedule(Rc<Schedule>, Option<String>),
+    Schedule(Rc<ClusterSchedule>, Option<String>),
     /// Serves the request of a waiting HTTP client.
     Client(HttpConnectionId),
 }
 
 /// The result of a finished call into `query.wasm`.
 #[derive(Debug)]
-pub enum QueryModuleResult {
+pub enum WasmQueryResult {
     /// A schedule, the scheduler's output, and either this node's roles or the reason why they could not be
     /// determined.
-    Roles(Rc<Schedule>, Option<String>, Result<QueryModuleRoles, String>),
+    Roles(
+        Rc<ClusterSchedule>,
+        Option<String>,
+        Result<WasmQueryAssignedRoles, String>,
+    ),
     /// The response for an HTTP client.
     ClientResponse(HttpConnectionId, HttpResponse),
 }
 
 /// Runs queries against `query.wasm`.
 #[derive(Debug)]
-pub struct QueryModule {
-    queries: WasmQueryRunner<QueryPurpose>,
+pub struct WasmQueryModule {
+    queries: WasmQueryRunner<WasmQueryPurpose>,
     hostname: String,
     /// The last schedule that was passed to `find_roles`.
-    last_requested: Option<Rc<Schedule>>,
+    last_requested: Option<Rc<ClusterSchedule>>,
     /// The last schedule for which `find_roles` succeeded.
-    previous: Option<Rc<Schedule>>,
+    previous: Option<Rc<ClusterSchedule>>,
 }
 
-impl QueryModule {
+impl WasmQueryModule {
     /// Creates a runner for the `query.wasm` in the configuration directory `config`.
-    pub fn new(config: &Path, hostname: &str, poller: &EpollPoller, token: u64) -> QueryModule {
-        QueryModule {
-            queries: WasmQueryRunner::new(config, SchedulerLimits::default(), poller, token),
+    pub fn new(config: &Path, hostname: &str, poller: &EpollPoller, token: u64) -> WasmQueryModule {
+        WasmQueryModule {
+            queries: WasmQueryRunner::new(config, SchedulerResourceLimits::default(), poller, token),
             hostname: hostname.to_string(),
             last_requested: None,
             previous: None,
@@ -76,7 +80,7 @@ impl QueryModule {
     /// Starts a query for this node's roles in `schedule`. Fails if the query cannot be started.
     pub fn find_roles(
         &mut self,
-        schedule: &Rc<Schedule>,
+        schedule: &Rc<ClusterSchedule>,
         scheduler_output: Option<String>,
         now: u64,
     ) -> Result<(), String> {
@@ -85,7 +89,7 @@ impl QueryModule {
         let input = json!({ "deployment_id": deployment_id(), "previous_schedule": previous });
         let request = self.build_request(schedule, "render_roles", input);
         self.queries.start_query(
-            QueryPurpose::Schedule(Rc::clone(schedule), scheduler_output),
+            WasmQueryPurpose::Schedule(Rc::clone(schedule), scheduler_output),
             &request,
             now,
         )
@@ -95,11 +99,11 @@ impl QueryModule {
     pub fn is_finding_roles(&self) -> bool {
         self.queries
             .pending()
-            .any(|purpose| matches!(purpose, QueryPurpose::Schedule(..)))
+            .any(|purpose| matches!(purpose, WasmQueryPurpose::Schedule(..)))
     }
 
     /// Returns the last schedule that was passed to `find_roles`.
-    pub fn last_requested_schedule(&self) -> Option<Rc<Schedule>> {
+    pub fn last_requested_schedule(&self) -> Option<Rc<ClusterSchedule>> {
         self.last_requested.clone()
     }
 
@@ -107,7 +111,7 @@ impl QueryModule {
     pub fn start_query(
         &mut self,
         client: HttpConnectionId,
-        schedule: &Schedule,
+        schedule: &ClusterSchedule,
         path: &str,
         body: Value,
         now: u64,
@@ -127,11 +131,11 @@ impl QueryModule {
         let request = self.build_request(schedule, "query", json!({ "path": path, "body": body }));
         let started = self
             .queries
-            .start_query(QueryPurpose::Client(client), &request, now);
+            .start_query(WasmQueryPurpose::Client(client), &request, now);
         started.map_err(|reason| HttpResponse::error(503, &reason))
     }
 
-    fn build_request(&self, schedule: &Schedule, function: &str, input: Value) -> WasmQueryRequest {
+    fn build_request(&self, schedule: &ClusterSchedule, function: &str, input: Value) -> WasmQueryRequest {
         WasmQueryRequest {
             init: json!({ "schedule": envelope(schedule), "hostname": self.hostname }),
             function: function.to_string(),
@@ -140,24 +144,24 @@ impl QueryModule {
     }
 
     /// Returns the next finished query. Call this repeatedly until it returns `None`.
-    pub fn next_result(&mut self, now: u64) -> Option<QueryModuleResult> {
+    pub fn next_result(&mut self, now: u64) -> Option<WasmQueryResult> {
         let (purpose, response) = self.queries.next_response(now)?;
         Some(match purpose {
-            QueryPurpose::Client(client) => QueryModuleResult::ClientResponse(
+            WasmQueryPurpose::Client(client) => WasmQueryResult::ClientResponse(
                 client,
                 response.map_or_else(
                     |reason| HttpResponse::error(500, &reason),
                     |value| HttpResponse::json(&value),
                 ),
             ),
-            QueryPurpose::Schedule(schedule, scheduler_output) => {
+            WasmQueryPurpose::Schedule(schedule, scheduler_output) => {
                 let roles = response.and_then(|value| {
                     serde_json::from_value(value).map_err(|e| format!("`render_roles` of query.wasm: {e}"))
                 });
                 if roles.is_ok() {
                     self.previous = Some(Rc::clone(&schedule));
                 }
-                QueryModuleResult::Roles(schedule, scheduler_output, roles)
+                WasmQueryResult::Roles(schedule, scheduler_output, roles)
             }
         })
     }
@@ -168,6 +172,6 @@ impl QueryModule {
     }
 }
 
-fn envelope(schedule: &Schedule) -> Value {
+fn envelope(schedule: &ClusterSchedule) -> Value {
     serde_json::from_str(&schedule.to_json()).unwrap_or_default()
 }

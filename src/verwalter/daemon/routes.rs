@@ -1,6 +1,6 @@
 //! The route table of verwalter's HTTP API and web UI.
 
-use crate::http::{HttpRoute, RouteTable};
+use crate::http::{HttpRoute, HttpRouteTable};
 
 /// The handler that serves an HTTP route of the verwalter daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub enum VerwalterEndpoint {
 }
 
 /// All HTTP routes of the daemon.
-pub const ROUTES: RouteTable<VerwalterEndpoint> = RouteTable(&[
+pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
         "/",
         "Overview of nodes, problems and roles.",

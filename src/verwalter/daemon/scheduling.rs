@@ -6,22 +6,22 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::distribution_supervisor::DistributionSupervisor;
+use super::distribution_supervisor::ImageDistributionSupervisor;
 use super::flags::VerwalterDaemonOptions;
 use super::instances::InstanceHealthTracker;
-use super::metrics::SchedulerMetrics;
-use super::network::ClusterNetwork;
-use super::previews::PreviewQueue;
+use super::metrics::SchedulerInputMetrics;
+use super::network::ClusterProtocolDriver;
+use super::previews::ActionPreviewQueue;
 use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::error_subject::DaemonErrorSubject;
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::worker::unhandled_actions::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{
-    SchedulerEvent, SchedulerInput, SchedulerInputPeer, SchedulerLimits, SchedulerRunner,
+    SchedulerEvent, SchedulerInput, SchedulerInputPeer, SchedulerResourceLimits, SchedulerRunner,
 };
 
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
@@ -30,9 +30,9 @@ const RESIGN_AFTER_FAILING_MS: u64 = 300_000;
 /// The daemon components that supply the scheduler's input: metrics, instance health and deployed images. The
 /// rest of the input comes from election packets.
 type SchedulerInputSources<'a> = (
-    &'a SchedulerMetrics,
+    &'a SchedulerInputMetrics,
     &'a InstanceHealthTracker,
-    &'a DistributionSupervisor,
+    &'a ImageDistributionSupervisor,
 );
 
 /// Runs the scheduler and routes its responses to the waiting HTTP clients.
@@ -47,14 +47,14 @@ pub struct SchedulerDriver {
     waiting: BTreeMap<u64, HttpConnectionId>,
     /// Whether each peer was up at the last call of `observe_members`.
     peer_liveness: Vec<(MachineId, bool)>,
-    previews: PreviewQueue,
+    previews: ActionPreviewQueue,
 }
 
 /// The results of one call of `SchedulerDriver::poll`.
 #[derive(Default)]
 pub struct SchedulerDriverOutput {
     /// A newly computed schedule. It is often equal to the previous schedule.
-    pub schedule: Option<Rc<Schedule>>,
+    pub schedule: Option<Rc<ClusterSchedule>>,
     /// The responses for waiting clients.
     pub responses: Vec<(HttpConnectionId, HttpResponse)>,
 }
@@ -66,7 +66,7 @@ impl SchedulerDriver {
             scheduler: SchedulerRunner::new(
                 &options.config,
                 &options.storage,
-                SchedulerLimits::default(),
+                SchedulerResourceLimits::default(),
                 poller,
                 token,
             ),
@@ -74,7 +74,7 @@ impl SchedulerDriver {
             is_last_resort: false,
             waiting: BTreeMap::new(),
             peer_liveness: Vec::new(),
-            previews: PreviewQueue::default(),
+            previews: ActionPreviewQueue::default(),
         }
     }
 
@@ -186,7 +186,7 @@ impl SchedulerDriver {
     /// Drives the scheduler and the action previews, and returns their results.
     pub fn poll(
         &mut self,
-        network: &mut ClusterNetwork,
+        network: &mut ClusterProtocolDriver,
         options: &VerwalterDaemonOptions,
         sources: SchedulerInputSources<'_>,
         now: ClockReading,
@@ -244,8 +244,8 @@ fn action_response(value: &Value) -> HttpResponse {
 
 /// Builds the cluster state that is passed to the scheduler.
 fn scheduler_state(
-    parents: Vec<Rc<Schedule>>,
-    network: &ClusterNetwork,
+    parents: Vec<Rc<ClusterSchedule>>,
+    network: &ClusterProtocolDriver,
     options: &VerwalterDaemonOptions,
     (metrics, instances, distribution): SchedulerInputSources<'_>,
     now: ClockReading,

@@ -8,10 +8,10 @@ use serde_json::{json, Value};
 use super::{access, VerwalterDaemon};
 use crate::cluster::ClockReading;
 use crate::verwalter::election::ElectionStatus;
-use crate::verwalter::exchange::{ScheduleExchange, ScheduleFetchState};
+use crate::verwalter::exchange::{ScheduleExchangeStateMachine, ScheduleFetchState};
 use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutState;
 
 /// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
 pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
@@ -110,7 +110,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
 /// read warnings.
 fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
-    let invalid = RolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
+    let invalid = RoleRolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
     let roles: Vec<&str> = invalid.map(|(role, _)| role.as_str()).collect();
     if roles.is_empty() {
         return None;
@@ -188,7 +188,7 @@ fn leader(daemon: &VerwalterDaemon, status: &ElectionStatus) -> Value {
     })
 }
 
-fn schedule_status(status: &ElectionStatus, exchange: &ScheduleExchange) -> &'static str {
+fn schedule_status(status: &ElectionStatus, exchange: &ScheduleExchangeStateMachine) -> &'static str {
     match exchange.state() {
         _ if status.is_leader => "ok",
         ScheduleFetchState::Replicating {

@@ -14,13 +14,13 @@ use crate::config::document::read_limited;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
-use crate::config::{number, ValueSchema, YamlDocument};
+use crate::config::{number, ConfigValueSchema, YamlDocument};
 use crate::secrets::{openssh, Ed25519PublicKey};
 
 use crate::sys::calendar::UtcDateTime;
 
-use super::ipc::DistributionSettings;
-use super::manifest::{is_application_name, SignedRelease, CONFIGURATION};
+use super::ipc::ImageDistributionSettings;
+use super::manifest::{is_application_name, SignedReleaseManifest, CONFIGURATION};
 
 /// Name of the rules file in verwalter's configuration directory.
 pub const ACCEPT_FILE: &str = "accept.yaml";
@@ -32,25 +32,25 @@ const MAX_RESERVE_PERCENT: u64 = 90;
 /// Number of recent release manifests that a node retains per application.
 pub const MAX_RETAINED_RELEASES: usize = 20;
 
-const OWNERS_KIND: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
-const KEEP_KIND: ValueSchema = ValueSchema::Number {
+const OWNERS_KIND: ConfigValueSchema = ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text);
+const KEEP_KIND: ConfigValueSchema = ConfigValueSchema::Number {
     min: 1,
     max: MAX_RETAINED_RELEASES as i64,
 };
 /// Schema of the `rate` setting, which limits the transfer rate of images. The schema has a minimum, because
 /// at a lower rate peers would time out before one block has been transferred.
-const RATE_KIND: ValueSchema = ValueSchema::Number {
+const RATE_KIND: ConfigValueSchema = ConfigValueSchema::Number {
     min: 10_000,
     max: i64::MAX,
 };
 
 keys! {
     /// The deployments that this node accepts, and from which keys.
-    pub struct AcceptConfig {
+    pub struct DeployAcceptanceConfig {
         /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
-        owners: Vec<String> as OWNERS_KIND = crate::config::KeyDefault::Required,
+        owners: Vec<String> as OWNERS_KIND = crate::config::ConfigKeyDefault::Required,
         /// Applications whose images this node accepts. `*` matches every application that has a sandbox.
-        applications: BTreeMap<String, AcceptedApplication>,
+        applications: BTreeMap<String, ApplicationDeploySettings>,
         /// Directories that owners may replace. Each key is the name of the directory in the deployed configuration.
         configuration: BTreeMap<String, PathBuf>,
         /// Disk space to keep free on every file system that stores images, as a percentage or a size.
@@ -62,7 +62,7 @@ keys! {
 
 keys! {
     /// Deployment settings of one application.
-    pub struct AcceptedApplication {
+    pub struct ApplicationDeploySettings {
         /// Names of the deploy keys that may deploy this application. Owners always may.
         keys: Option<Vec<String>>,
         /// Number of recent versions whose images are kept, in addition to the images in use.
@@ -142,8 +142,8 @@ pub type DeployKeyGrants = BTreeMap<String, String>;
 
 /// This node's deployment rules, loaded from `accept.yaml` and `keys/`.
 #[derive(Debug, Clone, PartialEq)]
-pub struct AcceptRules {
-    accept: AcceptConfig,
+pub struct DeployAcceptanceRules {
+    accept: DeployAcceptanceConfig,
     /// Owner keys and deploy keys, indexed by fingerprint.
     keys: BTreeMap<String, AuthorizedSigner>,
     /// Space to leave free on each disk that stores images.
@@ -154,11 +154,11 @@ pub struct AcceptRules {
     pub problems: Vec<String>,
 }
 
-impl AcceptRules {
+impl DeployAcceptanceRules {
     /// Loads this node's rules. Returns `None` if `accept.yaml` does not exist.
     ///
     /// A validation error is one line that includes the file name, line and column.
-    pub fn read(settings: &DistributionSettings) -> Result<Option<AcceptRules>, String> {
+    pub fn read(settings: &ImageDistributionSettings) -> Result<Option<DeployAcceptanceRules>, String> {
         let path = settings.config.join(ACCEPT_FILE);
         let bytes = match read_limited(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -166,7 +166,7 @@ impl AcceptRules {
             Ok(bytes) => bytes,
         };
         check_file_permissions(&path)?;
-        let accept: AcceptConfig = decode(&path, &bytes)?;
+        let accept: DeployAcceptanceConfig = decode(&path, &bytes)?;
         let invalid = |keys: &[&str], reason: &str| format_error_at(&path, &bytes, keys, reason);
         let mut keys = BTreeMap::new();
         for (number, line) in accept.owners.iter().enumerate() {
@@ -192,7 +192,7 @@ impl AcceptRules {
                 .map_err(|reason| invalid(&["configuration", name], &reason))?;
         }
         let expected = "expected a percentage from 0% to 90%, or a size such as 5G";
-        let mut rules = AcceptRules {
+        let mut rules = DeployAcceptanceRules {
             disk_reserve: DiskSpaceReserve::parse(&accept.free)
                 .ok_or_else(|| invalid(&["free"], expected))?,
             text: String::from_utf8_lossy(&bytes).into(),
@@ -207,7 +207,7 @@ impl AcceptRules {
     /// Returns a copy of the rules in which only the deploy keys are reloaded from `keys/`.
     ///
     /// This allows an operator to revoke a key even while `accept.yaml` is invalid and cannot be reloaded.
-    pub fn with_current_keys(&self, settings: &DistributionSettings) -> AcceptRules {
+    pub fn with_current_keys(&self, settings: &ImageDistributionSettings) -> DeployAcceptanceRules {
         let mut rules = self.clone();
         rules.keys.retain(|_, signer| signer.is_owner());
         rules.problems.clear();
@@ -288,12 +288,12 @@ impl AcceptRules {
     }
 
     /// Returns whether the manifest has a valid signature from one of this node's owners.
-    pub fn is_signed_by_owner(&self, release: &SignedRelease) -> bool {
+    pub fn is_signed_by_owner(&self, release: &SignedReleaseManifest) -> bool {
         let signer = self.find_signer(&release.manifest.key);
         signer.is_some_and(|signer| signer.is_owner() && release.is_signed_by(&signer.key))
     }
 
-    fn application_settings(&self, application: &str) -> Option<&AcceptedApplication> {
+    fn application_settings(&self, application: &str) -> Option<&ApplicationDeploySettings> {
         let all = &self.accept.applications;
         all.get(application).or_else(|| all.get(ALL_APPLICATIONS))
     }

@@ -8,9 +8,9 @@
 
 use rustc_serialize::hex::ToHex;
 
-use super::accept::{AcceptRules, AuthorizedSigner};
+use super::accept::{AuthorizedSigner, DeployAcceptanceRules};
 use crate::cli::units;
-use crate::cluster::ClusterKey;
+use crate::cluster::ClusterSecretKey;
 use crate::http::HttpRequest;
 use crate::image::layout::block_digest;
 use crate::secrets::{base64, openssh, Ed25519PrivateKey};
@@ -48,7 +48,7 @@ pub fn sign_request(
 
 /// Verifies the signature of `request` and returns its signer. Error messages include a hint for the user.
 pub fn authenticate<'a>(
-    rules: &'a AcceptRules,
+    rules: &'a DeployAcceptanceRules,
     request: &HttpRequest,
     now: u64,
 ) -> Result<&'a AuthorizedSigner, String> {
@@ -101,14 +101,18 @@ const RESPONSE_MAC_DOMAIN: &str = "carrier-answer";
 ///
 /// Only the node that receives an upload checks the deploy key. Without the MAC, a man in the middle could
 /// therefore inject releases between nodes.
-pub fn add_response_mac(key: &ClusterKey, path: &str, body: &[u8]) -> Vec<u8> {
+pub fn add_response_mac(key: &ClusterSecretKey, path: &str, body: &[u8]) -> Vec<u8> {
     let mut authenticated = [path.as_bytes(), b"\n", body].concat();
     key.append_mac(RESPONSE_MAC_DOMAIN, &mut authenticated);
     authenticated
 }
 
 /// Verifies the MAC and the path of a response, and returns the body without them.
-pub fn verify_response_mac<'a>(keys: &[ClusterKey], path: &str, authenticated: &'a [u8]) -> Option<&'a [u8]> {
+pub fn verify_response_mac<'a>(
+    keys: &[ClusterSecretKey],
+    path: &str,
+    authenticated: &'a [u8],
+) -> Option<&'a [u8]> {
     let verified = keys
         .iter()
         .find_map(|key| key.verify(RESPONSE_MAC_DOMAIN, authenticated))?;
@@ -125,7 +129,7 @@ mod tests {
 
     #[test]
     fn response_mac_is_bound_to_key_and_path() {
-        let keys = [ClusterKey::new(b"the key of the cluster")];
+        let keys = [ClusterSecretKey::new(b"the key of the cluster")];
         let authenticated = add_response_mac(&keys[0], "/v1/news", b"{}");
         assert_eq!(
             verify_response_mac(&keys, "/v1/news", &authenticated),
@@ -135,7 +139,7 @@ mod tests {
         assert_eq!(verify_response_mac(&keys, "/v1/news", b"/v1/news\n{}"), None);
         assert_eq!(
             verify_response_mac(
-                &[ClusterKey::new(b"that of another one")],
+                &[ClusterSecretKey::new(b"that of another one")],
                 "/v1/news",
                 &authenticated
             ),

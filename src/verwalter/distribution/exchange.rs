@@ -14,14 +14,14 @@ mod peer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use self::peer::DistributionPeer;
+use self::peer::ImageDistributionPeer;
 use super::manifest::application_of;
-use super::messages::NodeAnnouncement;
+use super::messages::NodeReleaseAnnouncement;
 use crate::cluster::SeededRng;
 
 /// Number of concurrent block requests to peers in the same zone.
 const SAME_ZONE_SHARDS: usize = 3;
-/// Number of consecutive blocks that are assigned to the same `BlockShard`.
+/// Number of consecutive blocks that are assigned to the same `ImageBlockShard`.
 pub const BLOCKS_PER_STRIPE: usize = 32;
 /// Maximum number of concurrent requests for release manifests.
 const MAX_MANIFEST_REQUESTS: usize = 8;
@@ -31,9 +31,9 @@ const ZONE_STALL_TIMEOUT_MS: u64 = 10_000;
 
 /// A request to a peer, whose name is the first field of each variant.
 ///
-/// The caller must report the outcome of each request once with `ImageExchange::complete_request`.
+/// The caller must report the outcome of each request once with `ImageExchangeStateMachine::complete_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DistributionRequest {
+pub enum ImageDistributionRequest {
     /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
     Announce(String, u64),
     /// Fetches the manifest of the named release.
@@ -41,31 +41,31 @@ pub enum DistributionRequest {
     /// Fetches the index of the named image.
     Index(String, String),
     /// Fetches blocks of the named image.
-    Blocks(String, String, BlockShard),
+    Blocks(String, String, ImageBlockShard),
 }
 
-impl DistributionRequest {
+impl ImageDistributionRequest {
     /// Returns the name of the peer that receives the request.
     pub fn peer_name(&self) -> &str {
         match self {
-            DistributionRequest::Announce(peer, _)
-            | DistributionRequest::Manifest(peer, _)
-            | DistributionRequest::Index(peer, _)
-            | DistributionRequest::Blocks(peer, ..) => peer,
+            ImageDistributionRequest::Announce(peer, _)
+            | ImageDistributionRequest::Manifest(peer, _)
+            | ImageDistributionRequest::Index(peer, _)
+            | ImageDistributionRequest::Blocks(peer, ..) => peer,
         }
     }
 }
 
 /// A subset of an image's blocks. Concurrent requests use different shards to avoid fetching a block twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BlockShard {
+pub struct ImageBlockShard {
     index: usize,
     count: usize,
     /// Whether the blocks are requested from another zone.
     pub is_cross_zone: bool,
 }
 
-impl BlockShard {
+impl ImageBlockShard {
     /// Returns the `missing` blocks that belong to this shard.
     ///
     /// If the shard contains none of them and the request goes to a peer in the same zone, returns all
@@ -80,7 +80,7 @@ impl BlockShard {
     }
 }
 
-/// The outcome of a `DistributionRequest`.
+/// The outcome of a `ImageDistributionRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerRequestOutcome {
     /// The peer sent the requested data.
@@ -96,7 +96,7 @@ pub enum PeerRequestOutcome {
 }
 
 /// Reports which manifests, indexes and blocks the local image store still needs.
-pub trait DownloadNeeds {
+pub trait MissingImageDataLookup {
     /// Returns whether this node should fetch the release manifest `name` that a peer has announced.
     /// `precedence_key` decides between different manifests with the same name.
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
@@ -108,7 +108,7 @@ pub trait DownloadNeeds {
 
 /// Progress of one image download.
 #[derive(Debug)]
-struct ImageDownload {
+struct ImageDownloadProgress {
     /// Time at which the download started or last received blocks. When a download stalls, the node requests
     /// all missing blocks from other zones. Blocks from that fallback do not update this time.
     last_progress_at: u64,
@@ -121,25 +121,25 @@ struct ImageDownload {
 
 /// The state machine that decides which requests this node sends to its peers.
 #[derive(Debug)]
-pub struct ImageExchange {
-    peers: BTreeMap<String, DistributionPeer>,
+pub struct ImageExchangeStateMachine {
+    peers: BTreeMap<String, ImageDistributionPeer>,
     /// This node's current announcement. `revision` counts its changes.
-    announcement: NodeAnnouncement,
+    announcement: NodeReleaseAnnouncement,
     revision: u64,
-    downloads: BTreeMap<String, ImageDownload>,
-    in_flight: Vec<DistributionRequest>,
+    downloads: BTreeMap<String, ImageDownloadProgress>,
+    in_flight: Vec<ImageDistributionRequest>,
     /// Time before which no blocks are requested.
     paused_until: u64,
     random: SeededRng,
     now: u64,
 }
 
-impl ImageExchange {
+impl ImageExchangeStateMachine {
     /// Creates an exchange without peers.
-    pub fn new(seed: u64) -> ImageExchange {
-        ImageExchange {
+    pub fn new(seed: u64) -> ImageExchangeStateMachine {
+        ImageExchangeStateMachine {
             peers: BTreeMap::new(),
-            announcement: NodeAnnouncement::default(),
+            announcement: NodeReleaseAnnouncement::default(),
             revision: 0,
             downloads: BTreeMap::new(),
             in_flight: Vec::new(),
@@ -158,7 +158,7 @@ impl ImageExchange {
             let peer = self
                 .peers
                 .entry(name.clone())
-                .or_insert(DistributionPeer::new(*address));
+                .or_insert(ImageDistributionPeer::new(*address));
             peer.may_have_new_releases = true;
             if peer.unreachable_count > 0 {
                 (peer.acked_revision, peer.next_announce_at, peer.next_request_at) = (0, 0, 0);
@@ -179,19 +179,19 @@ impl ImageExchange {
     }
 
     /// Sets this node's announcement. If it has changed, it will be sent to all peers.
-    pub fn set_announcement(&mut self, announcement: NodeAnnouncement) {
+    pub fn set_announcement(&mut self, announcement: NodeReleaseAnnouncement) {
         if announcement != self.announcement {
             self.announcement = announcement;
             self.revision += 1;
         }
     }
 
-    pub fn local_announcement(&self) -> &NodeAnnouncement {
+    pub fn local_announcement(&self) -> &NodeReleaseAnnouncement {
         &self.announcement
     }
 
     /// Stores an announcement from a peer and resets the backoff for that peer.
-    pub fn receive_announcement(&mut self, announcement: NodeAnnouncement) {
+    pub fn receive_announcement(&mut self, announcement: NodeReleaseAnnouncement) {
         if let Some(peer) = self.peers.get_mut(&announcement.node) {
             if peer.unreachable_count > 0 {
                 peer.next_announce_at = 0;
@@ -207,7 +207,7 @@ impl ImageExchange {
     }
 
     /// Returns the latest announcements of all reachable nodes, including this one.
-    pub fn announcements(&self) -> impl Iterator<Item = &NodeAnnouncement> + Clone {
+    pub fn announcements(&self) -> impl Iterator<Item = &NodeReleaseAnnouncement> + Clone {
         let reachable = self.peers.values().filter(|peer| peer.unreachable_count == 0);
         let reachable = reachable
             .map(|peer| &peer.announcement)
@@ -216,7 +216,7 @@ impl ImageExchange {
     }
 
     /// Returns the unreachable peers with their last announcements.
-    pub fn unreachable_peers(&self) -> impl Iterator<Item = (&String, &NodeAnnouncement)> {
+    pub fn unreachable_peers(&self) -> impl Iterator<Item = (&String, &NodeReleaseAnnouncement)> {
         let unreachable = self.peers.iter().filter(|(_, peer)| peer.unreachable_count > 0);
         unreachable.map(|(name, peer)| (name, &peer.announcement))
     }
@@ -241,7 +241,7 @@ impl ImageExchange {
     pub fn is_fetching_manifests(&self) -> bool {
         self.in_flight
             .iter()
-            .any(|request| matches!(request, DistributionRequest::Manifest(..)))
+            .any(|request| matches!(request, ImageDistributionRequest::Manifest(..)))
     }
 
     /// Suspends block requests until the time `until`.
@@ -250,7 +250,11 @@ impl ImageExchange {
     }
 
     /// Returns the requests to send now and marks them as in flight.
-    pub fn next_requests(&mut self, local_store: &dyn DownloadNeeds, now: u64) -> Vec<DistributionRequest> {
+    pub fn next_requests(
+        &mut self,
+        local_store: &dyn MissingImageDataLookup,
+        now: u64,
+    ) -> Vec<ImageDistributionRequest> {
         self.now = now;
         for peer in self.peers.values_mut() {
             peer.ban.take_if(|(until, _)| *until <= now);
@@ -263,10 +267,12 @@ impl ImageExchange {
             .retain(|image, _| indexes.contains(image) || images.contains(image));
         for image in indexes.iter().chain(&images) {
             let exhausted_peers = Some(BTreeSet::new());
-            self.downloads.entry(image.clone()).or_insert(ImageDownload {
-                last_progress_at: now,
-                exhausted_peers,
-            });
+            self.downloads
+                .entry(image.clone())
+                .or_insert(ImageDownloadProgress {
+                    last_progress_at: now,
+                    exhausted_peers,
+                });
         }
         let before = self.in_flight.len();
         self.plan_announcements();
@@ -282,7 +288,7 @@ impl ImageExchange {
 
     /// Returns the time at which `next_requests` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
-        let peer_deadlines = |peer: &DistributionPeer| {
+        let peer_deadlines = |peer: &ImageDistributionPeer| {
             [
                 peer.next_announce_at,
                 peer.next_request_at,
@@ -304,18 +310,18 @@ impl ImageExchange {
 
     fn plan_announcements(&mut self) {
         for (name, peer) in &self.peers {
-            let is_announcement_to_peer = |request: &DistributionRequest| matches!(request, DistributionRequest::Announce(recipient, _) if recipient == name);
+            let is_announcement_to_peer = |request: &ImageDistributionRequest| matches!(request, ImageDistributionRequest::Announce(recipient, _) if recipient == name);
             if peer.acked_revision != self.revision
                 && peer.next_announce_at <= self.now
                 && !self.in_flight.iter().any(is_announcement_to_peer)
             {
                 self.in_flight
-                    .push(DistributionRequest::Announce(name.clone(), self.revision));
+                    .push(ImageDistributionRequest::Announce(name.clone(), self.revision));
             }
         }
     }
 
-    fn plan_manifest_requests(&mut self, local_store: &dyn DownloadNeeds) {
+    fn plan_manifest_requests(&mut self, local_store: &dyn MissingImageDataLookup) {
         for (node, peer) in &mut self.peers {
             if !peer.may_have_new_releases || !peer.can_request(self.now) {
                 continue;
@@ -331,7 +337,7 @@ impl ImageExchange {
                 // return a different manifest with the same name.
                 peer.may_have_new_releases = true;
                 let requested = self.in_flight.iter().filter_map(|request| match request {
-                    DistributionRequest::Manifest(_, name) => Some(name),
+                    ImageDistributionRequest::Manifest(_, name) => Some(name),
                     _ => None,
                 });
                 if requested.clone().count() >= MAX_MANIFEST_REQUESTS {
@@ -339,18 +345,16 @@ impl ImageExchange {
                 }
                 if requested.clone().all(|requested_name| requested_name != name) {
                     self.in_flight
-                        .push(DistributionRequest::Manifest(node.clone(), name.clone()));
+                        .push(ImageDistributionRequest::Manifest(node.clone(), name.clone()));
                 }
             }
         }
     }
 
     fn plan_index_request(&mut self, image: String) {
-        if self
-            .in_flight
-            .iter()
-            .any(|request| matches!(request, DistributionRequest::Index(_, requested) if *requested == image))
-        {
+        if self.in_flight.iter().any(
+            |request| matches!(request, ImageDistributionRequest::Index(_, requested) if *requested == image),
+        ) {
             return;
         }
         let from = self.choose_source(&image, false).or_else(|| {
@@ -358,26 +362,26 @@ impl ImageExchange {
             self.choose_source(&image, true)
         });
         self.in_flight
-            .extend(from.map(|from| DistributionRequest::Index(from, image)));
+            .extend(from.map(|from| ImageDistributionRequest::Index(from, image)));
     }
 
     /// Plans block requests for one image after another, so that the first image becomes usable early.
     fn plan_block_requests(&mut self, images: &[String]) {
         let zone_shards = (0..SAME_ZONE_SHARDS).map(|index| {
-            Some(BlockShard {
+            Some(ImageBlockShard {
                 index,
                 count: SAME_ZONE_SHARDS,
                 is_cross_zone: false,
             })
         });
         for zone_shard in zone_shards.chain([None]) {
-            let is_in_flight = |request: &DistributionRequest| matches!(request, DistributionRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
+            let is_in_flight = |request: &ImageDistributionRequest| matches!(request, ImageDistributionRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
             if self.in_flight.iter().any(is_in_flight) {
                 continue;
             }
             let request = images.iter().find_map(|image| {
                 let shard = zone_shard.or_else(|| self.cross_zone_shard(image))?;
-                Some(DistributionRequest::Blocks(
+                Some(ImageDistributionRequest::Blocks(
                     self.choose_source(image, shard.is_cross_zone)?,
                     image.clone(),
                     shard,
@@ -391,11 +395,11 @@ impl ImageExchange {
     /// a zone divide the blocks among themselves and then share them.
     ///
     /// Returns `None` while a peer in the same zone may have the missing blocks.
-    fn cross_zone_shard(&mut self, image: &str) -> Option<BlockShard> {
+    fn cross_zone_shard(&mut self, image: &str) -> Option<ImageBlockShard> {
         let download = self.downloads.get_mut(image)?;
         let is_cross_zone = true;
         if self.now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS {
-            return Some(BlockShard {
+            return Some(ImageBlockShard {
                 index: 0,
                 count: 1,
                 is_cross_zone,
@@ -407,13 +411,13 @@ impl ImageExchange {
             .filter(|peer| peer.is_healthy())
             .map(|peer| &peer.announcement);
         let zone_peers = zone_peers.filter(|announcement| announcement.zone == self.announcement.zone);
-        let is_exhausted = |announcement: &NodeAnnouncement| {
+        let is_exhausted = |announcement: &NodeReleaseAnnouncement| {
             download
                 .exhausted_peers
                 .as_ref()
                 .is_none_or(|exhausted| exhausted.contains(&announcement.node))
         };
-        let may_have = |announcement: &NodeAnnouncement| match announcement.image_fraction(image) {
+        let may_have = |announcement: &NodeReleaseAnnouncement| match announcement.image_fraction(image) {
             _ if announcement.active_uploads.contains(image) => true,
             0.0 => false,
             fraction => fraction >= 1.0 || !is_exhausted(announcement),
@@ -430,7 +434,7 @@ impl ImageExchange {
             .clone()
             .filter(|announcement| announcement.node < self.announcement.node)
             .count();
-        Some(BlockShard {
+        Some(ImageBlockShard {
             index,
             count: others.count() + 1,
             is_cross_zone,
@@ -448,7 +452,7 @@ impl ImageExchange {
         let request_count = |name: &str| {
             let all = self.in_flight.iter();
             all.filter(|request| {
-                !matches!(request, DistributionRequest::Announce(..)) && request.peer_name() == name
+                !matches!(request, ImageDistributionRequest::Announce(..)) && request.peer_name() == name
             })
             .count()
         };
@@ -470,7 +474,12 @@ impl ImageExchange {
     }
 
     /// Records the outcome of a request that `next_requests` returned.
-    pub fn complete_request(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+    pub fn complete_request(
+        &mut self,
+        request: &ImageDistributionRequest,
+        outcome: PeerRequestOutcome,
+        now: u64,
+    ) {
         self.in_flight.retain(|pending| pending != request);
         self.record_progress(request, outcome, now);
         let is_progressing = self
@@ -482,8 +491,8 @@ impl ImageExchange {
         }
     }
 
-    fn record_progress(&mut self, request: &DistributionRequest, outcome: PeerRequestOutcome, now: u64) {
-        let DistributionRequest::Blocks(node, image, shard) = request else {
+    fn record_progress(&mut self, request: &ImageDistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+        let ImageDistributionRequest::Blocks(node, image, shard) = request else {
             return;
         };
         let Some(download) = self.downloads.get_mut(image) else {

@@ -7,7 +7,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::image::layout::{ImageEntryKind, ImageLayout, ImageLayoutEntry};
+use crate::image::layout::{ImageBlockLayout, ImageEntryKind, ImageLayoutEntry};
 
 /// Returns whether users other than the owner and root's group can enter `dir`.
 ///
@@ -22,7 +22,7 @@ pub fn is_accessible_to_others(dir: &Path) -> bool {
 }
 
 /// Rejects an image that contains setuid, setgid or capability files if other users can enter `dir`.
-pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageLayout) -> Result<(), String> {
+pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageBlockLayout) -> Result<(), String> {
     // The contents of a squashfs or erofs image are mounted only inside containers.
     if layout.is_single_file() || !is_accessible_to_others(dir) {
         return Ok(());

@@ -21,7 +21,7 @@ const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Startup settings of the distribution process, passed as JSON in its only argument.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct DistributionSettings {
+pub struct ImageDistributionSettings {
     /// The directory that contains `accept.yaml`.
     pub config: PathBuf,
     /// The directory for state that can be recovered if it is lost.
@@ -42,7 +42,7 @@ pub struct DistributionSettings {
 
 /// The cluster and schedule state that the verwalter daemon sends to the distribution process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct DistributionInputs {
+pub struct ImageDistributionInputs {
     /// Addresses of the distribution processes on other nodes, indexed by node name.
     #[serde(rename = "machines")]
     pub peers: BTreeMap<String, SocketAddr>,
@@ -100,7 +100,7 @@ pub struct RoleImageUsage {
     /// The role's `version` variable. It distinguishes versions that share one image.
     pub version: Option<String>,
     /// The health of the role on the node.
-    pub state: RoleRunState,
+    pub state: RoleHealthLevel,
     /// Whether an instance of the role started too recently to count as stable.
     pub is_observed: bool,
 }
@@ -124,7 +124,7 @@ impl RoleImageUsage {
 /// The health of a role on one node. Variants are ordered from best to worst, so `max` selects the worst.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum RoleRunState {
+pub enum RoleHealthLevel {
     /// The role is applied and its instances are ready.
     #[serde(rename = "runs")]
     Running,
@@ -155,12 +155,12 @@ pub struct RolloutSummary {
 /// The state of images and releases in the cluster, as the distribution process reports it to the verwalter
 /// daemon.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct DistributionReport {
+pub struct ImageDistributionReport {
     /// The fraction of each image (0 to 1) that each node has, indexed by image and node. Nodes without any
     /// block are omitted.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
     /// Details for display, indexed by image name.
-    pub notes: BTreeMap<String, ImageDetails>,
+    pub notes: BTreeMap<String, ImageOriginAndRetention>,
     /// The variables of each release whose image is complete on some node, indexed by application and
     /// version.
     pub versions: BTreeMap<String, Map<String, Value>>,
@@ -209,7 +209,7 @@ pub struct ReleaseInfo {
 
 /// The origin of an image and the reason why this node retains it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ImageDetails {
+pub struct ImageOriginAndRetention {
     /// The newest version that uses the image.
     pub version: String,
     /// The name of the key that signed that version.
@@ -355,8 +355,11 @@ mod tests {
             JsonLineChannel::new(sender).unwrap(),
             JsonLineChannel::new(receiver).unwrap(),
         );
-        assert_eq!(receiver.receive_latest::<DistributionInputs>().unwrap(), None);
-        let mut inputs = DistributionInputs::default();
+        assert_eq!(
+            receiver.receive_latest::<ImageDistributionInputs>().unwrap(),
+            None
+        );
+        let mut inputs = ImageDistributionInputs::default();
         for number in 0..3 {
             inputs.files_revision = number;
             sender.send(&inputs);
@@ -372,6 +375,6 @@ mod tests {
         }
         assert_eq!(received, Some(inputs));
         drop(sender);
-        assert!(receiver.receive_latest::<DistributionInputs>().is_err());
+        assert!(receiver.receive_latest::<ImageDistributionInputs>().is_err());
     }
 }

@@ -6,15 +6,15 @@ use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
 
-use crate::image::layout::{ImageEntryKind, ImageLayout};
+use crate::image::layout::{ImageBlockLayout, ImageEntryKind};
 use crate::image::scan::describe;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maps each path in a directory to a string with its mode and content digest, or its symlink target.
 pub type ConfigDirListing = BTreeMap<String, String>;
 
 /// Lists the directory `dir` of an image. An empty path lists the whole image.
-pub fn from_layout(layout: &ImageLayout, dir: &Path) -> ConfigDirListing {
+pub fn from_layout(layout: &ImageBlockLayout, dir: &Path) -> ConfigDirListing {
     let entries = layout.entries.iter().filter_map(|entry| {
         let path = entry.path.strip_prefix(dir).ok()?;
         let mode = entry.attributes.mode;
@@ -31,12 +31,12 @@ pub fn from_layout(layout: &ImageLayout, dir: &Path) -> ConfigDirListing {
 /// Lists a local directory. Returns `None` if it does not exist. Error messages include the path.
 pub fn from_directory(dir: &Path) -> Result<Option<ConfigDirListing>, String> {
     let fail = |reason: String| format!("{}: {reason}", dir.display());
-    let described = match ConfinedRoot::open(dir) {
+    let described = match ConfinedRootDir::open(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         root => root.and_then(|root| describe(&root, &|_, _| (0, 0))),
     };
     let described = described.map_err(|e| fail(e.to_string()))?;
-    let layout = ImageLayout::parse(&(described.index + &described.attributes)).map_err(fail)?;
+    let layout = ImageBlockLayout::parse(&(described.index + &described.attributes)).map_err(fail)?;
     Ok(Some(from_layout(&layout, Path::new(""))))
 }
 

@@ -37,7 +37,7 @@ pub struct ReleaseManifest {
     /// The version name, such as `v1.2.0`.
     pub version: String,
     /// The images of the release. A valid manifest has exactly one.
-    pub images: Vec<ManifestImage>,
+    pub images: Vec<ReleaseManifestImageRef>,
     /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
     /// For a configuration deployment, the top-level directories of the image. Each replaces the node's
@@ -71,7 +71,7 @@ impl ReleaseManifest {
 
 /// The image that a release manifest refers to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ManifestImage {
+pub struct ReleaseManifestImageRef {
     /// The image's directory name: the application, a dot and the first digits of `id`.
     pub name: String,
     /// The hex digest that identifies the image's content.
@@ -83,24 +83,24 @@ pub struct ManifestImage {
 
 /// A well-formed release manifest with its signature. The signature has not necessarily been verified.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SignedRelease {
+pub struct SignedReleaseManifest {
     /// The serialized form: the JSON line and the signature line.
     pub text: String,
     /// The parsed JSON line.
     pub manifest: ReleaseManifest,
 }
 
-impl SignedRelease {
+impl SignedReleaseManifest {
     /// Signs `manifest`. Returns `None` if the key is invalid.
-    pub fn new(manifest: ReleaseManifest, key: &Ed25519PrivateKey) -> Option<SignedRelease> {
+    pub fn new(manifest: ReleaseManifest, key: &Ed25519PrivateKey) -> Option<SignedReleaseManifest> {
         let line = serde_json::to_string(&manifest).ok()?;
         let signature = key.sign(format!("{SIGNATURE_PREFIX}{line}").as_bytes())?;
         let text = format!("{line}\n{}\n", base64::encode(&signature));
-        Some(SignedRelease { text, manifest })
+        Some(SignedReleaseManifest { text, manifest })
     }
 
     /// Parses and validates a serialized manifest. Does not verify the signature.
-    pub fn parse(text: &str) -> Result<SignedRelease, String> {
+    pub fn parse(text: &str) -> Result<SignedReleaseManifest, String> {
         if text.len() > MAX_MANIFEST_BYTES {
             return Err(
                 "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"
@@ -128,7 +128,7 @@ impl SignedRelease {
         let manifest: ReleaseManifest =
             serde_json::from_value(value).map_err(|e| format!("invalid release manifest: {e}"))?;
         validate(&manifest)?;
-        Ok(SignedRelease {
+        Ok(SignedReleaseManifest {
             text: text.into(),
             manifest,
         })
@@ -145,7 +145,7 @@ impl SignedRelease {
     }
 
     /// Returns the release's only image.
-    pub fn image(&self) -> &ManifestImage {
+    pub fn image(&self) -> &ReleaseManifestImageRef {
         &self.manifest.images[0]
     }
 
@@ -165,7 +165,7 @@ impl SignedRelease {
     }
 
     /// Returns whether both releases have the same image and variables.
-    pub fn has_same_content(&self, other: &SignedRelease) -> bool {
+    pub fn has_same_content(&self, other: &SignedReleaseManifest) -> bool {
         self.manifest.content_digest() == other.manifest.content_digest()
     }
 
@@ -320,7 +320,7 @@ pub(super) mod tests {
             format: 1,
             application: "shop".into(),
             version: version.into(),
-            images: vec![ManifestImage {
+            images: vec![ReleaseManifestImageRef {
                 name: image_name("shop", &id),
                 id,
                 signature: None,
@@ -340,11 +340,11 @@ pub(super) mod tests {
     #[test]
     fn signature_is_bound_to_key_and_content() {
         let keys = keys();
-        let release = SignedRelease::new(sample_manifest("v7"), &keys[0]).unwrap();
-        let parsed = SignedRelease::parse(&release.text).unwrap();
+        let release = SignedReleaseManifest::new(sample_manifest("v7"), &keys[0]).unwrap();
+        let parsed = SignedReleaseManifest::parse(&release.text).unwrap();
         assert_eq!(parsed, release);
         assert!(parsed.is_signed_by(keys[0].public()) && !parsed.is_signed_by(keys[1].public()));
-        let changed = SignedRelease::parse(&release.text.replace("\"v7\"", "\"v8\"")).unwrap();
+        let changed = SignedReleaseManifest::parse(&release.text.replace("\"v7\"", "\"v8\"")).unwrap();
         assert!(!changed.is_signed_by(keys[0].public()));
         assert_eq!(release.check_shell_safe(), Ok(()));
     }
@@ -354,7 +354,8 @@ pub(super) mod tests {
         let error_after = |change: &dyn Fn(&mut ReleaseManifest)| {
             let mut manifest = sample_manifest("v7");
             change(&mut manifest);
-            SignedRelease::parse(&SignedRelease::new(manifest, &keys()[0]).unwrap().text).unwrap_err()
+            SignedReleaseManifest::parse(&SignedReleaseManifest::new(manifest, &keys()[0]).unwrap().text)
+                .unwrap_err()
         };
         for name in ["", "..", "a/b", "Shop", "-a", &"a".repeat(65)] {
             assert!(
@@ -378,7 +379,7 @@ pub(super) mod tests {
             .contains("invalid configuration directory name"));
         assert!(error_after(&|manifest| manifest.format = 2).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
-            assert!(SignedRelease::parse(text).is_err(), "{text:?}");
+            assert!(SignedReleaseManifest::parse(text).is_err(), "{text:?}");
         }
     }
 
@@ -402,7 +403,7 @@ pub(super) mod tests {
             ] {
                 let mut manifest = sample_manifest("v7");
                 manifest.variables.insert("note".into(), value);
-                let release = SignedRelease::new(manifest, &keys()[0]).unwrap();
+                let release = SignedReleaseManifest::new(manifest, &keys()[0]).unwrap();
                 assert!(
                     release.check_shell_safe().unwrap_err().contains("note"),
                     "{text:?}"
@@ -414,10 +415,10 @@ pub(super) mod tests {
     proptest::proptest! {
         #[test]
         fn any_text_is_read_or_refused(text: String, at in 0usize..400, byte in 0u8..128) {
-            let _ = SignedRelease::parse(&text);
-            let mut bytes = SignedRelease::new(sample_manifest("v7"), &keys()[0]).unwrap().text.into_bytes();
+            let _ = SignedReleaseManifest::parse(&text);
+            let mut bytes = SignedReleaseManifest::new(sample_manifest("v7"), &keys()[0]).unwrap().text.into_bytes();
             if let Some(place) = bytes.get_mut(at) { *place = byte; }
-            let _ = SignedRelease::parse(std::str::from_utf8(&bytes).unwrap());
+            let _ = SignedReleaseManifest::parse(std::str::from_utf8(&bytes).unwrap());
         }
     }
 }

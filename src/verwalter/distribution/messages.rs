@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
-use super::ipc::{ConfigActivationReport, RoleRunState, RolloutSummary};
+use super::ipc::{ConfigActivationReport, RoleHealthLevel, RolloutSummary};
 use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
 use super::sandbox::SandboxIdMaps;
@@ -16,7 +16,7 @@ use super::volumes::PersistentVolumeConfigs;
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeAnnouncement {
+pub struct NodeReleaseAnnouncement {
     /// The node's name in schedules.
     #[serde(rename = "machine")]
     pub node: String,
@@ -49,7 +49,7 @@ pub struct NodeAnnouncement {
     pub persistent: PersistentVolumeConfigs,
 }
 
-impl NodeAnnouncement {
+impl NodeReleaseAnnouncement {
     /// Returns the fraction of `image` that the node has, from 0 to 1.
     pub fn image_fraction(&self, image: &str) -> f64 {
         self.images.get(image).copied().unwrap_or_default()
@@ -62,7 +62,7 @@ pub struct ActiveVersionStatus {
     /// The version name.
     pub version: String,
     /// The health of the roles that use this version.
-    pub state: RoleRunState,
+    pub state: RoleHealthLevel,
     /// Whether an instance started too recently to count as stable.
     #[serde(default)]
     pub is_observed: bool,
@@ -71,7 +71,7 @@ pub struct ActiveVersionStatus {
 /// The information that a client needs before it deploys an application to a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeployPreflight {
+pub struct DeployPreflightInfo {
     /// The name of the responding node.
     #[serde(rename = "machine")]
     pub node: String,

@@ -5,24 +5,24 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::image::layout::{ImageLayout, SINGLE_FILE_ENTRY_NAME};
-use crate::sys::path::ConfinedRoot;
+use crate::image::layout::{ImageBlockLayout, SINGLE_FILE_ENTRY_NAME};
+use crate::sys::path::ConfinedRootDir;
 
 /// Reads image blocks by number. Keeps the last file open, because the next block is usually in the same
 /// file.
 pub struct ImageBlockReader<'a> {
-    layout: &'a ImageLayout,
+    layout: &'a ImageBlockLayout,
     /// The image's root directory. `None` if a single-file image was opened directly.
-    dir: Option<ConfinedRoot>,
+    dir: Option<ConfinedRootDir>,
     open_file: Option<(&'a Path, File)>,
 }
 
 impl<'a> ImageBlockReader<'a> {
     /// Opens the image at `path`. For a single-file image, `path` is the file or a directory that contains
     /// it.
-    pub fn new(path: &Path, layout: &'a ImageLayout) -> io::Result<ImageBlockReader<'a>> {
+    pub fn new(path: &Path, layout: &'a ImageBlockLayout) -> io::Result<ImageBlockReader<'a>> {
         let (dir, open) = match path.is_dir() {
-            true => (Some(ConfinedRoot::open(path)?), None),
+            true => (Some(ConfinedRootDir::open(path)?), None),
             false => (None, Some((Path::new(SINGLE_FILE_ENTRY_NAME), File::open(path)?))),
         };
         Ok(ImageBlockReader {
@@ -55,7 +55,7 @@ impl<'a> ImageBlockReader<'a> {
 }
 
 /// Returns how many leading blocks of `numbers` fit into a batch of `max_bytes`. The first block always fits.
-pub fn batch_len(layout: &ImageLayout, numbers: &[usize], max_bytes: usize) -> usize {
+pub fn batch_len(layout: &ImageBlockLayout, numbers: &[usize], max_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = numbers.iter().take(super::MAX_BATCH_BLOCKS).take_while(|number| {
         bytes += layout

@@ -6,7 +6,7 @@
 
 use serde_json::{Map, Value};
 
-use super::manifest::{application_of, is_image_name, SignedRelease};
+use super::manifest::{application_of, is_image_name, SignedReleaseManifest};
 
 /// Variables that a release signed with a deploy key may not set, because the scheduler toolbox, the daemon
 /// or the renderer defines or interprets them.
@@ -31,13 +31,13 @@ const RESERVED_VARIABLES: [&str; 10] = [
 const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];
 
 /// Returns the variables of `release` that a deploy key may not set, each with the reason.
-pub fn violations(release: &SignedRelease) -> impl Iterator<Item = (&String, String)> {
+pub fn violations(release: &SignedReleaseManifest) -> impl Iterator<Item = (&String, String)> {
     let variables = release.manifest.variables.iter();
     variables.filter_map(|(name, value)| Some((name, check(release, name, value).err()?)))
 }
 
 /// Returns the variables of `release`, without those that a deploy key may not set (see [`violations`]).
-pub fn permitted_variables(release: &SignedRelease) -> Map<String, Value> {
+pub fn permitted_variables(release: &SignedReleaseManifest) -> Map<String, Value> {
     let mut variables = release.manifest.variables.clone();
     for (name, _) in violations(release) {
         variables.remove(name);
@@ -46,7 +46,7 @@ pub fn permitted_variables(release: &SignedRelease) -> Map<String, Value> {
     variables
 }
 
-fn check(release: &SignedRelease, name: &str, value: &Value) -> Result<(), String> {
+fn check(release: &SignedReleaseManifest, name: &str, value: &Value) -> Result<(), String> {
     if RESERVED_VARIABLES.contains(&name) {
         return Err("this name is reserved for the scheduler; choose another name".into());
     }
@@ -131,10 +131,10 @@ mod tests {
     use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
     use serde_json::json;
 
-    fn record_with(name: &str, value: Value) -> SignedRelease {
+    fn record_with(name: &str, value: Value) -> SignedReleaseManifest {
         let mut manifest = sample_manifest("v7");
         manifest.variables.insert(name.into(), value);
-        SignedRelease::new(manifest, &keys()[0]).unwrap()
+        SignedReleaseManifest::new(manifest, &keys()[0]).unwrap()
     }
 
     #[test]

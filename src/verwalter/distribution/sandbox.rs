@@ -8,14 +8,14 @@ use serde_derive::{Deserialize, Serialize};
 use crate::config::document::read_limited;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::schema::ABSOLUTE;
-use crate::config::{ValidatedConfigValue, ValueSchema, YamlDocument};
+use crate::config::{ConfigValueSchema, ValidatedConfigValue, YamlDocument};
 use crate::image::description::ImageEntryAttributes;
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::image::signature::ImageSignature;
 use crate::secrets::openssh;
 
 use super::image_dir;
-use super::manifest::{is_application_name, SignedRelease};
+use super::manifest::{is_application_name, SignedReleaseManifest};
 
 /// The directory that contains lithos's sandbox files.
 pub const SANDBOX_DIR: &str = "/etc/lithos/sandboxes";
@@ -126,7 +126,7 @@ impl SandboxImageSettings {
             _ => format!("{}: {e}", path.display()),
         })?;
         let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
-        let get = |name: &str, kind: &'static ValueSchema| {
+        let get = |name: &str, kind: &'static ConfigValueSchema| {
             let found = document.try_top_level_value(name, kind);
             found.map_err(|reason| {
                 format!(
@@ -159,7 +159,7 @@ impl SandboxImageSettings {
         Ok(SandboxImageSettings {
             image_dir: images.unwrap_or_else(|| DEFAULT_IMAGE_DIR.into()),
             keys,
-            allows_image_files: get("image_files", &ValueSchema::Bool)?
+            allows_image_files: get("image_files", &ConfigValueSchema::Bool)?
                 == Some(ValidatedConfigValue::Bool(true)),
             id_maps: SandboxIdMaps {
                 users: map("uid_map")?,
@@ -169,7 +169,11 @@ impl SandboxImageSettings {
     }
 
     /// Checks that this sandbox allows lithos to run the image of `release`.
-    pub fn check_image(&self, layout: &ImageLayout, release: &SignedRelease) -> Result<(), String> {
+    pub fn check_image(
+        &self,
+        layout: &ImageBlockLayout,
+        release: &SignedReleaseManifest,
+    ) -> Result<(), String> {
         let application = &release.manifest.application;
         if layout.is_single_file() && !self.allows_image_files {
             return Err(format!(
@@ -220,8 +224,8 @@ impl SandboxImageSettings {
     }
 }
 
-const IMAGE_DIR_LEVELS_KIND: ValueSchema = ValueSchema::Integer { min: 1, max: 16 };
-const IMAGE_KEYS_KIND: ValueSchema = ValueSchema::List(&ABSOLUTE);
+const IMAGE_DIR_LEVELS_KIND: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 16 };
+const IMAGE_KEYS_KIND: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
 
 #[cfg(test)]
 mod tests {

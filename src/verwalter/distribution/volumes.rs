@@ -10,7 +10,7 @@ use std::path::Path;
 
 use super::store::ImageStore;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of path components of a lithos container configuration file in an image. For example,
 /// `/app/config/db.yaml` has three.
@@ -43,11 +43,11 @@ pub fn update(configs: &mut PersistentVolumeConfigs, store: &ImageStore) {
 
 fn scan_image(image: &Path) -> io::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
-    scan_directory(&ConfinedRoot::open(image)?, Path::new(""), &mut found)?;
+    scan_directory(&ConfinedRootDir::open(image)?, Path::new(""), &mut found)?;
     Ok(found)
 }
 
-fn scan_directory(root: &ConfinedRoot, directory: &Path, found: &mut BTreeSet<String>) -> io::Result<()> {
+fn scan_directory(root: &ConfinedRootDir, directory: &Path, found: &mut BTreeSet<String>) -> io::Result<()> {
     for entry in root.read_dir(Path::new(".").join(directory))? {
         let path = directory.join(&entry.name);
         let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");

@@ -66,7 +66,7 @@
 //! # }
 //! ```
 //!
-//! After each iteration, pass `LeaderElection::status` to the schedule exchange if it has changed. Send
+//! After each iteration, pass `LeaderElectionStateMachine::status` to the schedule exchange if it has changed. Send
 //! packets to the address that cantal lists for a node. If cantal has no address yet, use the source address
 //! of the node's last packet.
 //!
@@ -87,7 +87,7 @@ pub use message::{ElectionMessage, ElectionMessageBody};
 pub use packet::{ElectionPacket, ElectionPacketCodec, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use packet_filter::ElectionPacketFilter;
 pub use state_machine::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElection,
+    DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElectionStateMachine,
 };
 pub use status::{ElectionStatus, LeaderReachability};
 

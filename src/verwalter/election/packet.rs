@@ -8,8 +8,8 @@ use minicbor::{Decoder, Encoder};
 
 use super::message::{ElectionMessage, ElectionMessageBody};
 use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
-use crate::verwalter::facts::NodeFacts;
-use crate::verwalter::schedule::ScheduleStamp;
+use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
 pub const MAX_PACKET_BYTES: usize = 512;
@@ -31,7 +31,7 @@ pub struct ElectionPacket {
     pub message: ElectionMessage,
     /// Identifies a schedule. In a ping, this is the schedule that the sender has computed as the current
     /// leader. In other packets, it is the latest schedule that the sender has.
-    pub schedule: Option<ScheduleStamp>,
+    pub schedule: Option<ScheduleIdentityStamp>,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
     /// The number of errors and failed roles on the sender.
@@ -43,7 +43,7 @@ pub struct ElectionPacket {
     /// release.
     pub hostname: String,
     /// The sender's zone, memory and CPU count.
-    pub facts: NodeFacts,
+    pub facts: NodeZoneAndResources,
 }
 
 /// The reason why an election datagram was rejected.
@@ -279,7 +279,7 @@ impl<'a> RawElectionPacket<'a> {
                 sent: self.sent,
                 body,
             },
-            schedule: self.stamp.map(|(timestamp, hash, origin)| ScheduleStamp {
+            schedule: self.stamp.map(|(timestamp, hash, origin)| ScheduleIdentityStamp {
                 timestamp,
                 hash: hash.to_string(),
                 origin,
@@ -288,7 +288,7 @@ impl<'a> RawElectionPacket<'a> {
             errors: self.errors,
             services_revision: self.services_revision,
             hostname: self.hostname.to_string(),
-            facts: NodeFacts {
+            facts: NodeZoneAndResources {
                 zone: self.zone.to_string(),
                 memory: self.memory,
                 cpus: self.cpus,

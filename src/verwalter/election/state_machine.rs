@@ -38,7 +38,7 @@ pub struct DurableElectionState {
 /// An input of the leader election state machine.
 #[derive(Debug, Clone, Copy)]
 pub enum ElectionEvent<'a> {
-    /// A timer tick. It must be sent once `LeaderElection::deadline` is reached, and is ignored before that.
+    /// A timer tick. It must be sent once `LeaderElectionStateMachine::deadline` is reached, and is ignored before that.
     Timer,
     /// A peer list has arrived from cantal. It may be unchanged.
     Peers(&'a [MachineId]),
@@ -63,7 +63,7 @@ pub enum ElectionAction {
 
 /// The leader election state machine of one node.
 #[derive(Debug, Clone)]
-pub struct LeaderElection {
+pub struct LeaderElectionStateMachine {
     pub(super) settings: ElectionSettings,
     pub(super) random: SeededRng,
     pub(super) members: ElectionMembership,
@@ -85,7 +85,7 @@ pub struct LeaderElection {
     pub(super) eligible: bool,
 }
 
-impl LeaderElection {
+impl LeaderElectionStateMachine {
     /// Creates the state machine for a node that has just started. `durable` is the last persisted state, or
     /// the default.
     pub fn new(
@@ -93,8 +93,8 @@ impl LeaderElection {
         durable: DurableElectionState,
         mut random: SeededRng,
         now: u64,
-    ) -> LeaderElection {
-        LeaderElection {
+    ) -> LeaderElectionStateMachine {
+        LeaderElectionStateMachine {
             settings,
             members: ElectionMembership::new(durable.known, now),
             durable,

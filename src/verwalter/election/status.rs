@@ -5,7 +5,7 @@ use serde_derive::Serialize;
 use super::members::{majority, ElectionMember};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
-use super::state_machine::LeaderElection;
+use super::state_machine::LeaderElectionStateMachine;
 use crate::cluster::MachineId;
 
 /// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
@@ -47,7 +47,7 @@ pub struct ElectionStatus {
     pub lost: Option<MachineId>,
 }
 
-impl LeaderElection {
+impl LeaderElectionStateMachine {
     /// Returns a snapshot of the election state, for status output and for the scheduler.
     pub fn status(&self) -> ElectionStatus {
         let mut status = ElectionStatus {

@@ -4,7 +4,7 @@
 //! Election packets announce which schedule each node has. The leader fetches every schedule that its
 //! scheduler has not processed, from any reachable node. It does so right after its election, before the
 //! scheduler may run, and again when a network partition heals. A follower fetches the schedule that its
-//! leader has computed. `ScheduleExchange::report` shows the leader which schedule is active on each node.
+//! leader has computed. `ScheduleExchangeStateMachine::report` shows the leader which schedule is active on each node.
 //!
 //! # Driving the state machine
 //!
@@ -25,11 +25,11 @@
 //!     let Inputs { now, peers, packets, status, responses, computed } = wait(exchange.deadline());
 //!     let mut actions = Vec::new();
 //!     if let Some(peers) = &peers {
-//!         // The IDs from `LeaderElection::members`.
+//!         // The IDs from `LeaderElectionStateMachine::members`.
 //!         exchange.step(ScheduleExchangeEvent::Peers(peers), now, &mut actions);
 //!     }
 //!     for packet in &packets {
-//!         // Only packets that pass `LeaderElection::is_fresh_message`.
+//!         // Only packets that pass `LeaderElectionStateMachine::is_fresh_message`.
 //!         exchange.step(ScheduleExchangeEvent::Packet(packet), now, &mut actions);
 //!     }
 //!     exchange.step(ScheduleExchangeEvent::Election(&status), now, &mut actions);
@@ -56,7 +56,7 @@
 //! # }
 //! ```
 //!
-//! Outgoing packets carry `ScheduleExchange::stamp`. The scheduler must stop when this node is no longer the
+//! Outgoing packets carry `ScheduleExchangeStateMachine::stamp`. The scheduler must stop when this node is no longer the
 //! leader or the epoch changes. A result that it computes after that must not be passed as
 //! `ScheduleExchangeEvent::Computed`.
 
@@ -66,7 +66,7 @@ mod state_machine;
 
 pub use parents::ParentSchedules;
 pub use state_machine::{
-    ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState,
+    ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
 };
 
 /// Time for which a new leader waits for its peers to report their schedules, before it runs the scheduler.

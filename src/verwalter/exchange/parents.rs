@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cluster::MachineId;
-use crate::verwalter::schedule::{Schedule, ScheduleStamp};
+use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
 const MAX_PARENTS: usize = 32;
@@ -13,7 +13,7 @@ const MAX_PARENTS: usize = 32;
 /// successful local run has processed yet. The struct also records which schedules were already processed.
 #[derive(Debug, Clone, Default)]
 pub struct ParentSchedules {
-    list: Vec<Rc<Schedule>>,
+    list: Vec<Rc<ClusterSchedule>>,
     /// The hashes of the parents that were passed to the current run.
     in_use: Vec<String>,
     /// For each node that has computed schedules, the timestamp of its newest schedule that the local
@@ -23,19 +23,19 @@ pub struct ParentSchedules {
 
 impl ParentSchedules {
     /// Resets the parents to `last`, this node's latest schedule, at the start of a leadership term.
-    pub fn restart(&mut self, last: Option<Rc<Schedule>>) {
+    pub fn restart(&mut self, last: Option<Rc<ClusterSchedule>>) {
         self.list = last.into_iter().collect();
         self.in_use.clear();
     }
 
     /// Returns whether the scheduler has yet to process the schedule with `stamp`. A schedule does not count
     /// as new if a later schedule from the same leader is already known.
-    pub fn is_new(&self, stamp: &ScheduleStamp) -> bool {
+    pub fn is_new(&self, stamp: &ScheduleIdentityStamp) -> bool {
         let seen = self
             .seen
             .get(&stamp.origin)
             .is_some_and(|at| *at >= stamp.timestamp);
-        let covers = |s: &ScheduleStamp| {
+        let covers = |s: &ScheduleIdentityStamp| {
             s.hash == stamp.hash || (s.origin == stamp.origin && s.timestamp >= stamp.timestamp)
         };
         !seen && !self.list.iter().any(|s| covers(s.stamp()))
@@ -43,7 +43,7 @@ impl ParentSchedules {
 
     /// Adds `schedule` as a parent, unless the scheduler has already processed it. It replaces any older
     /// parent that the same node has computed. Returns whether the schedule was added.
-    pub fn add(&mut self, schedule: Rc<Schedule>) -> bool {
+    pub fn add(&mut self, schedule: Rc<ClusterSchedule>) -> bool {
         let is_new = self.is_new(schedule.stamp());
         if is_new {
             let origin = schedule.stamp().origin;
@@ -56,20 +56,20 @@ impl ParentSchedules {
 
     /// Sorts the parents newest first. Ties are broken by hash, so that every leader uses the same order.
     fn sort(&mut self) {
-        let key = |s: &Rc<Schedule>| (s.stamp().timestamp, s.stamp().hash.clone());
+        let key = |s: &Rc<ClusterSchedule>| (s.stamp().timestamp, s.stamp().hash.clone());
         self.list.sort_by_key(|s| std::cmp::Reverse(key(s)));
         self.list.truncate(MAX_PARENTS);
     }
 
     /// Returns the parents for a scheduler run that is starting, and marks them as in use.
-    pub fn begin_run(&mut self) -> Vec<Rc<Schedule>> {
+    pub fn begin_run(&mut self) -> Vec<Rc<ClusterSchedule>> {
         self.in_use = self.list.iter().map(|s| s.stamp().hash.clone()).collect();
         self.list.clone()
     }
 
     /// Replaces the parents of the finished run with its `result`. Parents that were added during the run
     /// remain.
-    pub fn finish_run(&mut self, result: Rc<Schedule>) {
+    pub fn finish_run(&mut self, result: Rc<ClusterSchedule>) {
         let in_use = std::mem::take(&mut self.in_use);
         let (mut done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.list)
             .into_iter()

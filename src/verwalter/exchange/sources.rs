@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::{FETCH_BACKOFF_RANGE_MS, HEDGE_DELAY_MS, MAX_BACKOFF_DOUBLINGS, REPORT_MAX_AGE_MS};
 use crate::cluster::{MachineId, SeededRng};
-use crate::verwalter::schedule::ScheduleStamp;
+use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// The latest schedule status that a peer has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerScheduleReport {
     /// The peer's latest schedule. For a leader, this is the schedule of its current term.
-    pub schedule: Option<ScheduleStamp>,
+    pub schedule: Option<ScheduleIdentityStamp>,
     /// Whether the peer sent the report as the leader.
     pub is_leader: bool,
     /// Whether the peer has applied `schedule`.
@@ -22,7 +22,7 @@ pub struct PeerScheduleReport {
 }
 
 #[derive(Debug, Clone, Default)]
-struct ScheduleSource {
+struct ScheduleSourcePeer {
     report: Option<PeerScheduleReport>,
     /// The hash of the schedule that is being fetched from this peer, and the start time of the request.
     pending_request: Option<(String, u64)>,
@@ -33,9 +33,9 @@ struct ScheduleSource {
 
 /// The peers from which schedules can be fetched.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ScheduleSources(BTreeMap<MachineId, ScheduleSource>);
+pub(super) struct ScheduleSourcePeerTable(BTreeMap<MachineId, ScheduleSourcePeer>);
 
-impl ScheduleSources {
+impl ScheduleSourcePeerTable {
     /// Replaces the set of peers with `ids`. Peers that remain keep their state.
     pub fn replace(&mut self, ids: &[MachineId]) {
         let mut before = std::mem::take(&mut self.0);
@@ -62,14 +62,14 @@ impl ScheduleSources {
 
     /// Returns whether every peer other than `except` has reported at or after `since`.
     pub fn all_reported_since(&self, since: u64, except: Option<MachineId>) -> bool {
-        let has_reported = |s: &ScheduleSource| s.report.as_ref().is_some_and(|r| r.received_at >= since);
+        let has_reported = |s: &ScheduleSourcePeer| s.report.as_ref().is_some_and(|r| r.received_at >= since);
         self.0
             .iter()
             .all(|(id, s)| has_reported(s) || Some(*id) == except)
     }
 
     /// Returns the schedules that peers have announced recently.
-    pub fn offers(&self, now: u64) -> impl Iterator<Item = &ScheduleStamp> {
+    pub fn offers(&self, now: u64) -> impl Iterator<Item = &ScheduleIdentityStamp> {
         self.0.values().filter_map(move |s| s.offer(now))
     }
 
@@ -78,7 +78,7 @@ impl ScheduleSources {
     /// Returns `None` unless some peer has the schedule, is idle, and is not in backoff after a failure. Also
     /// returns `None` if the same schedule was requested from another peer less than `HEDGE_DELAY_MS` ago.
     pub fn start_fetch(&mut self, hash: &str, random: &mut SeededRng, now: u64) -> Option<MachineId> {
-        let is_recent = |s: &ScheduleSource| {
+        let is_recent = |s: &ScheduleSourcePeer| {
             s.pending_request
                 .as_ref()
                 .is_some_and(|(h, at)| h == hash && now < at + HEDGE_DELAY_MS)
@@ -86,8 +86,8 @@ impl ScheduleSources {
         if self.0.values().any(is_recent) {
             return None;
         }
-        let has = |s: &ScheduleSource| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
-        let free = |s: &ScheduleSource| has(s) && s.pending_request.is_none() && now >= s.backoff_until;
+        let has = |s: &ScheduleSourcePeer| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
+        let free = |s: &ScheduleSourcePeer| has(s) && s.pending_request.is_none() && now >= s.backoff_until;
         let mut free: Vec<_> = self.0.iter_mut().filter(|(_, s)| free(s)).collect();
         let chosen = random.between(0, free.len() as u64) as usize;
         let (id, source) = free.get_mut(chosen)?;
@@ -112,8 +112,8 @@ impl ScheduleSources {
     }
 }
 
-impl ScheduleSource {
-    fn offer(&self, now: u64) -> Option<&ScheduleStamp> {
+impl ScheduleSourcePeer {
+    fn offer(&self, now: u64) -> Option<&ScheduleIdentityStamp> {
         let report = self
             .report
             .as_ref()

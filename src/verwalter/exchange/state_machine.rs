@@ -5,19 +5,19 @@ use std::rc::Rc;
 use serde_derive::Serialize;
 
 use super::parents::ParentSchedules;
-use super::sources::{PeerScheduleReport, ScheduleSources};
+use super::sources::{PeerScheduleReport, ScheduleSourcePeerTable};
 use super::{
     ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, FETCH_POLL_INTERVAL_MS, REJOIN_GRACE_PERIOD_MS,
     REPORT_MAX_AGE_MS, REPORT_WAIT_MS,
 };
 use crate::cluster::{MachineId, SeededRng};
 use crate::verwalter::election::{ElectionMessageBody, ElectionPacket, ElectionStatus};
-use crate::verwalter::schedule::{Schedule, ScheduleStamp};
+use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// An input of the schedule exchange state machine.
 #[derive(Debug, Clone)]
 pub enum ScheduleExchangeEvent<'a> {
-    /// A timer tick. It must be sent once `ScheduleExchange::deadline` is reached, and is ignored before
+    /// A timer tick. It must be sent once `ScheduleExchangeStateMachine::deadline` is reached, and is ignored before
     /// that.
     Timer,
     /// A peer list has arrived. It does not include this node.
@@ -28,10 +28,10 @@ pub enum ScheduleExchangeEvent<'a> {
     /// outdated nor replayed.
     Packet(&'a ElectionPacket),
     /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
-    Fetched(MachineId, Option<Rc<Schedule>>),
-    /// The local scheduler has computed a schedule from `ScheduleExchange::parents` during the current
+    Fetched(MachineId, Option<Rc<ClusterSchedule>>),
+    /// The local scheduler has computed a schedule from `ScheduleExchangeStateMachine::parents` during the current
     /// leadership term.
-    Computed(Rc<Schedule>),
+    Computed(Rc<ClusterSchedule>),
 }
 
 /// A side effect that the schedule exchange requests from its caller.
@@ -47,7 +47,7 @@ pub enum ScheduleExchangeAction {
     /// scheduler should run again soon to take that schedule into account.
     ParentAdded,
     /// This node has the current leader's schedule. Store it, and apply it if it is not active yet.
-    Confirmed(Rc<Schedule>),
+    Confirmed(Rc<ClusterSchedule>),
 }
 
 /// The state of the schedule exchange, serialized as `fetch_state` in `/v1/status`.
@@ -93,13 +93,13 @@ enum ScheduleExchangeRole {
 
 /// The state machine that replicates schedules to and from this node.
 #[derive(Debug, Clone)]
-pub struct ScheduleExchange {
+pub struct ScheduleExchangeStateMachine {
     random: SeededRng,
-    sources: ScheduleSources,
+    sources: ScheduleSourcePeerTable,
     parents: ParentSchedules,
     role: ScheduleExchangeRole,
     /// The latest known schedule, regardless of which node computed it.
-    last: Option<Rc<Schedule>>,
+    last: Option<Rc<ClusterSchedule>>,
     /// The name of this node in schedules.
     hostname: String,
     /// The time of the last ping from a leader.
@@ -110,17 +110,17 @@ pub struct ScheduleExchange {
     rejoin_grace_until: u64,
     /// A schedule that the leader computed while it considered this node down. The schedule is not applied
     /// until the grace period after the reconnect ends. A newer schedule replaces it.
-    deferred: Option<Rc<Schedule>>,
+    deferred: Option<Rc<ClusterSchedule>>,
     deadline: u64,
 }
 
-impl ScheduleExchange {
+impl ScheduleExchangeStateMachine {
     /// Creates the state machine for a node that has just started. `last` is the schedule that was loaded
     /// from disk.
-    pub fn new(last: Option<Rc<Schedule>>, random: SeededRng) -> ScheduleExchange {
-        ScheduleExchange {
+    pub fn new(last: Option<Rc<ClusterSchedule>>, random: SeededRng) -> ScheduleExchangeStateMachine {
+        ScheduleExchangeStateMachine {
             random,
-            sources: ScheduleSources::default(),
+            sources: ScheduleSourcePeerTable::default(),
             parents: ParentSchedules::default(),
             role: ScheduleExchangeRole::None,
             last,
@@ -133,7 +133,7 @@ impl ScheduleExchange {
     }
 
     /// Sets the name that this node has in schedules.
-    pub fn with_hostname(mut self, hostname: &str) -> ScheduleExchange {
+    pub fn with_hostname(mut self, hostname: &str) -> ScheduleExchangeStateMachine {
         self.hostname = hostname.into();
         self
     }
@@ -182,18 +182,18 @@ impl ScheduleExchange {
 
     /// Returns the schedules from which a starting scheduler run continues, newest first. They are kept until
     /// `ScheduleExchangeEvent::Computed` delivers the result of that run.
-    pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
+    pub fn parents(&mut self) -> Vec<Rc<ClusterSchedule>> {
         self.parents.begin_run()
     }
 
     /// Returns the latest known schedule, which `/v1/schedule` serves.
-    pub fn last(&self) -> Option<&Rc<Schedule>> {
+    pub fn last(&self) -> Option<&Rc<ClusterSchedule>> {
         self.last.as_ref()
     }
 
     /// Returns the schedule that the current leader has computed since its election, if this node has that
     /// schedule.
-    pub fn stable(&self) -> Option<&Rc<Schedule>> {
+    pub fn stable(&self) -> Option<&Rc<ClusterSchedule>> {
         let (ScheduleExchangeRole::Leader { computed: true, .. }
         | ScheduleExchangeRole::Follower { confirmed: true, .. }) = self.role
         else {
@@ -204,7 +204,7 @@ impl ScheduleExchange {
 
     /// Returns the schedule stamp for outgoing packets. A leader only announces a schedule that it has
     /// computed in its current term.
-    pub fn stamp(&self) -> Option<&ScheduleStamp> {
+    pub fn stamp(&self) -> Option<&ScheduleIdentityStamp> {
         let schedule = match self.role {
             ScheduleExchangeRole::Leader { .. } => self.stable(),
             _ => self.last(),
@@ -236,7 +236,7 @@ impl ScheduleExchange {
         }
     }
 
-    fn announced_by(&self, leader: MachineId) -> Option<&ScheduleStamp> {
+    fn announced_by(&self, leader: MachineId) -> Option<&ScheduleIdentityStamp> {
         let report = self.sources.report(leader).filter(|r| r.is_leader)?;
         report.schedule.as_ref()
     }
@@ -300,7 +300,7 @@ impl ScheduleExchange {
     /// its leader.
     fn on_fetched(
         &mut self,
-        schedule: Rc<Schedule>,
+        schedule: Rc<ClusterSchedule>,
         now: u64,
         actions: &mut Vec<ScheduleExchangeAction>,
     ) -> bool {
@@ -316,7 +316,8 @@ impl ScheduleExchange {
             ScheduleExchangeRole::Follower { leader, .. } => {
                 let stamp = schedule.stamp();
                 // The leader may have computed a newer schedule since its last ping.
-                let satisfies = |w: &ScheduleStamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
+                let satisfies =
+                    |w: &ScheduleIdentityStamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
                 let is_expected = stamp.origin == leader && self.announced_by(leader).is_some_and(satisfies);
                 if is_expected && self.should_defer(&schedule, now) {
                     self.deferred = Some(schedule);
@@ -332,8 +333,8 @@ impl ScheduleExchange {
     /// Returns whether applying `schedule` should be delayed. This is the case if this node has just
     /// reconnected and the schedule removes all of its roles. The leader then computed the schedule while it
     /// considered this node down.
-    fn should_defer(&self, schedule: &Schedule, now: u64) -> bool {
-        let has_roles = |schedule: &Schedule| {
+    fn should_defer(&self, schedule: &ClusterSchedule, now: u64) -> bool {
+        let has_roles = |schedule: &ClusterSchedule| {
             let node = schedule
                 .data()
                 .get("nodes")
@@ -353,7 +354,7 @@ impl ScheduleExchange {
         }
     }
 
-    fn on_computed(&mut self, schedule: Rc<Schedule>) {
+    fn on_computed(&mut self, schedule: Rc<ClusterSchedule>) {
         if let ScheduleExchangeRole::Leader { computed, .. } = &mut self.role {
             *computed = true;
             self.last = Some(schedule.clone());
@@ -366,7 +367,7 @@ impl ScheduleExchange {
     /// The leader keeps doing this throughout its term. When a network partition heals, it thereby obtains
     /// the schedule of the other partition.
     fn collect(&mut self, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
-        let mut missing: Vec<&ScheduleStamp> = self.sources.offers(now).collect();
+        let mut missing: Vec<&ScheduleIdentityStamp> = self.sources.offers(now).collect();
         missing.retain(|stamp| self.parents.is_new(stamp));
         missing.sort_by_key(|stamp| &stamp.hash);
         missing.dedup_by_key(|stamp| &stamp.hash);

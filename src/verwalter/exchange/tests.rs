@@ -4,34 +4,36 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value};
 
-use super::{ScheduleExchange, ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleFetchState};
+use super::{
+    ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
+};
 use super::{
     ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, HEDGE_DELAY_MS, REJOIN_GRACE_PERIOD_MS, REPORT_WAIT_MS,
 };
 use crate::cluster::{MachineId, SeededRng};
 use crate::verwalter::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::schedule::ClusterSchedule;
 
 fn id(n: u8) -> MachineId {
     MachineId::from_bytes(&[n; 16]).unwrap()
 }
 
-fn schedule(origin: u8, timestamp: u64) -> Rc<Schedule> {
+fn schedule(origin: u8, timestamp: u64) -> Rc<ClusterSchedule> {
     let mut data = Map::new();
     data.insert(format!("{origin}.{timestamp}"), Value::Null);
-    Rc::new(Schedule::new(data, timestamp, id(origin)))
+    Rc::new(ClusterSchedule::new(data, timestamp, id(origin)))
 }
 
 /// The node under test, which has ID 1.
-struct ExchangeTestNode {
-    exchange: ScheduleExchange,
+struct ScheduleExchangeTestNode {
+    exchange: ScheduleExchangeStateMachine,
     now: u64,
 }
 
-impl ExchangeTestNode {
-    fn new(last: Option<Rc<Schedule>>) -> ExchangeTestNode {
-        let exchange = ScheduleExchange::new(last, SeededRng::new(1));
-        let mut node = ExchangeTestNode {
+impl ScheduleExchangeTestNode {
+    fn new(last: Option<Rc<ClusterSchedule>>) -> ScheduleExchangeTestNode {
+        let exchange = ScheduleExchangeStateMachine::new(last, SeededRng::new(1));
+        let mut node = ScheduleExchangeTestNode {
             exchange,
             now: 10_000,
         };
@@ -67,7 +69,7 @@ impl ExchangeTestNode {
         &mut self,
         from: u8,
         body: ElectionMessageBody,
-        schedule: Option<&Rc<Schedule>>,
+        schedule: Option<&Rc<ClusterSchedule>>,
     ) -> Vec<ScheduleExchangeAction> {
         self.step(ScheduleExchangeEvent::Packet(&ElectionPacket {
             id: id(from),
@@ -85,7 +87,7 @@ impl ExchangeTestNode {
         }))
     }
 
-    fn ping(&mut self, from: u8, schedule: &Rc<Schedule>) -> Vec<ScheduleExchangeAction> {
+    fn ping(&mut self, from: u8, schedule: &Rc<ClusterSchedule>) -> Vec<ScheduleExchangeAction> {
         self.receive(
             from,
             ElectionMessageBody::Ping { minority: false },
@@ -94,7 +96,7 @@ impl ExchangeTestNode {
     }
 
     /// Advances the time by `ms`, while the peers in `others` keep reporting their schedules.
-    fn advance(&mut self, ms: u64, others: &[(u8, &Rc<Schedule>)]) -> Vec<ScheduleExchangeAction> {
+    fn advance(&mut self, ms: u64, others: &[(u8, &Rc<ClusterSchedule>)]) -> Vec<ScheduleExchangeAction> {
         let mut actions = Vec::new();
         for _ in 0..ms / 100 {
             self.now += 100;
@@ -106,7 +108,11 @@ impl ExchangeTestNode {
         actions
     }
 
-    fn fetched(&mut self, from: MachineId, schedule: Option<&Rc<Schedule>>) -> Vec<ScheduleExchangeAction> {
+    fn fetched(
+        &mut self,
+        from: MachineId,
+        schedule: Option<&Rc<ClusterSchedule>>,
+    ) -> Vec<ScheduleExchangeAction> {
         self.step(ScheduleExchangeEvent::Fetched(from, schedule.cloned()))
     }
 }
@@ -122,7 +128,7 @@ fn fetch_target(actions: &[ScheduleExchangeAction]) -> MachineId {
 #[test]
 fn new_leader_has_parents_once_all_peers_have_reported() {
     let (old, new, other) = (schedule(1, 100), schedule(2, 300), schedule(3, 200));
-    let mut node = ExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
     assert_eq!(node.elect(1, 1), []);
     assert_eq!(node.exchange.state(), ScheduleFetchState::Prefetching);
     let first = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&new)));
@@ -141,7 +147,7 @@ fn new_leader_has_parents_once_all_peers_have_reported() {
 
 #[test]
 fn new_leader_does_not_wait_for_unreachable_peers() {
-    let mut node = ExchangeTestNode::new(None);
+    let mut node = ScheduleExchangeTestNode::new(None);
     node.elect(1, 1);
     node.receive(2, ElectionMessageBody::Pong, None);
     assert_eq!(node.advance(REPORT_WAIT_MS - 100, &[]), []);
@@ -153,7 +159,7 @@ fn new_leader_does_not_wait_for_unreachable_peers() {
 fn hedges_slow_fetch_and_skips_unavailable_schedule() {
     let (available, unavailable) = (schedule(2, 300), schedule(4, 200));
     let others = [(2, &available), (3, &available), (4, &unavailable)];
-    let mut node = ExchangeTestNode::new(None);
+    let mut node = ScheduleExchangeTestNode::new(None);
     node.elect(1, 1);
     let slow = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&available)));
     assert_eq!(fetch_target(&node.advance(100, &others)), id(4));
@@ -188,7 +194,7 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
 #[test]
 fn processed_schedule_does_not_become_a_parent_again() {
     let (first, late) = (schedule(2, 100), schedule(3, 200));
-    let mut node = ExchangeTestNode::new(Some(first.clone()));
+    let mut node = ScheduleExchangeTestNode::new(Some(first.clone()));
     node.elect(1, 1);
     node.advance(REPORT_WAIT_MS, &[(2, &first)]);
     assert_eq!(node.exchange.parents(), std::slice::from_ref(&first));
@@ -212,7 +218,7 @@ fn processed_schedule_does_not_become_a_parent_again() {
 #[test]
 fn follower_accepts_only_the_leaders_schedule() {
     let (old, new) = (schedule(2, 100), schedule(2, 200));
-    let mut node = ExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
     node.elect(2, 1);
     assert_eq!(
         node.ping(2, &old),
@@ -246,7 +252,7 @@ fn follower_accepts_only_the_leaders_schedule() {
 #[test]
 fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
     let old = schedule(3, 100);
-    let mut node = ExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
     // The candidate announces its latest schedule, which another node computed.
     let vote = ElectionMessageBody::Vote {
         target: id(2),
@@ -265,7 +271,7 @@ fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
 #[test]
 fn backs_off_from_peer_that_serves_invalid_schedules() {
     let invalid = schedule(2, 300);
-    let mut node = ExchangeTestNode::new(None);
+    let mut node = ScheduleExchangeTestNode::new(None);
     node.elect(1, 1);
     let mut requests = 0;
     for _ in 0..36_000 {
@@ -280,13 +286,13 @@ fn backs_off_from_peer_that_serves_invalid_schedules() {
 }
 
 /// Returns a schedule in which the node under test has one role or no roles.
-fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<Schedule> {
+fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<ClusterSchedule> {
     let roles = match has_role {
         true => serde_json::json!({"one": {"roles": {"web": {}}}}),
         false => serde_json::json!({"two": {"roles": {"web": {}}}}),
     };
     let data = Map::from_iter([("nodes".to_string(), roles), ("n".to_string(), timestamp.into())]);
-    Rc::new(Schedule::new(data, timestamp, id(2)))
+    Rc::new(ClusterSchedule::new(data, timestamp, id(2)))
 }
 
 #[test]
@@ -297,7 +303,7 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         schedule_with_role(300, true),
     );
     let away = |ms: u64| {
-        let mut node = ExchangeTestNode::new(Some(old.clone()));
+        let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
         node.exchange = node.exchange.with_hostname("one");
         node.elect(2, 1);
         node.ping(2, &old);
@@ -321,7 +327,7 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         (node.exchange.stable(), node.exchange.stamp()),
         (None, Some(old.stamp()))
     );
-    let mut other = ExchangeTestNode {
+    let mut other = ScheduleExchangeTestNode {
         exchange: node.exchange.clone(),
         now: node.now,
     };

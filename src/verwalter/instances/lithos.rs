@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
-use super::state::{ExitCause, InstanceState};
+use super::state::{ReportedInstanceExitCause, ServiceInstanceState};
 use super::{InstancesByRole, ServiceInstanceStatus};
 use crate::cluster::ClockReading;
 use crate::daemon::pid_file;
@@ -60,7 +60,7 @@ impl LithosStateReader {
     /// states.
     ///
     /// Containers outlive a killed `lithos_tree`. When lithos stops reporting, the instances of roles that
-    /// are still scheduled on this node are therefore reported as [`InstanceState::Unknown`].
+    /// are still scheduled on this node are therefore reported as [`ServiceInstanceState::Unknown`].
     pub fn poll(&mut self, is_scheduled: impl Fn(&str) -> bool, now: ClockReading) -> InstancesByRole {
         let is_reporting = self.read(now).is_ok() && !self.has_lithos_exited();
         self.stale_since = (!is_reporting).then(|| self.stale_since.unwrap_or(now));
@@ -72,7 +72,7 @@ impl LithosStateReader {
             services.retain(|role, _| is_scheduled(role));
             for instance in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
                 (instance.state, instance.since, instance.crashes) =
-                    (InstanceState::Unknown, stale_since.wall, false);
+                    (ServiceInstanceState::Unknown, stale_since.wall, false);
             }
         }
         services
@@ -163,10 +163,10 @@ impl LithosStateReader {
                 .or_default();
             instances.push(ServiceInstanceStatus {
                 number,
-                state: InstanceState::Reported(instance.phase),
+                state: ServiceInstanceState::Reported(instance.phase),
                 since,
                 restarts: instance.restarts,
-                cause: instance.cause.map(ExitCause::Reported),
+                cause: instance.cause.map(ReportedInstanceExitCause::Reported),
                 crashes: instance.is_crash_looping(age / 1000),
             });
         }
@@ -194,7 +194,7 @@ fn split_instance_name(name: &str) -> Option<(&str, &str, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{MetricDefinition, MetricsWriter};
+    use crate::metrics::{MetricsWriter, PublishedMetricSpec};
     use crate::sys::fs::tests::TestTempDir;
 
     fn at(ms: u64) -> ClockReading {
@@ -210,7 +210,7 @@ mod tests {
         let mut lithos = LithosStateReader::new(t.0.join("metrics"));
         let writer = MetricsWriter::open(
             &t.0.join("metrics"),
-            &[MetricDefinition::level("containers", "running")],
+            &[PublishedMetricSpec::level("containers", "running")],
         )
         .unwrap();
         for running in [0, 2] {
@@ -226,8 +226,8 @@ mod tests {
         let mut lithos = LithosStateReader::new(t.0.join("metrics"));
         assert!(lithos.poll(|_| true, at(0)).is_empty());
         let names = ["shop/web.10", "shop/web.9", "sql", "<b>/x.0"];
-        let mut metrics = vec![MetricDefinition::counter("master", "restarts")];
-        metrics.extend(names.map(MetricDefinition::state));
+        let mut metrics = vec![PublishedMetricSpec::counter("master", "restarts")];
+        metrics.extend(names.map(PublishedMetricSpec::state));
         let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         let crashing = "ready, exit code 1, 3 restarts, every 2 s";
         for (index, text) in ["ready", crashing, "ready", "dances"].iter().enumerate() {
@@ -262,7 +262,7 @@ mod tests {
     fn states_become_unknown_when_lithos_stops_reporting() {
         let t = TestTempDir::new();
         let mut lithos = LithosStateReader::new(t.0.join("metrics"));
-        let metrics = ["shop/web.0", "old/web.0"].map(MetricDefinition::state);
+        let metrics = ["shop/web.0", "old/web.0"].map(PublishedMetricSpec::state);
         let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         (0..2).for_each(|index| writer.set_state(0, index, 5, "ready"));
         let mut states = |ms| {

@@ -8,10 +8,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use serde_json::Value;
 
-use super::state::ExitCause;
+use super::state::ReportedInstanceExitCause;
 use super::{InstancesByRole, ServiceInstanceStatus};
 use crate::metrics::instance::InstanceExitCause;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The default `stdio-log-dir` of lithos. It has one file per sandbox, which is named after the role.
 pub const STDIO_LOG_DIR: &str = "/var/log/lithos/stderr";
@@ -30,7 +30,7 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
         return Ok(Vec::new());
     };
     // With `output-log: process`, each daemon has its own file.
-    let dir = ConfinedRoot::open(STDIO_LOG_DIR)?;
+    let dir = ConfinedRootDir::open(STDIO_LOG_DIR)?;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
     let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
     let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();
@@ -51,7 +51,7 @@ pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<Stri
     let lines = match instance.crashes {
         true => crash_output(
             runs,
-            instance.cause == Some(ExitCause::Reported(InstanceExitCause::Setup)),
+            instance.cause == Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup)),
         ),
         false => runs.pop().unwrap_or_default().output,
     };
@@ -75,14 +75,14 @@ fn failing_instance<'a>(
 
 /// The log output of one run of an instance, from its start to its exit.
 #[derive(Debug, Default)]
-struct InstanceRun {
+struct InstanceLogSegment {
     output: Vec<String>,
     /// The marker line that lithos logged when this run exited or failed to start. The uptime is removed from
     /// the text.
     exit: Option<String>,
 }
 
-fn crash_output(runs: Vec<InstanceRun>, cannot_start: bool) -> Vec<String> {
+fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
         let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START_PREFIX));
@@ -100,12 +100,12 @@ fn crash_output(runs: Vec<InstanceRun>, cannot_start: bool) -> Vec<String> {
     with_output.map_or_else(|| last_exit.into_iter().collect(), |run| run.output)
 }
 
-fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceRun> {
+fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceLogSegment> {
     let [starting, exited, cannot_start] =
         ["Starting ", "Process ", CANNOT_START_PREFIX].map(|verb| format!("{verb}{name:?}"));
     let mut runs = Vec::new();
     // The start of the first run may lie before the part of the log that was read.
-    let mut current = InstanceRun::default();
+    let mut current = InstanceLogSegment::default();
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
         match parse_line(line, role, name) {
             OutputLogLine::Marker(text) if text.starts_with(&starting) => {

@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
-use self::state::{ExitCause, InstanceState};
-use crate::metrics::instance::{InstanceExitCause, InstancePhase};
+use self::state::{ReportedInstanceExitCause, ServiceInstanceState};
+use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach, as sent between nodes.
 pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
@@ -31,14 +31,14 @@ pub struct ServiceInstanceStatus {
     /// The instance number, starting at 0.
     pub number: u32,
     /// The lifecycle state of the instance.
-    pub state: InstanceState,
+    pub state: ServiceInstanceState,
     /// The time of the last start or exit, in milliseconds since the Unix epoch.
     pub since: u64,
     /// The number of restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// The cause of the last exit, such as `exit code 1`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause: Option<ExitCause>,
+    pub cause: Option<ReportedInstanceExitCause>,
     /// Whether the instance is in a crash loop.
     pub crashes: bool,
 }
@@ -47,12 +47,12 @@ impl ServiceInstanceStatus {
     /// Returns whether the instance is ready. An instance in a crash loop is never ready, even if it has just
     /// started again.
     pub fn is_ready(&self) -> bool {
-        self.state == InstanceState::Reported(InstancePhase::Ready) && !self.crashes
+        self.state == ServiceInstanceState::Reported(ServiceInstancePhase::Ready) && !self.crashes
     }
 
     /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
     fn is_failing(&self) -> bool {
-        self.crashes || self.state == InstanceState::Reported(InstancePhase::Unready)
+        self.crashes || self.state == ServiceInstanceState::Reported(ServiceInstancePhase::Unready)
     }
 }
 
@@ -129,7 +129,7 @@ pub struct NodeHealthReport {
     pub problems: Vec<ClusterProblem>,
     /// The node's progress in applying its roles. Absent in the report of a 0.10 node.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub roles: Option<roles::RoleProgress>,
+    pub roles: Option<roles::RoleApplyProgress>,
 }
 
 /// Returns one problem for each daemon that has unhealthy instances on `node`.
@@ -187,7 +187,7 @@ pub fn misplaced_daemon_error(
 fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     if instances
         .iter()
-        .any(|instance| instance.state == InstanceState::Unknown)
+        .any(|instance| instance.state == ServiceInstanceState::Unknown)
     {
         return Some(
             "has an unknown status: lithos_tree is not running, or its metric files are unreadable".into(),
@@ -207,7 +207,7 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     };
     let text = match (worst.crashes, &worst.cause) {
         (false, _) => "did not become ready in time".into(),
-        (true, Some(ExitCause::Reported(InstanceExitCause::Setup))) => {
+        (true, Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup))) => {
             format!("cannot start, {restarts} attempts")
         }
         (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),

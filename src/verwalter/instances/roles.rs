@@ -10,18 +10,18 @@ use super::{instance_problems, InstancesByRole};
 /// Progress of a node in applying its roles. Part of the report at `/v1/instances`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RoleProgress {
+pub struct RoleApplyProgress {
     /// Roles whose last rendering or removal failed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
     /// Present while the node has applied only a part of its schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub partial: Option<PartialSchedule>,
+    pub partial: Option<PartiallyAppliedSchedule>,
 }
 
 /// Identifies a schedule that a node has applied only partly, and lists the roles that are not applied yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartialSchedule {
+pub struct PartiallyAppliedSchedule {
     /// Hash of the schedule.
     pub hash: String,
     /// Roles that are waiting, being rendered, being removed or failing.
@@ -31,7 +31,7 @@ pub struct PartialSchedule {
 /// The health of each role on one node, as it appears in the scheduler's input. Both fields are absent for a
 /// node that runs release 0.10.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct RoleHealth {
+pub struct NodeRoleHealthFields {
     /// The number of errors of each role. A failed render counts as one error, and so does each daemon with
     /// unhealthy instances.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,16 +42,16 @@ pub struct RoleHealth {
     pub unapplied_roles: Option<BTreeMap<String, bool>>,
 }
 
-impl RoleHealth {
+impl NodeRoleHealthFields {
     /// Computes the health of each role on a node.
     ///
     /// `newest_schedule` is the hash of the schedule that the scheduler continues from. If the node's list of
     /// unapplied roles refers to a different schedule, that list is ignored.
     pub fn new(
-        progress: &RoleProgress,
+        progress: &RoleApplyProgress,
         services: &InstancesByRole,
         newest_schedule: Option<&str>,
-    ) -> RoleHealth {
+    ) -> NodeRoleHealthFields {
         let mut role_errors = BTreeMap::new();
         let unhealthy = instance_problems("", services).map(|problem| problem.role);
         for role in progress.failed.iter().cloned().chain(unhealthy) {
@@ -61,7 +61,7 @@ impl RoleHealth {
             .partial
             .as_ref()
             .filter(|partial| newest_schedule == Some(&partial.hash));
-        RoleHealth {
+        NodeRoleHealthFields {
             role_errors: Some(role_errors),
             unapplied_roles: current.map(|partial| {
                 partial
@@ -93,19 +93,19 @@ mod tests {
                 BTreeMap::from([("web".into(), vec![ServiceInstanceStatus::default()])]),
             ),
         ]);
-        let progress = RoleProgress {
+        let progress = RoleApplyProgress {
             failed: ["staging".into()].into(),
-            partial: Some(PartialSchedule {
+            partial: Some(PartiallyAppliedSchedule {
                 hash: "new".into(),
                 unapplied: ["staging".into()].into(),
             }),
         };
         assert_eq!(
-            json!(RoleHealth::new(&progress, &services, Some("new"))),
+            json!(NodeRoleHealthFields::new(&progress, &services, Some("new"))),
             json!({"role_errors": {"staging": 2}, "unapplied_roles": {"staging": true}})
         );
         assert_eq!(
-            json!(RoleHealth::new(&progress, &services, Some("newer"))),
+            json!(NodeRoleHealthFields::new(&progress, &services, Some("newer"))),
             json!({"role_errors": {"staging": 2}})
         );
     }

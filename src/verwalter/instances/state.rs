@@ -7,31 +7,31 @@ use std::fmt;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::metrics::instance::{InstanceExitCause, InstancePhase};
+use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 
 const UNKNOWN: &str = "unknown";
 
 /// The lifecycle state of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub enum InstanceState {
+pub enum ServiceInstanceState {
     /// The phase that lithos reports.
-    Reported(InstancePhase),
+    Reported(ServiceInstancePhase),
     /// lithos has stopped reporting the instance.
     Unknown,
     /// A state that this release does not define. It counts as neither ready nor failing.
     Unrecognized(String),
 }
 
-impl Default for InstanceState {
+impl Default for ServiceInstanceState {
     fn default() -> Self {
         Self::Unrecognized(String::new())
     }
 }
 
-impl From<String> for InstanceState {
+impl From<String> for ServiceInstanceState {
     fn from(text: String) -> Self {
-        match InstancePhase::parse(&text) {
+        match ServiceInstancePhase::parse(&text) {
             Some(phase) => Self::Reported(phase),
             None if text == UNKNOWN => Self::Unknown,
             None => Self::Unrecognized(text),
@@ -39,12 +39,12 @@ impl From<String> for InstanceState {
     }
 }
 
-impl From<InstanceState> for String {
-    fn from(state: InstanceState) -> Self {
+impl From<ServiceInstanceState> for String {
+    fn from(state: ServiceInstanceState) -> Self {
         match state {
-            InstanceState::Reported(phase) => phase.to_string(),
-            InstanceState::Unknown => UNKNOWN.into(),
-            InstanceState::Unrecognized(text) => text,
+            ServiceInstanceState::Reported(phase) => phase.to_string(),
+            ServiceInstanceState::Unknown => UNKNOWN.into(),
+            ServiceInstanceState::Unrecognized(text) => text,
         }
     }
 }
@@ -52,26 +52,26 @@ impl From<InstanceState> for String {
 /// The reason for the last exit of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub enum ExitCause {
+pub enum ReportedInstanceExitCause {
     /// The cause that lithos reports.
     Reported(InstanceExitCause),
     /// A cause that this release does not define.
     Unrecognized(String),
 }
 
-impl From<String> for ExitCause {
+impl From<String> for ReportedInstanceExitCause {
     fn from(text: String) -> Self {
         InstanceExitCause::parse(&text).map_or(Self::Unrecognized(text), Self::Reported)
     }
 }
 
-impl From<ExitCause> for String {
-    fn from(cause: ExitCause) -> Self {
+impl From<ReportedInstanceExitCause> for String {
+    fn from(cause: ReportedInstanceExitCause) -> Self {
         cause.to_string()
     }
 }
 
-impl fmt::Display for ExitCause {
+impl fmt::Display for ReportedInstanceExitCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Reported(cause) => cause.fmt(f),
@@ -87,25 +87,25 @@ mod tests {
 
     #[test]
     fn released_and_future_states_survive_a_round_trip() {
-        use InstanceState::{Reported, Unknown, Unrecognized};
+        use ServiceInstanceState::{Reported, Unknown, Unrecognized};
         for (text, state) in [
-            ("waiting", Reported(InstancePhase::Waiting)),
-            ("starting", Reported(InstancePhase::Starting)),
-            ("ready", Reported(InstancePhase::Ready)),
-            ("not ready", Reported(InstancePhase::Unready)),
-            ("stopping", Reported(InstancePhase::Stopping)),
-            ("restarting", Reported(InstancePhase::Restarting)),
+            ("waiting", Reported(ServiceInstancePhase::Waiting)),
+            ("starting", Reported(ServiceInstancePhase::Starting)),
+            ("ready", Reported(ServiceInstancePhase::Ready)),
+            ("not ready", Reported(ServiceInstancePhase::Unready)),
+            ("stopping", Reported(ServiceInstancePhase::Stopping)),
+            ("restarting", Reported(ServiceInstancePhase::Restarting)),
             ("unknown", Unknown),
             ("frozen", Unrecognized("frozen".into())),
         ] {
-            assert_eq!(from_value::<InstanceState>(json!(text)).unwrap(), state);
+            assert_eq!(from_value::<ServiceInstanceState>(json!(text)).unwrap(), state);
             assert_eq!(json!(state), text);
         }
     }
 
     #[test]
     fn released_and_future_causes_survive_a_round_trip() {
-        use ExitCause::{Reported, Unrecognized};
+        use ReportedInstanceExitCause::{Reported, Unrecognized};
         for (text, cause) in [
             ("exit code 1", Reported(InstanceExitCause::Code(1))),
             ("signal 9", Reported(InstanceExitCause::Signal(9))),
@@ -115,7 +115,10 @@ mod tests {
             ("unknown end", Reported(InstanceExitCause::Unknown)),
             ("evicted", Unrecognized("evicted".into())),
         ] {
-            assert_eq!(from_value::<ExitCause>(json!(text)).unwrap(), cause);
+            assert_eq!(
+                from_value::<ReportedInstanceExitCause>(json!(text)).unwrap(),
+                cause
+            );
             assert_eq!(json!(cause), text);
         }
     }

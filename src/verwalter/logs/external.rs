@@ -9,19 +9,20 @@ use std::path::{Path, PathBuf};
 use serde_derive::Deserialize;
 
 use crate::config::schema::{
-    with_default, KeyDefault, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema,
+    with_default, ConfigKeyDefault, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint,
 };
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::verwalter::template::directory;
 
-const SANDBOX_FILE_SCHEMA: ValueSchema = ValueSchema::Structure(&StructSchema {
+const SANDBOX_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&[with_default(
         "log_dirs",
-        ValueSchema::Map(
-            MapKeyConstraint::Any,
-            &ValueSchema::Path(PathConstraint::Absolute),
+        ConfigValueSchema::Map(
+            YamlMappingKeyConstraint::Any,
+            &ConfigValueSchema::Path(ConfigPathConstraint::Absolute),
         ),
-        KeyDefault::Map,
+        ConfigKeyDefault::Map,
         "Log directories of other programs. Each key is the name under which the logs are shown.",
     )]],
     scalar: None,
@@ -69,6 +70,6 @@ impl ExternalLogDirs {
         let dir = self.0.get(dir_name).ok_or(io::ErrorKind::PermissionDenied)?;
         let path =
             crate::config::document::normalize_relative(Path::new(path)).ok_or(io::ErrorKind::NotFound)?;
-        ConfinedRoot::open(dir)?.open_read(path)
+        ConfinedRootDir::open(dir)?.open_read(path)
     }
 }

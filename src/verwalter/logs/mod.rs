@@ -12,8 +12,8 @@
 //! each record is a single write, so the daemon and its child processes can write concurrently. Times are in
 //! UTC.
 //!
-//! The daemon rotates files (`DeploymentLogs::open_rotating`) and removes old ones
-//! (`DeploymentLogs::expire`). Other processes append to the current file (`DeploymentLogs::open_latest`).
+//! The daemon rotates files (`DeploymentLogWriter::open_rotating`) and removes old ones
+//! (`DeploymentLogWriter::expire`). Other processes append to the current file (`DeploymentLogWriter::open_latest`).
 //! The HTTP API reads logs through [`reader`] and [`external`].
 
 pub mod external;
@@ -35,7 +35,7 @@ use nix::fcntl::OFlag;
 use self::marker::{DeploymentLogMarker, DeploymentLogPosition};
 use crate::sys::calendar::{self, UtcDateTime};
 use crate::sys::fs::{try_lock_file, FileLock};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 pub use retention::LogRetentionLimits;
 
@@ -45,9 +45,9 @@ const DRY_RUN_SEGMENT: &str = "dry-run";
 
 /// A handle for writing deployment logs and their index.
 #[derive(Debug)]
-pub struct DeploymentLogs {
+pub struct DeploymentLogWriter {
     /// The log directory. If `None`, all output goes to `fallback`.
-    root: Option<ConfinedRoot>,
+    root: Option<ConfinedRootDir>,
     fallback: FallbackLogSink,
 }
 
@@ -141,24 +141,24 @@ pub fn is_role_name(name: &str) -> bool {
     has_valid_chars && !name.is_empty() && !name.starts_with('.') && name.len() <= 200
 }
 
-impl DeploymentLogs {
+impl DeploymentLogWriter {
     /// Opens the logs in `dir`. Fails if the directory does not exist or is not accessible.
-    pub fn open(dir: &Path) -> io::Result<DeploymentLogs> {
-        let root = Some(ConfinedRoot::open(dir)?);
+    pub fn open(dir: &Path) -> io::Result<DeploymentLogWriter> {
+        let root = Some(ConfinedRootDir::open(dir)?);
         let fallback = FallbackLogSink::Discard;
-        Ok(DeploymentLogs { root, fallback })
+        Ok(DeploymentLogWriter { root, fallback })
     }
 
     /// Creates logs that write to standard output and do not modify any files.
-    pub fn stdout() -> DeploymentLogs {
+    pub fn stdout() -> DeploymentLogWriter {
         let (root, fallback) = (None, FallbackLogSink::Stdout);
-        DeploymentLogs { root, fallback }
+        DeploymentLogWriter { root, fallback }
     }
 
     /// Creates logs that discard all output, for use when no log directory is available.
-    pub fn discard() -> DeploymentLogs {
+    pub fn discard() -> DeploymentLogWriter {
         let (root, fallback) = (None, FallbackLogSink::Discard);
-        DeploymentLogs { root, fallback }
+        DeploymentLogWriter { root, fallback }
     }
 
     /// Opens a log for writing at the start of a deployment. Starts a new file if the log's current file has

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{is_role_name, segment};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The log stream that an HTTP request refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::R
         RequestedLogStream::Role(role) if is_role_name(role) => role,
         RequestedLogStream::Role(_) => return Err(missing()),
     };
-    let root = ConfinedRoot::open(log_dir)?;
+    let root = ConfinedRootDir::open(log_dir)?;
     let file = match name {
         segment::LATEST_LINK => segment::latest_name(&root, stream).ok_or_else(missing)?,
         name if segment::parse_timestamp(name).is_some() => name.to_string(),
@@ -42,7 +42,7 @@ pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::R
         timestamp => format!("log.{timestamp}.txt"),
     };
     let path = format!("{stream}/{file}");
-    let is_file = |stat: crate::sys::fs::FileStatus| stat.kind() == crate::sys::fs::FileKind::File;
+    let is_file = |stat: crate::sys::fs::FileStatMetadata| stat.kind() == crate::sys::fs::FileKind::File;
     match segment::parse_timestamp(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
         true => root.open_read(path),
         false => Err(missing()),

@@ -5,7 +5,7 @@ use std::io;
 
 use super::segment;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Retention limits for all deployment log streams combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ struct LogExpiryCandidate {
 }
 
 /// Removes log files that exceed `limits` and returns their number. `now` is in seconds since the Unix epoch.
-pub fn expire(root: &ConfinedRoot, limits: &LogRetentionLimits, now: i64) -> io::Result<usize> {
+pub fn expire(root: &ConfinedRootDir, limits: &LogRetentionLimits, now: i64) -> io::Result<usize> {
     let mut files = Vec::new();
     for dir in list_entry_names(root, ".", FileKind::Dir)? {
         collect_candidates(root, &dir, &mut files)?;
@@ -61,7 +61,7 @@ pub fn expire(root: &ConfinedRoot, limits: &LogRetentionLimits, now: i64) -> io:
 
 /// Removes the `latest` symlink of an inactive stream, such as that of a deleted role. Also removes the
 /// stream's directory if it is empty.
-fn remove_inactive_stream(root: &ConfinedRoot, path: &str) -> io::Result<()> {
+fn remove_inactive_stream(root: &ConfinedRootDir, path: &str) -> io::Result<()> {
     let dir = path.rsplit_once('/').map_or(path, |(dir, _)| dir);
     root.unlink(format!("{dir}/{}", segment::LATEST_LINK))?;
     match root.rmdir(dir) {
@@ -70,7 +70,11 @@ fn remove_inactive_stream(root: &ConfinedRoot, path: &str) -> io::Result<()> {
     }
 }
 
-fn collect_candidates(root: &ConfinedRoot, dir: &str, files: &mut Vec<LogExpiryCandidate>) -> io::Result<()> {
+fn collect_candidates(
+    root: &ConfinedRootDir,
+    dir: &str,
+    files: &mut Vec<LogExpiryCandidate>,
+) -> io::Result<()> {
     let latest = segment::latest_name(root, dir);
     for name in list_entry_names(root, dir, FileKind::File)? {
         if segment::parse_timestamp(&name).is_none() {
@@ -90,7 +94,7 @@ fn collect_candidates(root: &ConfinedRoot, dir: &str, files: &mut Vec<LogExpiryC
 
 /// Returns the names of the entries in `dir` that have the given `kind`. Names that are not valid UTF-8 are
 /// skipped.
-pub fn list_entry_names(root: &ConfinedRoot, dir: &str, kind: FileKind) -> io::Result<Vec<String>> {
+pub fn list_entry_names(root: &ConfinedRootDir, dir: &str, kind: FileKind) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in root.read_dir(dir)? {
         let Some(name) = OsStr::to_str(&entry.name) else {

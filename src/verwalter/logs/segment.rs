@@ -9,7 +9,7 @@ use nix::fcntl::OFlag;
 
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::replace_symlink_at;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The size at which a text log is rotated.
 pub const MAX_SEGMENT_BYTES: u64 = 10 << 20;
@@ -29,7 +29,7 @@ pub fn parse_timestamp(name: &str) -> Option<&str> {
 }
 
 /// Returns the file name of the current segment in `dir`.
-pub fn latest_name(root: &ConfinedRoot, dir: &str) -> Option<String> {
+pub fn latest_name(root: &ConfinedRootDir, dir: &str) -> Option<String> {
     let name = root.read_link(format!("{dir}/{LATEST_LINK}")).ok()?;
     let name = name.to_str()?;
     parse_timestamp(name).map(|_| name.to_string())
@@ -38,7 +38,7 @@ pub fn latest_name(root: &ConfinedRoot, dir: &str) -> Option<String> {
 /// Opens the current text segment in `dir` and returns its timestamp and the file. Creates a new segment if
 /// there is none or the current one has reached `max_bytes`.
 pub fn open_text_segment(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     dir: &str,
     max_bytes: u64,
     at: UtcDateTime,
@@ -58,7 +58,7 @@ pub fn open_text_segment(
 }
 
 /// Opens the index segment for the day of `at`.
-pub fn open_index_segment(root: &ConfinedRoot, at: UtcDateTime) -> io::Result<File> {
+pub fn open_index_segment(root: &ConfinedRootDir, at: UtcDateTime) -> io::Result<File> {
     let name = format!("index.{:04}{:02}{:02}.json", at.year, at.month, at.day);
     match latest_name(root, INDEX_DIR) {
         Some(current) if current == name => open_for_append(root, INDEX_DIR, &name),
@@ -66,7 +66,7 @@ pub fn open_index_segment(root: &ConfinedRoot, at: UtcDateTime) -> io::Result<Fi
     }
 }
 
-fn create_segment(root: &ConfinedRoot, dir: &str, name: &str) -> io::Result<File> {
+fn create_segment(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<File> {
     root.mkdir_all(dir, 0o750)?;
     let file = open_for_append(root, dir, name)?;
     let dir = root.open_dir(dir)?;
@@ -76,7 +76,7 @@ fn create_segment(root: &ConfinedRoot, dir: &str, name: &str) -> io::Result<File
 
 /// Opens a segment for appending. Symlinks are not followed, because the owner of the directory may be less
 /// privileged than this process.
-fn open_for_append(root: &ConfinedRoot, dir: &str, name: &str) -> io::Result<File> {
+fn open_for_append(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<File> {
     let flags = OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = File::from(root.open_with(format!("{dir}/{name}"), flags, 0o640)?);
     match file.metadata()?.is_file() {

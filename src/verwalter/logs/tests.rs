@@ -19,7 +19,7 @@ fn read(t: &TestTempDir, source: RequestedLogStream<'_>, name: &str) -> io::Resu
 #[test]
 fn index_records_point_to_marker_lines() {
     let t = TestTempDir::new();
-    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let logs = DeploymentLogWriter::open(&t.0).unwrap();
     let mut text = logs
         .open_rotating(&DeploymentLogStream::Role("web".into()))
         .unwrap();
@@ -65,7 +65,7 @@ fn index_records_point_to_marker_lines() {
 #[test]
 fn tail_returns_complete_lines_after_start_offset() {
     let t = TestTempDir::new();
-    let mut text = DeploymentLogs::open(&t.0)
+    let mut text = DeploymentLogWriter::open(&t.0)
         .unwrap()
         .open_rotating(&DeploymentLogStream::Global)
         .unwrap();
@@ -81,7 +81,7 @@ fn tail_returns_complete_lines_after_start_offset() {
 #[test]
 fn full_segment_is_rotated_when_deployment_starts() {
     let t = TestTempDir::new();
-    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let logs = DeploymentLogWriter::open(&t.0).unwrap();
     let stream = DeploymentLogStream::Role("web".into());
     logs.open_rotating(&stream).unwrap();
     let old = t.0.join("web/log.20200101000000.txt");
@@ -105,7 +105,7 @@ fn full_segment_is_rotated_when_deployment_starts() {
 #[test]
 fn rejects_path_traversal_and_symlinks() {
     let t = TestTempDir::new();
-    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let logs = DeploymentLogWriter::open(&t.0).unwrap();
     for name in ["", ".index", "a/b", "../x", "..", "a\nb", &"x".repeat(201)] {
         let error = logs
             .open_rotating(&DeploymentLogStream::Role(name.into()))
@@ -139,7 +139,7 @@ fn rejects_path_traversal_and_symlinks() {
 #[test]
 fn expires_by_age_then_by_size_and_keeps_current_segment() {
     let t = TestTempDir::new();
-    let logs = DeploymentLogs::open(&t.0).unwrap();
+    let logs = DeploymentLogWriter::open(&t.0).unwrap();
     let now = std::time::SystemTime::now();
     let file = |name: &str, size: u64, days: u64| {
         let path = t.0.join(name);

@@ -1,7 +1,7 @@
 //! The command line definition of `verwalter_plan`.
 
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 
 /// The exit code that indicates that the scheduler would change something.
@@ -9,7 +9,7 @@ pub const EXIT_CHANGES: i32 = 10;
 
 /// A command line option of `verwalter_plan`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlanOption {
+pub enum VerwalterPlanFlag {
     /// The `--config-dir` option.
     Config,
     /// The `--action` option.
@@ -19,34 +19,34 @@ pub enum PlanOption {
 }
 
 /// The options and manual page of `verwalter_plan`.
-pub const TOOL: CliDefinition<PlanOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<VerwalterPlanFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(
-            PlanOption::Config,
+            VerwalterPlanFlag::Config,
             &["--config-dir"],
             "Configuration directory that contains the scheduler (default: /etc/verwalter)",
         )
         .takes("DIR"),
         CliOption::new(
-            PlanOption::Action,
+            VerwalterPlanFlag::Action,
             &["--action"],
             "Simulate this action: {\"button\": {\"role\": …, \"action\": …}}",
         )
         .takes("JSON"),
         CliOption::new(
-            PlanOption::Json,
+            VerwalterPlanFlag::Json,
             &["--json"],
             "Print the changes and the whole schedule as JSON",
         ),
     ],
     positionals: &[PositionalArg {
         name: "state",
-        arity: PositionalArity::Optional,
+        arity: PositionalArgArity::Optional,
         help: "IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for \
             standard input",
-        completion: CompletionSource::Files,
+        completion: ShellCompletionSource::Files,
     }],
-    value_completions: &[("DIR", CompletionSource::Directories)],
+    value_completions: &[("DIR", ShellCompletionSource::Directories)],
     manual: ManPageContent {
         section: 1,
         description: &[
@@ -67,5 +67,5 @@ pub const TOOL: CliDefinition<PlanOption> = CliDefinition {
         )],
         see_also: &["verwalter(8)", "verwalter_render(8)"],
     },
-    ..CliDefinition::new("verwalter_plan", "shows what a scheduler would change")
+    ..CliProgramSpec::new("verwalter_plan", "shows what a scheduler would change")
 };

@@ -6,30 +6,30 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
-use self::flags::{PlanOption, EXIT_CHANGES, TOOL};
+use self::flags::{VerwalterPlanFlag, EXIT_CHANGES, TOOL};
 use super::runtime::{self, cache::RuntimeMetadataCache};
-use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, RoleChange};
+use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
 use super::scheduler::standalone::{self, StandaloneScheduler};
 use super::scheduler::worker::unread::UNREAD_FIELD;
-use super::scheduler::SchedulerLimits;
+use super::scheduler::SchedulerResourceLimits;
 use super::{remote, roles};
 use crate::cli::output::{print, print_stderr};
 use crate::cluster::api_client::DaemonApiClient;
-use crate::cluster::ClusterKey;
+use crate::cluster::ClusterSecretKey;
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
-        let config = parsed.last(PlanOption::Config).unwrap_or("/etc/verwalter");
+        let config = parsed.last(VerwalterPlanFlag::Config).unwrap_or("/etc/verwalter");
         let source = parsed
             .positionals
             .first()
             .map_or("127.0.0.1:8379", String::as_str);
         let mut state = load_scheduler_input(source)?;
-        add_actions(&mut state, &parsed.values(PlanOption::Action))?;
+        add_actions(&mut state, &parsed.values(VerwalterPlanFlag::Action))?;
         load_runtime_metadata(&mut state, config.as_ref());
-        let report =
-            StandaloneScheduler::new(config.as_ref(), SchedulerLimits::default())?.run(&state.to_string())?;
+        let report = StandaloneScheduler::new(config.as_ref(), SchedulerResourceLimits::default())?
+            .run(&state.to_string())?;
         print_stderr(&report.log);
         if let Some(error) = report.error {
             return Err(error);
@@ -48,7 +48,7 @@ pub fn main() -> i32 {
             ));
         }
         let role_changes = diff_schedules(&active_schedule(&state), &new_schedule);
-        let output = match parsed.has(PlanOption::Json) {
+        let output = match parsed.has(VerwalterPlanFlag::Json) {
             true => format!(
                 "{:#}\n",
                 json!({ "changes": role_changes, "schedule": new_schedule })
@@ -105,7 +105,7 @@ fn load_runtime_metadata(state: &mut Value, config: &Path) {
     state.insert(UNREAD_FIELD.into(), json!(scan.unread));
 }
 
-fn summary(role_changes: &[RoleChange]) -> String {
+fn summary(role_changes: &[ScheduledRoleChange]) -> String {
     match role_changes.len() {
         0 => "No changes.\n".into(),
         1 => "1 role would be rendered.\n".into(),
@@ -123,7 +123,7 @@ fn active_schedule(state: &Value) -> Map<String, Value> {
 /// `source`.
 fn load_scheduler_input(source: &str) -> Result<Value, String> {
     if let Some(address) = remote::parse_address(source) {
-        let mut remote = DaemonApiClient::new(ClusterKey::load(None)?, remote::REQUEST_TIMEOUT_MS)?;
+        let mut remote = DaemonApiClient::new(ClusterSecretKey::load(None)?, remote::REQUEST_TIMEOUT_MS)?;
         // Error messages from the server do not include its address.
         let explain = |e: String| match e.starts_with(source) {
             true => remote::add_connection_hint(e),

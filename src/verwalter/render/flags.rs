@@ -2,12 +2,12 @@
 
 use super::exit;
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 
 /// A command line option of `verwalter_render`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RenderOption {
+pub enum VerwalterRenderFlag {
     /// The `--vars-file` option.
     Variables,
     /// The `--schedule` option.
@@ -33,66 +33,66 @@ pub enum RenderOption {
 }
 
 /// The options and manual page of `verwalter_render`.
-pub const TOOL: CliDefinition<RenderOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(
-            RenderOption::Variables,
+            VerwalterRenderFlag::Variables,
             &["--vars-file"],
             "Read the variables from this file, or from standard input if FILE is -",
         )
         .takes("FILE"),
         CliOption::new(
-            RenderOption::Schedule,
+            VerwalterRenderFlag::Schedule,
             &["--schedule"],
             "Set the variable full_schedule to this JSON",
         )
         .takes("JSON"),
         CliOption::new(
-            RenderOption::ScheduleFile,
+            VerwalterRenderFlag::ScheduleFile,
             &["--schedule-file"],
             "Read the variable full_schedule from this file",
         )
         .takes("FILE"),
         CliOption::new(
-            RenderOption::Check,
+            VerwalterRenderFlag::Check,
             &["-C", "--check", "--check-dir"],
             "Check the templates in this directory and print the result, without running commands",
         )
         .takes("DIR"),
         CliOption::new(
-            RenderOption::DryRun,
+            VerwalterRenderFlag::DryRun,
             &["--dry-run"],
             "Print the rendered templates and the commands without running anything",
         ),
         CliOption::new(
-            RenderOption::Remove,
+            VerwalterRenderFlag::Remove,
             &["--remove"],
             "Render the role as removed from this node, with empty lists and objects in the variables",
         ),
         CliOption::new(
-            RenderOption::Unfinished,
+            VerwalterRenderFlag::Unfinished,
             &["--unfinished"],
             "Treat the previous render as unfinished, so that !Condition commands always run",
         ),
         CliOption::new(
-            RenderOption::Report,
+            VerwalterRenderFlag::Report,
             &["--report"],
             "Print the written files and their digests as JSON",
         ),
         CliOption::new(
-            RenderOption::Limit,
+            VerwalterRenderFlag::Limit,
             &["--time-limit"],
             "Timeout for all commands together (default: 180)",
         )
         .takes("SECONDS"),
         CliOption::new(
-            RenderOption::Logs,
+            VerwalterRenderFlag::Logs,
             &["--log-dir"],
             "Directory for deployment logs (default: /var/log/verwalter)",
         )
         .takes("DIR"),
         CliOption::new(
-            RenderOption::Config,
+            VerwalterRenderFlag::Config,
             &["--config-dir"],
             "Configuration directory (default: /etc/verwalter)",
         )
@@ -100,14 +100,14 @@ pub const TOOL: CliDefinition<RenderOption> = CliDefinition {
     ],
     positionals: &[PositionalArg {
         name: "vars",
-        arity: PositionalArity::Optional,
+        arity: PositionalArgArity::Optional,
         help:
             "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     }],
     value_completions: &[
-        ("FILE", CompletionSource::Files),
-        ("DIR", CompletionSource::Directories),
+        ("FILE", ShellCompletionSource::Files),
+        ("DIR", ShellCompletionSource::Directories),
     ],
     manual: ManPageContent {
         section: 8,
@@ -128,7 +128,7 @@ pub const TOOL: CliDefinition<RenderOption> = CliDefinition {
         lists: &[("EXIT STATUS", exit::CODES)],
         see_also: &["verwalter(8)", "lithos_switch(8)"],
     },
-    ..CliDefinition::new(
+    ..CliProgramSpec::new(
         "verwalter_render",
         "renders the templates of one role and runs its commands",
     )

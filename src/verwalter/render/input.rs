@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::flags::RenderOption;
+use super::flags::VerwalterRenderFlag;
 use super::{exit, render_error, RoleRenderError, VERSION};
 use crate::cli::ParsedArgs;
 use crate::config::document::normalize_relative;
@@ -47,9 +47,9 @@ pub struct RoleRenderInput {
 
 impl RoleRenderInput {
     /// Reads the input that the command line specifies. Errors have exit code 3, 4 or 5.
-    pub fn read(parsed: &ParsedArgs<RenderOption>) -> Result<RoleRenderInput, RoleRenderError> {
+    pub fn read(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<RoleRenderInput, RoleRenderError> {
         let mut variables = read_variables(parsed)?;
-        let check_dir = parsed.last(RenderOption::Check);
+        let check_dir = parsed.last(VerwalterRenderFlag::Check);
         if check_dir.is_some() {
             for (name, value) in [("deployment_id", "check"), ("verwalter_version", VERSION)] {
                 variables.entry(name).or_insert_with(|| value.into());
@@ -73,8 +73,12 @@ impl RoleRenderInput {
                 format!("the variables are for verwalter {version}, but the renderer is {VERSION}; {hint}"),
             );
         }
-        let config = PathBuf::from(parsed.last(RenderOption::Config).unwrap_or("/etc/verwalter"));
-        let is_removal = parsed.has(RenderOption::Remove);
+        let config = PathBuf::from(
+            parsed
+                .last(VerwalterRenderFlag::Config)
+                .unwrap_or("/etc/verwalter"),
+        );
+        let is_removal = parsed.has(VerwalterRenderFlag::Remove);
         let input = RoleRenderInput {
             deployment_id: string_variable(&variables, "deployment_id")?,
             template_dir: check_dir.map_or_else(
@@ -83,23 +87,26 @@ impl RoleRenderInput {
             )?,
             config_dir: config,
             log_dir: parsed
-                .last(RenderOption::Logs)
+                .last(VerwalterRenderFlag::Logs)
                 .unwrap_or("/var/log/verwalter")
                 .into(),
             is_check: check_dir.is_some(),
-            dry_run: check_dir.is_some() || parsed.has(RenderOption::DryRun),
+            dry_run: check_dir.is_some() || parsed.has(VerwalterRenderFlag::DryRun),
             timeout: parse_timeout(parsed)?,
             role,
             is_removal,
-            previous_unfinished: parsed.has(RenderOption::Unfinished),
+            previous_unfinished: parsed.has(VerwalterRenderFlag::Unfinished),
             variables: finalize_variables(variables, is_removal),
         };
         Ok(input)
     }
 }
 
-fn read_variables(parsed: &ParsedArgs<RenderOption>) -> Result<Map<String, Value>, RoleRenderError> {
-    let text = match (parsed.last(RenderOption::Variables), parsed.positionals.first()) {
+fn read_variables(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Map<String, Value>, RoleRenderError> {
+    let text = match (
+        parsed.last(VerwalterRenderFlag::Variables),
+        parsed.positionals.first(),
+    ) {
         (Some(file), _) => read_input_file(file)?,
         (None, Some(text)) => text.clone().into_bytes(),
         (None, None) => {
@@ -114,8 +121,8 @@ fn read_variables(parsed: &ParsedArgs<RenderOption>) -> Result<Map<String, Value
         _ => return render_error(exit::INVALID_ARGUMENTS, "the variables must be a JSON object"),
     };
     let schedule = match (
-        parsed.last(RenderOption::ScheduleFile),
-        parsed.last(RenderOption::Schedule),
+        parsed.last(VerwalterRenderFlag::ScheduleFile),
+        parsed.last(VerwalterRenderFlag::Schedule),
     ) {
         (Some(file), _) => Some(parse_json(file, &read_input_file(file)?)?),
         (None, Some(text)) => Some(parse_json("schedule", text.as_bytes())?),
@@ -180,8 +187,8 @@ fn find_template_dir(
     }
 }
 
-fn parse_timeout(parsed: &ParsedArgs<RenderOption>) -> Result<Duration, RoleRenderError> {
-    let text = parsed.last(RenderOption::Limit);
+fn parse_timeout(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Duration, RoleRenderError> {
+    let text = parsed.last(VerwalterRenderFlag::Limit);
     match text.map_or(Ok(DEFAULT_TIMEOUT_SECS), str::parse) {
         Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
         _ => render_error(

@@ -24,12 +24,12 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::flags::{RenderOption, TOOL};
+use self::flags::{VerwalterRenderFlag, TOOL};
 use self::input::RoleRenderInput;
 use self::process::RenderCommandRunner;
 use self::run::RoleRenderSession;
 use super::logs::external::ExternalLogDirs;
-use super::logs::{DeploymentLogStream, DeploymentLogs};
+use super::logs::{DeploymentLogStream, DeploymentLogWriter};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::sys::fs::{try_lock_file, FileLock, LockedTempDir};
@@ -68,7 +68,7 @@ pub fn main() -> i32 {
     })
 }
 
-fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
+fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderError> {
     let input = RoleRenderInput::read(parsed)?;
     let external_log_dirs = match input.is_check {
         true => ExternalLogDirs::default(),
@@ -98,16 +98,15 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
     )
     .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?;
     let logs = match input.dry_run {
-        true => Ok(DeploymentLogs::stdout()),
+        true => Ok(DeploymentLogWriter::stdout()),
         // `--report` means that the daemon started this render. The daemon has checked the log directory at
         // its startup, so a directory that has disappeared since then must not prevent the render.
-        false if parsed.has(RenderOption::Report) => {
-            Ok(DeploymentLogs::open(&input.log_dir).unwrap_or_else(|e| {
+        false if parsed.has(VerwalterRenderFlag::Report) => Ok(DeploymentLogWriter::open(&input.log_dir)
+            .unwrap_or_else(|e| {
                 run::warn_log_unwritable(&e);
-                DeploymentLogs::discard()
-            }))
-        }
-        false => DeploymentLogs::open(&input.log_dir),
+                DeploymentLogWriter::discard()
+            })),
+        false => DeploymentLogWriter::open(&input.log_dir),
     };
     let fail = |e: io::Error| RoleRenderError {
         code: exit::DIRECTORY_UNAVAILABLE,
@@ -118,7 +117,7 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
     let stream = DeploymentLogStream::Role(input.role.clone());
     let role_log = logs.open_latest(&stream).or_else(|e| {
         run::warn_log_unwritable(&e);
-        DeploymentLogs::discard().open_latest(&stream)
+        DeploymentLogWriter::discard().open_latest(&stream)
     });
     let role_log = role_log.map_err(fail)?;
     let _lock = match input.dry_run {
@@ -138,7 +137,7 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
     };
     session.write_templates(&jobs)?;
     session.run(&jobs)?;
-    if parsed.has(RenderOption::Report) && !input.dry_run {
+    if parsed.has(VerwalterRenderFlag::Report) && !input.dry_run {
         // The role is already applied, so a failure to print the report is not fatal. The daemon just cannot
         // detect later changes to the role's files.
         report::print(session.written_files).unwrap_or_else(|e| {
@@ -155,7 +154,7 @@ fn render(parsed: &ParsedArgs<RenderOption>) -> Result<(), RoleRenderError> {
 ///
 /// If there is no log directory, the template directory is locked instead. That lock serializes all roles
 /// with the same templates.
-fn lock_role(logs: &DeploymentLogs, input: &RoleRenderInput) -> Result<FileLock, RoleRenderError> {
+fn lock_role(logs: &DeploymentLogWriter, input: &RoleRenderInput) -> Result<FileLock, RoleRenderError> {
     let role = &input.role;
     let try_lock = || {
         logs.try_lock_role(role)

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::commands::{files, RenderStep};
-use super::render_file::{CommandPlaceholders, RenderFile};
-use crate::verwalter::template::{directory, TemplateSet};
+use super::commands::{files, PreparedRenderCommand};
+use super::render_file::{RenderCommandPlaceholders, RenderFileConfig};
+use crate::verwalter::template::{directory, TemplateDirRenderer};
 
 /// The rendered templates and the commands of one render file.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct RenderFileJob {
     /// The rendered templates, sorted by name.
     pub rendered_templates: Vec<RenderedTemplate>,
     /// The commands to run, in order.
-    pub steps: Vec<RenderStep>,
+    pub steps: Vec<PreparedRenderCommand>,
     /// Files that external commands write, in addition to the destinations of `!Copy` and `!SplitText`.
     pub targets: Vec<String>,
     /// True if the role is rendered again when a target file is modified externally.
@@ -55,11 +55,11 @@ pub fn prepare(
         // Writing to a `String` cannot fail.
         let _ = writeln!(errors, "{error}");
     };
-    let (templates, problems) = TemplateSet::read(template_dir, &names, variables);
+    let (templates, problems) = TemplateDirRenderer::read(template_dir, &names, variables);
     problems.iter().for_each(|problem| add_error(problem));
     let mut render_files = Vec::new();
     for file in names.iter().filter(|name| is_render_file(name)) {
-        match RenderFile::load(&template_dir.join(file)) {
+        match RenderFileConfig::load(&template_dir.join(file)) {
             Ok(render_file) => render_files.push((file, Some(render_file))),
             Err(e) => {
                 add_error(&e);
@@ -97,8 +97,8 @@ fn is_render_file(name: &str) -> bool {
 /// invalid command.
 fn build_job(
     file: &str,
-    render_file: &RenderFile,
-    templates: &TemplateSet,
+    render_file: &RenderFileConfig,
+    templates: &TemplateDirRenderer,
     role: &str,
     is_removal: bool,
     scratch: &Path,
@@ -108,7 +108,7 @@ fn build_job(
     let files: BTreeMap<&str, &str> = paths
         .map(|(name, text)| (name.as_str(), text.path.as_str()))
         .collect();
-    let names = CommandPlaceholders { role, files: &files };
+    let names = RenderCommandPlaceholders { role, files: &files };
     let with_file_name = |e: String| format!("{file}: {e}");
     let steps = render_file
         .commands(is_removal)
@@ -131,9 +131,9 @@ fn build_job(
 
 /// Tries the `!SplitText` commands in `step` on the rendered templates without writing any files. An error is
 /// thereby reported before anything on the node is changed.
-fn validate_split_steps(step: &RenderStep, texts: &[RenderedTemplate]) -> Result<(), String> {
+fn validate_split_steps(step: &PreparedRenderCommand, texts: &[RenderedTemplate]) -> Result<(), String> {
     match step {
-        RenderStep::Split {
+        PreparedRenderCommand::Split {
             src,
             section,
             validate,
@@ -144,7 +144,7 @@ fn validate_split_steps(step: &RenderStep, texts: &[RenderedTemplate]) -> Result
                 .map_err(|e| format!("{}: {e}", text.source)),
             None => Ok(()),
         },
-        RenderStep::Condition { steps, .. } => steps
+        PreparedRenderCommand::Condition { steps, .. } => steps
             .iter()
             .try_for_each(|step| validate_split_steps(step, texts)),
         _ => Ok(()),
@@ -154,8 +154,8 @@ fn validate_split_steps(step: &RenderStep, texts: &[RenderedTemplate]) -> Result
 /// Renders the templates of a render file in name order. Fails on the first template that cannot be rendered.
 fn render_templates(
     file: &str,
-    render_file: &RenderFile,
-    templates: &TemplateSet,
+    render_file: &RenderFileConfig,
+    templates: &TemplateDirRenderer,
     scratch: &Path,
 ) -> Result<Vec<RenderedTemplate>, String> {
     let dir_prefix = file
@@ -168,7 +168,7 @@ fn render_templates(
         let text = text.unwrap_or_else(|| {
             Err(format!(
                 "{file}: template {name}: {}",
-                TemplateSet::missing_template_message(&source)
+                TemplateDirRenderer::missing_template_message(&source)
             ))
         })?;
         let base = source.rsplit('/').next().unwrap_or_default();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::sys::poll::{wait, SignalReceiver};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 
 /// The time between SIGTERM and SIGKILL for a process group.
 const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -118,9 +118,9 @@ impl RenderCommandRunner {
 }
 
 fn reap(pid: i32) -> Result<Option<ChildWaitStatus>, String> {
-    let options = WaitOptions {
+    let options = ChildWaitOptions {
         nohang: true,
-        ..WaitOptions::default()
+        ..ChildWaitOptions::default()
     };
     let exited = process::wait(Some(pid), options).map_err(|e| {
         format!(

@@ -6,32 +6,33 @@ use std::path::Path;
 use regex::Regex;
 use serde_derive::Deserialize;
 
-use super::commands::pattern::{escape_glob, CapturingGlob};
-use super::commands::RenderStep;
+use super::commands::pattern::{escape_glob, CapturingGlobPattern};
+use super::commands::PreparedRenderCommand;
 use super::expand::expand;
 use crate::config::problem::ConfigErrorStage;
 use crate::config::schema::{flag, optional, required, strings, variant, with_default};
 use crate::config::schema::{
-    KeyDefault, KeySchema, MapKeyConstraint, PathConstraint, StructSchema, ValueSchema, YamlTagSchema,
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint, YamlTagSchema,
 };
 use crate::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 
 /// The schema of a render file.
-pub const RENDER_FILE_SCHEMA: ValueSchema = ValueSchema::Structure(&StructSchema {
+pub const RENDER_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&[
         with_default(
             "templates",
-            ValueSchema::Map(
-                MapKeyConstraint::Any,
-                &ValueSchema::Path(PathConstraint::Relative),
+            ConfigValueSchema::Map(
+                YamlMappingKeyConstraint::Any,
+                &ConfigValueSchema::Path(ConfigPathConstraint::Relative),
             ),
-            KeyDefault::Map,
+            ConfigKeyDefault::Map,
             "Template files, relative to this file. Commands refer to each template by its key.",
         ),
         with_default(
             "commands",
             COMMANDS,
-            KeyDefault::List,
+            ConfigKeyDefault::List,
             "Commands to run, in order.",
         ),
         optional(
@@ -52,14 +53,14 @@ pub const RENDER_FILE_SCHEMA: ValueSchema = ValueSchema::Structure(&StructSchema
     scalar: None,
 });
 
-const COMMANDS: ValueSchema = ValueSchema::List(&ValueSchema::Tagged {
+const COMMANDS: ConfigValueSchema = ConfigValueSchema::List(&ConfigValueSchema::Tagged {
     variants: VARIANTS,
     default: None,
 });
 
-const PROGRAM: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
+const PROGRAM: ConfigValueSchema = ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text);
 
-const UNCONDITIONAL_COMMANDS: ValueSchema = ValueSchema::List(&ValueSchema::Tagged {
+const UNCONDITIONAL_COMMANDS: ConfigValueSchema = ConfigValueSchema::List(&ConfigValueSchema::Tagged {
     variants: UNCONDITIONAL_VARIANTS,
     default: None,
 });
@@ -75,23 +76,23 @@ const AS_ROOT: YamlTagSchema = variant(
 );
 const SH: YamlTagSchema = variant(
     "Sh",
-    ValueSchema::Text,
+    ConfigValueSchema::Text,
     "Runs a shell script, which exits at the first failing command.",
 );
 const PEEK: YamlTagSchema = variant(
     "PeekLog",
-    ValueSchema::Text,
+    ConfigValueSchema::Text,
     "Records the current size of another program's log, given as NAME/path.",
 );
 
 const COPY: YamlTagSchema = variant(
     "Copy",
-    ValueSchema::Structure(&StructSchema {
+    ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&[
-            required("src", ValueSchema::Text, "Source file."),
+            required("src", ConfigValueSchema::Text, "Source file."),
             required(
                 "dest",
-                ValueSchema::Path(PathConstraint::Any),
+                ConfigValueSchema::Path(ConfigPathConstraint::Any),
                 "Destination path.",
             ),
             MODE,
@@ -103,23 +104,23 @@ const COPY: YamlTagSchema = variant(
 
 const SPLIT: YamlTagSchema = variant(
     "SplitText",
-    ValueSchema::Structure(&StructSchema {
+    ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&[
-            required("src", ValueSchema::Text, "File to split."),
+            required("src", ConfigValueSchema::Text, "File to split."),
             required(
                 "section",
-                ValueSchema::Text,
+                ConfigValueSchema::Text,
                 "Regular expression that matches the first line of each section. Its first group is the \
                  section name.",
             ),
             optional(
                 "validate",
-                ValueSchema::Text,
+                ConfigValueSchema::Text,
                 "Regular expression that every section name must match.",
             ),
             required(
                 "dest",
-                ValueSchema::Text,
+                ConfigValueSchema::Text,
                 "Destination pattern, with the section name in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             MODE,
@@ -131,16 +132,16 @@ const SPLIT: YamlTagSchema = variant(
 
 const CLEAN: YamlTagSchema = variant(
     "CleanFiles",
-    ValueSchema::Structure(&StructSchema {
+    ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&[
             required(
                 "pattern",
-                ValueSchema::Text,
+                ConfigValueSchema::Text,
                 "File pattern, with the variable part in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             required(
                 "keep_list",
-                ValueSchema::Text,
+                ConfigValueSchema::Text,
                 "File that lists the names to keep, one per line.",
             ),
         ]],
@@ -151,18 +152,18 @@ const CLEAN: YamlTagSchema = variant(
 
 const CONDITION: YamlTagSchema = variant(
     "Condition",
-    ValueSchema::Structure(&StructSchema {
+    ConfigValueSchema::Structure(&ConfigStructSchema {
         keys: &[&[
             with_default(
                 "dirs_changed",
-                ValueSchema::NonEmptyList(&ValueSchema::Text),
-                KeyDefault::Required,
+                ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text),
+                ConfigKeyDefault::Required,
                 "Directories to check. At least one must have changed.",
             ),
             with_default(
                 "commands",
                 UNCONDITIONAL_COMMANDS,
-                KeyDefault::Required,
+                ConfigKeyDefault::Required,
                 "Commands to run if a directory has changed.",
             ),
         ]],
@@ -171,15 +172,15 @@ const CONDITION: YamlTagSchema = variant(
     "Runs commands only if earlier commands changed a directory.",
 );
 
-const MODE: KeySchema = optional(
+const MODE: ConfigKeySchema = optional(
     "mode",
-    ValueSchema::Text,
+    ConfigValueSchema::Text,
     "Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.",
 );
 
 /// A parsed `*.render.yaml` file.
 #[derive(Debug, Deserialize)]
-pub struct RenderFile {
+pub struct RenderFileConfig {
     /// The paths of the templates, by name.
     pub templates: BTreeMap<String, String>,
     commands: Vec<RenderFileCommand>,
@@ -240,13 +241,13 @@ pub enum RenderFileCommand {
     },
 }
 
-impl RenderFile {
+impl RenderFileConfig {
     /// Loads a render file. The error lists all problems, including unknown placeholders in commands.
-    pub fn load(path: &Path) -> Result<RenderFile, ConfigDiagnosticList> {
+    pub fn load(path: &Path) -> Result<RenderFileConfig, ConfigDiagnosticList> {
         let mut document = YamlDocument::read(path);
         let names = document.top_level_value(
             "templates",
-            &ValueSchema::Map(MapKeyConstraint::Any, &ValueSchema::Text),
+            &ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ConfigValueSchema::Text),
         );
         let names = names.map_or(Vec::new(), |names| names.into_entries());
         let names: Vec<&str> = names.iter().filter_map(|(name, _)| name.as_str()).collect();
@@ -264,10 +265,10 @@ impl RenderFile {
                 }
             }
         }
-        let targets = document.top_level_value("targets", &ValueSchema::List(&ValueSchema::Text));
+        let targets = document.top_level_value("targets", &ConfigValueSchema::List(&ConfigValueSchema::Text));
         let targets = targets.and_then(|list| list.decode::<Vec<String>>().ok());
         let files = names.iter().map(|name| (*name, "/")).collect();
-        let placeholders = CommandPlaceholders {
+        let placeholders = RenderCommandPlaceholders {
             role: "role",
             files: &files,
         };
@@ -297,7 +298,7 @@ impl RenderFileCommand {
     /// Checks the parts of a command that the schema cannot validate, such as placeholders and patterns.
     fn check(&self, templates: &[&str]) -> Result<(), String> {
         let files: BTreeMap<&str, &str> = templates.iter().map(|name| (*name, "/")).collect();
-        self.to_step(&CommandPlaceholders {
+        self.to_step(&RenderCommandPlaceholders {
             role: "role",
             files: &files,
         })
@@ -306,37 +307,41 @@ impl RenderFileCommand {
 
     /// Converts the command into an executable step by expanding its placeholders. Fails on an unknown
     /// placeholder, an invalid pattern or invalid permissions.
-    pub fn to_step(&self, placeholders: &CommandPlaceholders<'_>) -> Result<RenderStep, String> {
+    pub fn to_step(
+        &self,
+        placeholders: &RenderCommandPlaceholders<'_>,
+    ) -> Result<PreparedRenderCommand, String> {
         let expand_one = |text: &String| placeholders.expand(text);
         let expand_all = |argv: &Vec<String>| argv.iter().map(expand_one).collect::<Result<_, _>>();
         let mode = |text: &Option<String>| text.as_deref().map(parse_mode).transpose();
         // Placeholder values are escaped, so that they match literally in a glob pattern.
-        let pattern = |text: &String| CapturingGlob::parse(&placeholders.expand_with(text, escape_glob)?);
+        let pattern =
+            |text: &String| CapturingGlobPattern::parse(&placeholders.expand_with(text, escape_glob)?);
         let regex =
             |text: &str| Regex::new(text).map_err(|e| format!("invalid regular expression {text:?}: {e}"));
         Ok(match self {
-            RenderFileCommand::Cmd(argv) => RenderStep::Run(expand_all(argv)?),
-            RenderFileCommand::AsRoot(argv) => RenderStep::RunAsRoot(expand_all(argv)?),
+            RenderFileCommand::Cmd(argv) => PreparedRenderCommand::Run(expand_all(argv)?),
+            RenderFileCommand::AsRoot(argv) => PreparedRenderCommand::RunAsRoot(expand_all(argv)?),
             RenderFileCommand::Sh(text) => {
-                RenderStep::Run(vec!["sh".into(), "-exc".into(), expand_one(text)?])
+                PreparedRenderCommand::Run(vec!["sh".into(), "-exc".into(), expand_one(text)?])
             }
             RenderFileCommand::Copy {
                 src,
                 dest,
                 mode: text,
-            } => RenderStep::Copy {
+            } => PreparedRenderCommand::Copy {
                 src: expand_one(src)?,
                 dest: expand_one(dest)?,
                 mode: mode(text)?,
             },
-            RenderFileCommand::PeekLog(text) => RenderStep::PeekLog(expand_one(text)?),
+            RenderFileCommand::PeekLog(text) => PreparedRenderCommand::PeekLog(expand_one(text)?),
             RenderFileCommand::SplitText {
                 src,
                 section,
                 validate,
                 dest,
                 mode: text,
-            } => RenderStep::Split {
+            } => PreparedRenderCommand::Split {
                 src: expand_one(src)?,
                 section: regex(section)?,
                 validate: regex(validate.as_deref().unwrap_or_default())?,
@@ -346,14 +351,14 @@ impl RenderFileCommand {
             RenderFileCommand::CleanFiles {
                 pattern: text,
                 keep_list,
-            } => RenderStep::Clean {
+            } => PreparedRenderCommand::Clean {
                 pattern: pattern(text)?,
                 keep_list: expand_one(keep_list)?,
             },
             RenderFileCommand::Condition {
                 dirs_changed,
                 commands,
-            } => RenderStep::Condition {
+            } => PreparedRenderCommand::Condition {
                 dirs: expand_all(dirs_changed)?,
                 steps: commands
                     .iter()
@@ -365,14 +370,14 @@ impl RenderFileCommand {
 }
 
 /// The values of the placeholders in the commands of a render file.
-pub struct CommandPlaceholders<'a> {
+pub struct RenderCommandPlaceholders<'a> {
     /// The value of `{{ role }}`.
     pub role: &'a str,
     /// The values of `{{ files.NAME }}`, by name.
     pub files: &'a BTreeMap<&'a str, &'a str>,
 }
 
-impl CommandPlaceholders<'_> {
+impl RenderCommandPlaceholders<'_> {
     /// Expands the placeholders in `text`. The error for an unknown name lists the available names.
     pub fn expand(&self, text: &str) -> Result<String, String> {
         self.expand_with(text, |value| value.to_string())
@@ -404,11 +409,11 @@ mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
 
-    fn load(text: &str) -> Result<RenderFile, String> {
+    fn load(text: &str) -> Result<RenderFileConfig, String> {
         let t = TestTempDir::new();
         let path = t.0.join("a.render.yaml");
         std::fs::write(&path, text).unwrap();
-        RenderFile::load(&path).map_err(|e| e.to_string().replace(&format!("{}/", t.0.display()), ""))
+        RenderFileConfig::load(&path).map_err(|e| e.to_string().replace(&format!("{}/", t.0.display()), ""))
     }
 
     #[test]

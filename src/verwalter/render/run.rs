@@ -6,23 +6,23 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use super::commands::{digest, files, RenderStep};
+use super::commands::{digest, files, PreparedRenderCommand};
 use super::input::RoleRenderInput;
 use super::prepare::RenderFileJob;
 use super::process::RenderCommandRunner;
-use super::report::WrittenFile;
+use super::report::RenderedFileState;
 use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
 use crate::daemon::ONCE_VARIABLE;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
-use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogs};
+use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};
 
 /// The state of one render of a role while its commands run.
 pub struct RoleRenderSession<'a> {
     /// The variables and arguments of this render.
     pub input: &'a RoleRenderInput,
     /// The deployment logs.
-    pub logs: &'a DeploymentLogs,
+    pub logs: &'a DeploymentLogWriter,
     /// The open log file of the role.
     pub role_log: DeploymentLogFile,
     /// The directories of external logs that `!PeekLog` may read.
@@ -31,7 +31,7 @@ pub struct RoleRenderSession<'a> {
     /// The last output of the program that failed.
     pub failure_output: String,
     /// The target files that have been written so far.
-    pub written_files: Vec<WrittenFile>,
+    pub written_files: Vec<RenderedFileState>,
     /// The digest of each directory that a `!Condition` checks for changes. The digests are taken before the
     /// first command of the current render file runs.
     pub initial_digests: BTreeMap<String, Option<String>>,
@@ -72,7 +72,7 @@ impl RoleRenderSession<'_> {
             let result = self.snapshot_condition_dirs(job);
             let result = result.and_then(|()| job.steps.iter().try_for_each(|step| self.run_step(step)));
             self.written_files
-                .extend(job.targets.iter().map(WrittenFile::new));
+                .extend(job.targets.iter().map(RenderedFileState::new));
             for written in self.written_files.iter_mut().skip(first) {
                 written.correct_drift = job.correct_drift;
             }
@@ -95,7 +95,7 @@ impl RoleRenderSession<'_> {
     fn snapshot_condition_dirs(&mut self, job: &RenderFileJob) -> Result<(), String> {
         self.initial_digests.clear();
         for step in &job.steps {
-            let RenderStep::Condition { dirs, .. } = step else {
+            let PreparedRenderCommand::Condition { dirs, .. } = step else {
                 continue;
             };
             for dir in dirs {
@@ -105,46 +105,50 @@ impl RoleRenderSession<'_> {
         Ok(())
     }
 
-    fn run_step(&mut self, run_step: &RenderStep) -> Result<(), String> {
+    fn run_step(&mut self, run_step: &PreparedRenderCommand) -> Result<(), String> {
         let prefix = if self.input.dry_run { "(dry_run) " } else { "" };
         self.log_line(&format!("{prefix}{run_step}"));
         if self.input.dry_run {
             return match run_step {
-                RenderStep::Condition { steps, .. } => steps.iter().try_for_each(|step| self.run_step(step)),
+                PreparedRenderCommand::Condition { steps, .. } => {
+                    steps.iter().try_for_each(|step| self.run_step(step))
+                }
                 _ => Ok(()),
             };
         }
         match run_step {
-            RenderStep::Run(argv) => self.run_program(argv),
-            RenderStep::RunAsRoot(argv) if nix::unistd::geteuid().is_root() => self.run_program(argv),
-            RenderStep::RunAsRoot(argv) => {
+            PreparedRenderCommand::Run(argv) => self.run_program(argv),
+            PreparedRenderCommand::RunAsRoot(argv) if nix::unistd::geteuid().is_root() => {
+                self.run_program(argv)
+            }
+            PreparedRenderCommand::RunAsRoot(argv) => {
                 let sudo = ["/usr/bin/sudo", "-n"].map(String::from);
                 let argv: Vec<String> = sudo.iter().chain(argv).cloned().collect();
                 self.run_program(&argv)
             }
-            RenderStep::Copy { src, dest, mode } => {
+            PreparedRenderCommand::Copy { src, dest, mode } => {
                 if !files::copy(Path::new(src), Path::new(dest), *mode)? {
                     self.log_line("The destination is already up to date");
                 }
-                self.written_files.push(WrittenFile::new(dest));
+                self.written_files.push(RenderedFileState::new(dest));
                 Ok(())
             }
-            RenderStep::PeekLog(name) => {
+            PreparedRenderCommand::PeekLog(name) => {
                 self.record_external_log_size(name);
                 Ok(())
             }
-            RenderStep::Split { .. } => self.run_split(run_step),
-            RenderStep::Clean { pattern, keep_list } => {
+            PreparedRenderCommand::Split { .. } => self.run_split(run_step),
+            PreparedRenderCommand::Clean { pattern, keep_list } => {
                 let removed = files::clean(pattern, &files::read_keep_list(Path::new(keep_list))?)?;
                 self.log_line(&format!("Removed {removed:?}"));
                 Ok(())
             }
-            RenderStep::Condition { dirs, steps } => self.run_condition(dirs, steps),
+            PreparedRenderCommand::Condition { dirs, steps } => self.run_condition(dirs, steps),
         }
     }
 
-    fn run_split(&mut self, step: &RenderStep) -> Result<(), String> {
-        let RenderStep::Split {
+    fn run_split(&mut self, step: &PreparedRenderCommand) -> Result<(), String> {
+        let PreparedRenderCommand::Split {
             src,
             section,
             validate,
@@ -163,11 +167,12 @@ impl RoleRenderSession<'_> {
             return Ok(());
         }
         let paths = files::write_sections(&sections, dest, *mode)?;
-        self.written_files.extend(paths.iter().map(WrittenFile::new));
+        self.written_files
+            .extend(paths.iter().map(RenderedFileState::new));
         Ok(())
     }
 
-    fn run_condition(&mut self, dirs: &[String], steps: &[RenderStep]) -> Result<(), String> {
+    fn run_condition(&mut self, dirs: &[String], steps: &[PreparedRenderCommand]) -> Result<(), String> {
         let mut reason = self
             .input
             .previous_unfinished
@@ -260,7 +265,7 @@ impl RoleRenderSession<'_> {
         if let Err(e) = self.role_log.write(text) {
             warn_log_unwritable(&e);
             let stream = DeploymentLogStream::Role(self.input.role.clone());
-            if let Ok(discarding_log) = DeploymentLogs::discard().open_latest(&stream) {
+            if let Ok(discarding_log) = DeploymentLogWriter::discard().open_latest(&stream) {
                 self.role_log = discarding_log;
             }
         }

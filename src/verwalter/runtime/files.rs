@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The maximum nesting depth of directories.
 pub const MAX_DEPTH: usize = 32;
@@ -25,7 +25,7 @@ pub struct MetadataTreeListing {
 }
 
 /// Lists a directory tree. Skips names that start with `.`, end with `~` or `.bak`, or are enclosed in `#`.
-pub fn list(root: &ConfinedRoot) -> MetadataTreeListing {
+pub fn list(root: &ConfinedRootDir) -> MetadataTreeListing {
     let mut listing = MetadataTreeListing::default();
     let mut pending_dirs = vec![PathBuf::new()];
     while let Some(dir) = pending_dirs.pop() {
@@ -44,7 +44,7 @@ pub fn list(root: &ConfinedRoot) -> MetadataTreeListing {
 }
 
 /// Appends the files in `dir` to `files` and returns its subdirectories, both sorted by name.
-fn scan_dir(root: &ConfinedRoot, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<Vec<PathBuf>> {
+fn scan_dir(root: &ConfinedRootDir, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<Vec<PathBuf>> {
     let mut entries = root.read_dir(dir)?;
     entries.retain(|entry| !is_ignored(&entry.name));
     entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));

@@ -12,7 +12,7 @@ pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), 
     let value = serde_json::from_str(text).map_err(format_with_position)?;
     Ok((
         value,
-        serde_json::from_str::<DuplicateKeyCheck>(text)
+        serde_json::from_str::<JsonDuplicateKeyCheck>(text)
             .err()
             .map(format_with_position),
     ))
@@ -27,11 +27,11 @@ fn format_with_position(error: serde_json::Error) -> String {
 }
 
 /// A type that deserializes from any JSON value and fails if an object has a duplicate key.
-struct DuplicateKeyCheck;
+struct JsonDuplicateKeyCheck;
 
-impl<'de> Deserialize<'de> for DuplicateKeyCheck {
+impl<'de> Deserialize<'de> for JsonDuplicateKeyCheck {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(DuplicateKeyCheck)
+        deserializer.deserialize_any(JsonDuplicateKeyCheck)
     }
 }
 
@@ -44,7 +44,7 @@ macro_rules! scalars {
     };
 }
 
-impl<'de> Visitor<'de> for DuplicateKeyCheck {
+impl<'de> Visitor<'de> for JsonDuplicateKeyCheck {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -19,7 +19,7 @@ use serde_json::Value;
 use self::cache::RuntimeMetadataCache;
 use self::files::MetadataTreeListing;
 use crate::config::guard::MAX_FILE_BYTES;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The supported file extensions and their parsers. These extensions are stripped from keys, as is the `.d`
 /// suffix of a directory.
@@ -50,9 +50,9 @@ pub struct RuntimeMetadataScan {
 
 /// Opens the `runtime` subdirectory of a configuration directory. Returns `None` if it does not exist. Fails
 /// if it is inaccessible or is a dangling symlink.
-pub fn open(config: &Path) -> io::Result<Option<ConfinedRoot>> {
+pub fn open(config: &Path) -> io::Result<Option<ConfinedRootDir>> {
     let path = config.join("runtime");
-    match ConfinedRoot::open(&path) {
+    match ConfinedRootDir::open(&path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && path.symlink_metadata().is_err() => Ok(None),
         opened => opened.map(Some),
     }
@@ -64,7 +64,7 @@ pub fn open(config: &Path) -> io::Result<Option<ConfinedRoot>> {
 /// Unreadable files and recently removed directories keep their values from `previous`. `now` is in
 /// milliseconds since the Unix epoch.
 pub fn read(
-    root: &io::Result<Option<ConfinedRoot>>,
+    root: &io::Result<Option<ConfinedRootDir>>,
     previous: &RuntimeMetadataCache,
     now: u64,
 ) -> RuntimeMetadataScan {
@@ -175,7 +175,7 @@ fn parser_for(path: &Path) -> Option<MetadataFileParser> {
 }
 
 /// Reads a metadata file as text. An empty error message means that the file does not exist.
-fn read_file_text(root: &ConfinedRoot, path: &Path) -> Result<String, String> {
+fn read_file_text(root: &ConfinedRootDir, path: &Path) -> Result<String, String> {
     let file = match root.open_read(path) {
         Ok(file) => file,
         Err(e) if e.raw_os_error() == Some(libc::EISDIR) => return Err(String::new()),
@@ -205,7 +205,7 @@ fn read_file_text(root: &ConfinedRoot, path: &Path) -> Result<String, String> {
     })
 }
 
-fn missing_file_error(root: &ConfinedRoot, path: &Path) -> Result<String, String> {
+fn missing_file_error(root: &ConfinedRootDir, path: &Path) -> Result<String, String> {
     match root.read_link(path) {
         Ok(target) => Err(format!(
             " the symbolic link to {} does not resolve to a file under runtime/; put the file there",

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::cache::RuntimeMetadataCache;
 use super::path_to_keys;
 use crate::config::guard::MAX_FILE_BYTES;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The maximum combined size of all metadata files.
 pub const MAX_TOTAL_BYTES: u64 = 32 << 20;
@@ -34,7 +34,7 @@ struct ApplicationMetadataFiles<'a> {
 /// Selects the metadata files to skip so that the rest fit within `MAX_TOTAL_BYTES`. Smaller applications get
 /// their share of the limit first. Within an application, older files take priority.
 pub fn find_over_limit_files<'a>(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     paths: &[&'a Path],
     previous: &RuntimeMetadataCache,
 ) -> OverLimitMetadataFiles<'a> {

@@ -22,7 +22,7 @@ fn read_tree(t: &TestTempDir) -> (Value, Vec<String>) {
 
 fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now: u64) -> RuntimeMetadataScan {
     let root = match t.0.exists() {
-        true => ConfinedRoot::open(&t.0).map(Some),
+        true => ConfinedRootDir::open(&t.0).map(Some),
         false => Ok(None),
     };
     read(&root, previous, now)

@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use flate2::Compression;
 
-use super::{disk, Schedule, MAX_SCHEDULE_BYTES};
+use super::{disk, ClusterSchedule, MAX_SCHEDULE_BYTES};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::replace;
 
@@ -23,7 +23,7 @@ const BACKUP_SERIES: [(&str, usize); 3] = [("hourly-", 36), ("daily-", 14), ("we
 /// missing, this only lists the directory once.
 ///
 /// Fails with a one-line status message if a backup cannot be written.
-pub fn rotate(storage: &Path, schedule: &Schedule, now: UtcDateTime) -> Result<(), String> {
+pub fn rotate(storage: &Path, schedule: &ClusterSchedule, now: UtcDateTime) -> Result<(), String> {
     let dir = directory(storage);
     let existing = names(storage);
     let stamps = [format_hour(now), format_day(now), format_week(now)];
@@ -89,7 +89,7 @@ pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
 }
 
 /// Reads the backup called `name`. Fails if it is missing or corrupt.
-pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
+pub fn read(storage: &Path, name: &str) -> Result<ClusterSchedule, String> {
     let file = path(storage, name).and_then(|path| std::fs::File::open(path).ok());
     let file = file.ok_or("no such schedule backup; `verwalter diff list` lists them")?;
     let mut text = Vec::new();
@@ -97,7 +97,7 @@ pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
         .take(MAX_SCHEDULE_BYTES as u64 + 1)
         .read_to_end(&mut text);
     decompressed.map_err(|e| format!("{name}: {e}"))?;
-    Schedule::read(&text).map_err(|e| format!("{name}: {e}"))
+    ClusterSchedule::read(&text).map_err(|e| format!("{name}: {e}"))
 }
 
 fn directory(storage: &Path) -> PathBuf {
@@ -132,9 +132,9 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
     use std::io::Read;
 
-    fn schedule() -> Schedule {
+    fn schedule() -> ClusterSchedule {
         let id = "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap();
-        Schedule::new(serde_json::Map::new(), 7, id)
+        ClusterSchedule::new(serde_json::Map::new(), 7, id)
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         let file = std::fs::File::open(path(&t.0, "daily-20310405").unwrap()).unwrap();
         let mut text = Vec::new();
         flate2::read::GzDecoder::new(file).read_to_end(&mut text).unwrap();
-        assert_eq!(Schedule::read(&text), Ok(schedule()));
+        assert_eq!(ClusterSchedule::read(&text), Ok(schedule()));
         for bad in ["", "../schedule", "a/b", "x.json"] {
             assert_eq!(path(&t.0, bad), None);
         }

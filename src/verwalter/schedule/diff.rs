@@ -22,7 +22,7 @@ pub enum RoleChangeKind {
 
 /// The old and the new value of a changed variable. A missing value is `null`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct VariableChange {
+pub struct RoleVariableChange {
     /// The dotted path of the variable, such as `daemons.web.instances`.
     pub name: String,
     /// The value in the active schedule.
@@ -33,7 +33,7 @@ pub struct VariableChange {
 
 /// A role on a node that a new schedule would render differently.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RoleChange {
+pub struct ScheduledRoleChange {
     /// The hostname of the node.
     pub node: String,
     /// The name of the role.
@@ -42,12 +42,12 @@ pub struct RoleChange {
     #[serde(rename = "what")]
     pub kind: RoleChangeKind,
     /// The variables whose values differ between the two schedules.
-    pub variables: Vec<VariableChange>,
+    pub variables: Vec<RoleVariableChange>,
 }
 
 /// Returns all differences between two schedules, sorted by node and role. Variables are compared after
 /// merging, as templates see them.
-pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<RoleChange> {
+pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<ScheduledRoleChange> {
     let nodes = |data: &Map<String, Value>| -> BTreeSet<String> {
         let nodes = data.get("nodes").and_then(Value::as_object);
         nodes.into_iter().flat_map(Map::keys).cloned().collect()
@@ -75,7 +75,7 @@ pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -
                 _ if variables.is_empty() => continue,
                 _ => RoleChangeKind::Changed,
             };
-            changes.push(RoleChange {
+            changes.push(ScheduledRoleChange {
                 node: node.clone(),
                 role: role.clone(),
                 kind,
@@ -87,7 +87,10 @@ pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -
 }
 
 /// Returns the first value that differs between two schedules.
-pub fn first_difference(before: &Map<String, Value>, after: &Map<String, Value>) -> Option<VariableChange> {
+pub fn first_difference(
+    before: &Map<String, Value>,
+    after: &Map<String, Value>,
+) -> Option<RoleVariableChange> {
     let mut differences = Vec::new();
     collect_differences("schedule.", before, after, &mut differences);
     differences.into_iter().next()
@@ -97,7 +100,7 @@ fn collect_differences(
     parent: &str,
     before: &Map<String, Value>,
     after: &Map<String, Value>,
-    differences: &mut Vec<VariableChange>,
+    differences: &mut Vec<RoleVariableChange>,
 ) {
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     for name in names {
@@ -110,7 +113,7 @@ fn collect_differences(
             collect_differences(&format!("{name}."), old_value, new_value, differences);
             continue;
         }
-        differences.push(VariableChange {
+        differences.push(RoleVariableChange {
             name,
             before: old_value.cloned().unwrap_or_default(),
             after: new_value.cloned().unwrap_or_default(),
@@ -120,7 +123,7 @@ fn collect_differences(
 
 /// Formats changes for display, with one line per role and one line per changed variable. The variables of
 /// removed roles are omitted.
-pub fn format_changes(changes: &[RoleChange]) -> String {
+pub fn format_changes(changes: &[ScheduledRoleChange]) -> String {
     let mut text = String::new();
     for change in changes {
         let sign = match change.kind {
@@ -138,7 +141,7 @@ pub fn format_changes(changes: &[RoleChange]) -> String {
             .variables
             .iter()
             .filter(|_| change.kind != RoleChangeKind::Removed);
-        for VariableChange { name, before, after } in variables {
+        for RoleVariableChange { name, before, after } in variables {
             let name = sanitize_for_terminal(name);
             let _ = match before {
                 Value::Null => writeln!(text, "    {name}: {after}"),

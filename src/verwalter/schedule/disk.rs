@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{Schedule, MAX_SCHEDULE_BYTES};
+use super::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 use crate::sys::fs::replace;
 
 /// The name of the saved schedule in the `schedule` subdirectory of the storage directory.
@@ -22,7 +22,7 @@ pub fn path(storage: &Path) -> PathBuf {
 /// error, either the old or the new file is intact.
 ///
 /// Fails with a one-line status message if the disk is full or faulty, or if the directory is not writable.
-pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
+pub fn store(storage: &Path, schedule: &ClusterSchedule) -> Result<(), String> {
     let path = path(storage);
     let written = match path.parent().map(std::fs::create_dir) {
         Some(Err(e)) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
@@ -65,8 +65,8 @@ pub fn restrict_permissions(storage: &Path) -> Result<(), String> {
 
 /// Loads the saved schedule, or returns `None` if there is none yet.
 ///
-/// Fails with a one-line message if the file is unreadable or [`Schedule::read`] rejects it.
-pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
+/// Fails with a one-line message if the file is unreadable or [`ClusterSchedule::read`] rejects it.
+pub fn load(storage: &Path) -> Result<Option<ClusterSchedule>, String> {
     let path = path(storage);
     let describe_error = |e: &dyn std::fmt::Display| {
         format!(
@@ -82,7 +82,9 @@ pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
         Ok(bytes)
     });
     match read {
-        Ok(bytes) => Schedule::read(&bytes).map(Some).map_err(|e| describe_error(&e)),
+        Ok(bytes) => ClusterSchedule::read(&bytes)
+            .map(Some)
+            .map_err(|e| describe_error(&e)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(describe_error(&e)),
     }
@@ -94,9 +96,9 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
 
-    fn schedule(n: u64) -> Schedule {
+    fn schedule(n: u64) -> ClusterSchedule {
         let data = json!({ "n": n, "x": 0.1 }).as_object().cloned().unwrap();
-        Schedule::new(data, n, "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap())
+        ClusterSchedule::new(data, n, "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap())
     }
 
     #[test]

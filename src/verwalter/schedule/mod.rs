@@ -1,6 +1,6 @@
 //! The schedule, which is the scheduler's decision for the whole cluster, and its origin.
 //!
-//! A schedule from a peer or from disk is used only after [`Schedule::read`] has verified it.
+//! A schedule from a peer or from disk is used only after [`ClusterSchedule::read`] has verified it.
 
 pub mod backup;
 pub mod canonical;
@@ -23,7 +23,7 @@ pub const MAX_SCHEDULE_VALUES: usize = 1 << 20;
 
 /// The identity of a schedule, as sent in cluster packets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduleStamp {
+pub struct ScheduleIdentityStamp {
     /// The time at which the leader started computing the schedule, in milliseconds since the Unix epoch.
     pub timestamp: u64,
     /// The SHA-1 hash of the schedule data, as 40 hexadecimal digits.
@@ -34,8 +34,8 @@ pub struct ScheduleStamp {
 
 /// A cluster schedule with its stamp. The hash in the stamp always matches the data.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Schedule {
-    stamp: ScheduleStamp,
+pub struct ClusterSchedule {
+    stamp: ScheduleIdentityStamp,
     data: Map<String, Value>,
     /// The data as [`canonical`] JSON. It is cached because several callers need it, and serializing
     /// megabytes would delay heartbeats too much.
@@ -51,13 +51,13 @@ struct ScheduleEnvelope {
     origin: MachineId,
 }
 
-impl Schedule {
+impl ClusterSchedule {
     /// Creates a schedule from the result of a scheduler run on the leader `origin`. `timestamp` is the start
     /// of the run, in milliseconds since the Unix epoch.
-    pub fn new(data: Map<String, Value>, timestamp: u64, origin: MachineId) -> Schedule {
+    pub fn new(data: Map<String, Value>, timestamp: u64, origin: MachineId) -> ClusterSchedule {
         let text = canonical::to_json(&data);
-        Schedule {
-            stamp: ScheduleStamp {
+        ClusterSchedule {
+            stamp: ScheduleIdentityStamp {
                 timestamp,
                 hash: canonical::hash(&text),
                 origin,
@@ -72,7 +72,7 @@ impl Schedule {
     ///
     /// Fails if the input exceeds `MAX_SCHEDULE_BYTES` or `MAX_SCHEDULE_VALUES`, is nested deeper than 128
     /// levels, is malformed or has the wrong hash. The error is one line and does not name the source.
-    pub fn read(bytes: &[u8]) -> Result<Schedule, String> {
+    pub fn read(bytes: &[u8]) -> Result<ClusterSchedule, String> {
         if bytes.len() > MAX_SCHEDULE_BYTES {
             return Err(format!(
                 "the schedule is larger than {} MiB; make the scheduler store less data in it",
@@ -87,7 +87,7 @@ impl Schedule {
         }
         let envelope: ScheduleEnvelope =
             serde_json::from_slice(bytes).map_err(|e| format!("invalid schedule: {e}"))?;
-        let schedule = Schedule::new(envelope.data, envelope.timestamp, envelope.origin);
+        let schedule = ClusterSchedule::new(envelope.data, envelope.timestamp, envelope.origin);
         if schedule.stamp.hash != envelope.hash {
             let (actual, declared) = (&schedule.stamp.hash, truncate_hash(&envelope.hash));
             return Err(format!(
@@ -99,7 +99,7 @@ impl Schedule {
     }
 
     /// Returns the timestamp, hash and origin that identify the schedule.
-    pub fn stamp(&self) -> &ScheduleStamp {
+    pub fn stamp(&self) -> &ScheduleIdentityStamp {
         &self.stamp
     }
 
@@ -116,7 +116,7 @@ impl Schedule {
     /// Serializes the schedule with its envelope for sending to peers. The JSON is compact, and the keys of
     /// the data are sorted.
     pub fn to_json(&self) -> String {
-        let ScheduleStamp {
+        let ScheduleIdentityStamp {
             timestamp,
             hash,
             origin,
@@ -158,21 +158,21 @@ mod tests {
     #[test]
     fn reads_compact_and_pretty_printed_envelopes() {
         let data = serde_json::json!({"b": [1, 0.1], "a": {}});
-        let schedule = Schedule::new(data.as_object().unwrap().clone(), 7, origin());
+        let schedule = ClusterSchedule::new(data.as_object().unwrap().clone(), 7, origin());
         let text = schedule.to_json();
         assert!(text.starts_with(r#"{"timestamp":7,"hash":""#), "{text}");
         assert!(
             text.ends_with(r#","data":{"a":{},"b":[1,0.1]},"origin":"11111111111111111111111111111111"}"#)
         );
-        assert_eq!(Schedule::read(text.as_bytes()).unwrap(), schedule);
+        assert_eq!(ClusterSchedule::read(text.as_bytes()).unwrap(), schedule);
         let value: Value = serde_json::from_str(&text).unwrap();
         let pretty = serde_json::to_string_pretty(&value).unwrap();
-        assert_eq!(Schedule::read(pretty.as_bytes()).unwrap(), schedule);
+        assert_eq!(ClusterSchedule::read(pretty.as_bytes()).unwrap(), schedule);
     }
 
     #[test]
     fn rejects_invalid_envelopes_with_reason() {
-        let good = Schedule::new(Map::new(), 7, origin()).to_json();
+        let good = ClusterSchedule::new(Map::new(), 7, origin()).to_json();
         let deep = format!("{{\"x\":{}{}}}", "[".repeat(200), "]".repeat(200));
         let many = format!("[{}0]", "0,".repeat(MAX_SCHEDULE_VALUES));
         for (bad, reason) in [
@@ -185,7 +185,7 @@ mod tests {
             (" ".repeat(MAX_SCHEDULE_BYTES + 1), "larger than 10 MiB"),
             (String::new(), "EOF"),
         ] {
-            let error = Schedule::read(bad.as_bytes()).unwrap_err();
+            let error = ClusterSchedule::read(bad.as_bytes()).unwrap_err();
             assert!(error.contains(reason), "{error}");
             assert!(error.len() < 200 && !error.contains('\n'), "{error}");
         }
@@ -208,11 +208,11 @@ mod tests {
         let mut outcome_counts = [0, 0];
         for file in std::fs::read_dir(dir).unwrap() {
             let bytes = std::fs::read(file.unwrap().path()).unwrap();
-            let Ok(schedule) = Schedule::read(&bytes) else {
+            let Ok(schedule) = ClusterSchedule::read(&bytes) else {
                 outcome_counts[1] += 1;
                 continue;
             };
-            assert_eq!(Schedule::read(schedule.to_json().as_bytes()), Ok(schedule));
+            assert_eq!(ClusterSchedule::read(schedule.to_json().as_bytes()), Ok(schedule));
             outcome_counts[0] += 1;
         }
         assert!(

@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: u32 = 2;
 
 /// An operator action that was rejected because it made the scheduler fail.
 #[derive(Debug, Clone, PartialEq)]
-pub struct RejectedAction {
+pub struct RejectedOperatorAction {
     /// The ID that was assigned when the action was queued.
     pub id: u64,
     /// The action as the operator submitted it.
@@ -32,7 +32,7 @@ pub struct RejectedAction {
 
 /// The selection of pending actions that the next scheduler run receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum ActionBatchMode {
+enum OperatorActionBatchMode {
     /// All pending actions.
     #[default]
     All,
@@ -52,8 +52,8 @@ struct PendingSchedulerAction {
 #[derive(Debug, Default)]
 pub struct SchedulerActionQueue {
     pending: BTreeMap<u64, PendingSchedulerAction>,
-    rejected: VecDeque<RejectedAction>,
-    mode: ActionBatchMode,
+    rejected: VecDeque<RejectedOperatorAction>,
+    mode: OperatorActionBatchMode,
 }
 
 impl SchedulerActionQueue {
@@ -82,16 +82,16 @@ impl SchedulerActionQueue {
 
     /// Returns the most recent `MAX_REJECTED` rejected actions, oldest first.
     #[cfg(any(test, feature = "internals"))]
-    pub fn rejected(&self) -> impl Iterator<Item = &RejectedAction> {
+    pub fn rejected(&self) -> impl Iterator<Item = &RejectedOperatorAction> {
         self.rejected.iter()
     }
 
     /// Returns the actions for the next scheduler run.
     pub fn next_batch(&self) -> BTreeMap<u64, Value> {
         let count = match self.mode {
-            ActionBatchMode::All => usize::MAX,
-            ActionBatchMode::Empty => 0,
-            ActionBatchMode::OldestOnly => 1,
+            OperatorActionBatchMode::All => usize::MAX,
+            OperatorActionBatchMode::Empty => 0,
+            OperatorActionBatchMode::OldestOnly => 1,
         };
         let next = self.pending.iter().take(count);
         next.map(|(id, pending)| (*id, pending.action.clone())).collect()
@@ -112,20 +112,20 @@ impl SchedulerActionQueue {
         &mut self,
         batch: &BTreeMap<u64, Value>,
         error: &str,
-    ) -> (Option<RejectedAction>, bool) {
+    ) -> (Option<RejectedOperatorAction>, bool) {
         for id in batch.keys() {
             if let Some(pending) = self.pending.get_mut(id) {
                 pending.failures += 1;
             }
         }
         match self.mode {
-            ActionBatchMode::Empty => (None, false),
+            OperatorActionBatchMode::Empty => (None, false),
             // If the batch was empty, the failure already shows that the scheduler itself is broken.
-            ActionBatchMode::All => {
-                self.mode = ActionBatchMode::Empty;
+            OperatorActionBatchMode::All => {
+                self.mode = OperatorActionBatchMode::Empty;
                 (None, !batch.is_empty())
             }
-            ActionBatchMode::OldestOnly => {
+            OperatorActionBatchMode::OldestOnly => {
                 let is_exhausted =
                     |id: &u64| self.pending.get(id).is_some_and(|p| p.failures >= MAX_ATTEMPTS);
                 let id = batch.keys().copied().find(is_exhausted);
@@ -147,17 +147,17 @@ impl SchedulerActionQueue {
         let has_pending = !self.pending.is_empty();
         let mode = self.mode;
         self.mode = match mode {
-            ActionBatchMode::Empty | ActionBatchMode::OldestOnly if has_pending => {
-                ActionBatchMode::OldestOnly
+            OperatorActionBatchMode::Empty | OperatorActionBatchMode::OldestOnly if has_pending => {
+                OperatorActionBatchMode::OldestOnly
             }
-            _ => ActionBatchMode::All,
+            _ => OperatorActionBatchMode::All,
         };
-        has_pending && mode != ActionBatchMode::All
+        has_pending && mode != OperatorActionBatchMode::All
     }
 
-    fn reject(&mut self, id: u64, error: &str) -> Option<RejectedAction> {
+    fn reject(&mut self, id: u64, error: &str) -> Option<RejectedOperatorAction> {
         let pending = self.pending.remove(&id)?;
-        let rejected = RejectedAction {
+        let rejected = RejectedOperatorAction {
             id,
             action: pending.action,
             error: error.to_string(),

@@ -15,7 +15,7 @@ const HEADER_BYTES: usize = 5;
 
 /// The type of a message between the daemon and the scheduler worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WorkerMessageKind {
+pub enum SchedulerWorkerMessageKind {
     /// A request to run the scheduler. The payload is the JSON input.
     Run = 1,
     /// Errors in the runtime metadata, one per line.
@@ -35,9 +35,9 @@ pub enum WorkerMessageKind {
     Unread = 8,
 }
 
-impl WorkerMessageKind {
-    fn from_byte(byte: u8) -> Option<WorkerMessageKind> {
-        use WorkerMessageKind::{Failed, Loaded, Preview, Problems, Result, Run, Runtime, Unread};
+impl SchedulerWorkerMessageKind {
+    fn from_byte(byte: u8) -> Option<SchedulerWorkerMessageKind> {
+        use SchedulerWorkerMessageKind::{Failed, Loaded, Preview, Problems, Result, Run, Runtime, Unread};
         let all = [Run, Problems, Runtime, Loaded, Failed, Result, Preview, Unread];
         all.into_iter().find(|kind| *kind as u8 == byte)
     }
@@ -47,14 +47,14 @@ impl WorkerMessageKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchedulerWorkerMessage {
     /// The message type, which determines the meaning of `text`.
-    pub kind: WorkerMessageKind,
+    pub kind: SchedulerWorkerMessageKind,
     /// The payload of the message.
     pub text: String,
 }
 
 impl SchedulerWorkerMessage {
     /// Encodes a message as a frame. Fails if `text` is longer than `MAX_PAYLOAD_BYTES`.
-    pub fn encode(kind: WorkerMessageKind, text: &str) -> io::Result<Vec<u8>> {
+    pub fn encode(kind: SchedulerWorkerMessageKind, text: &str) -> io::Result<Vec<u8>> {
         let length = u32::try_from(text.len() + 1).ok();
         let Some(length) = length.filter(|_| text.len() <= MAX_PAYLOAD_BYTES) else {
             let limit = MAX_PAYLOAD_BYTES >> 20;
@@ -94,7 +94,7 @@ impl SchedulerWorkerMessage {
         };
         let (kind, text) = message.split_first().ok_or_else(invalid_frame)?;
         let frame = SchedulerWorkerMessage {
-            kind: WorkerMessageKind::from_byte(*kind).ok_or_else(invalid_frame)?,
+            kind: SchedulerWorkerMessageKind::from_byte(*kind).ok_or_else(invalid_frame)?,
             text: std::str::from_utf8(text)
                 .map_err(|_| invalid_frame())?
                 .to_string(),
@@ -115,9 +115,9 @@ mod tests {
     #[test]
     fn decodes_frames_received_byte_by_byte() {
         let sent = [
-            (WorkerMessageKind::Run, "{}"),
-            (WorkerMessageKind::Loaded, ""),
-            (WorkerMessageKind::Result, "é"),
+            (SchedulerWorkerMessageKind::Run, "{}"),
+            (SchedulerWorkerMessageKind::Loaded, ""),
+            (SchedulerWorkerMessageKind::Result, "é"),
         ];
         let bytes: Vec<u8> = sent
             .iter()
@@ -132,7 +132,7 @@ mod tests {
                     .map(|frame| (frame.kind, frame.text)),
             );
         }
-        let received: Vec<(WorkerMessageKind, &str)> = received
+        let received: Vec<(SchedulerWorkerMessageKind, &str)> = received
             .iter()
             .map(|(kind, text)| (*kind, text.as_str()))
             .collect();

@@ -9,7 +9,7 @@
 //!   responded, `unanswered` counts the configured peer addresses.
 //! * `images`: for each image, the fraction (0 to 1) that each node has received.
 //! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
-//! * `role_errors` and `unapplied_roles` for the same nodes. See [`RoleHealth`].
+//! * `role_errors` and `unapplied_roles` for the same nodes. See [`NodeRoleHealthFields`].
 //! * `releases` and `persistent`. See `DeploymentMetadata`.
 //! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
@@ -21,11 +21,11 @@ use std::rc::Rc;
 use serde_derive::Serialize;
 use serde_json::{Map, Value};
 
-use super::super::schedule::{canonical, Schedule, ScheduleStamp};
+use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 use crate::cluster::MachineId;
 use crate::verwalter::distribution::ipc::DeploymentMetadata;
-use crate::verwalter::facts::NodeFacts;
-use crate::verwalter::instances::roles::RoleHealth;
+use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::instances::roles::NodeRoleHealthFields;
 
 /// The state of the cluster at the start of a scheduler run. All times are in milliseconds since the Unix
 /// epoch.
@@ -38,10 +38,10 @@ pub struct SchedulerInput {
     /// The machine ID of this node.
     pub current_id: MachineId,
     /// The zone and the resources of this node.
-    pub facts: NodeFacts,
+    pub facts: NodeZoneAndResources,
     /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
     /// election, it is every schedule that the new leader collected.
-    pub parents: Vec<Rc<Schedule>>,
+    pub parents: Vec<Rc<ClusterSchedule>>,
     /// All other known nodes, including unreachable ones.
     pub peers: Vec<SchedulerInputPeer>,
     /// The number of addresses that this node was configured to join, as long as no peer has ever responded.
@@ -61,7 +61,7 @@ pub struct SchedulerInput {
     /// The status of the instances of each role on this node.
     pub instances: Option<Value>,
     /// The health of each role on this node.
-    pub role_health: RoleHealth,
+    pub role_health: NodeRoleHealthFields,
     /// Metadata of the deployed releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
     pub deployments: DeploymentMetadata,
@@ -88,9 +88,9 @@ pub struct SchedulerInputPeer {
     pub since: u64,
     /// The zone and the resources of the peer.
     #[serde(flatten)]
-    pub facts: NodeFacts,
+    pub facts: NodeZoneAndResources,
     /// The stamp of the schedule that the peer last reported.
-    pub schedule: Option<ScheduleStamp>,
+    pub schedule: Option<ScheduleIdentityStamp>,
     /// The number of failed roles and daemon errors on the peer.
     pub errors: u64,
     /// True if the peer has applied all roles of the newest schedule.
@@ -100,7 +100,7 @@ pub struct SchedulerInputPeer {
     pub instances: Option<Value>,
     /// The health of each role on the peer.
     #[serde(flatten)]
-    pub role_health: RoleHealth,
+    pub role_health: NodeRoleHealthFields,
 }
 
 /// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
@@ -111,16 +111,16 @@ struct SerializableSchedulerInput<'a> {
     current_host: &'a str,
     current_id: MachineId,
     #[serde(flatten)]
-    facts: &'a NodeFacts,
+    facts: &'a NodeZoneAndResources,
     errors: u64,
     applied: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     instances: Option<&'a Value>,
     #[serde(flatten)]
-    role_health: &'a RoleHealth,
+    role_health: &'a NodeRoleHealthFields,
     #[serde(flatten)]
     deployments: &'a DeploymentMetadata,
-    parent_stamps: Vec<&'a ScheduleStamp>,
+    parent_stamps: Vec<&'a ScheduleIdentityStamp>,
     partition: ClusterReachability,
     peers: BTreeMap<MachineId, &'a SchedulerInputPeer>,
     metrics: &'a Value,
@@ -145,7 +145,7 @@ impl SchedulerInput {
     /// Serializes the scheduler input, including the given `actions` and the JSON text of the runtime
     /// metadata.
     pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
-        let mut parents: Vec<&Schedule> = self.parents.iter().map(Rc::as_ref).collect();
+        let mut parents: Vec<&ClusterSchedule> = self.parents.iter().map(Rc::as_ref).collect();
         parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
         let mut text = canonical::to_json(&SerializableSchedulerInput {
             now: self.now,
@@ -207,7 +207,7 @@ impl SchedulerInput {
     }
 }
 
-fn newest_first(a: &ScheduleStamp, b: &ScheduleStamp) -> std::cmp::Ordering {
+fn newest_first(a: &ScheduleIdentityStamp, b: &ScheduleIdentityStamp) -> std::cmp::Ordering {
     (b.timestamp, &b.hash, b.origin).cmp(&(a.timestamp, &a.hash, a.origin))
 }
 
@@ -230,12 +230,12 @@ pub(super) mod tests {
             last_report_direct: None,
             alive,
             since: 1_900_000_100_000,
-            facts: NodeFacts::default(),
+            facts: NodeZoneAndResources::default(),
             schedule: None,
             errors: 0,
             applied: true,
             instances: None,
-            role_health: RoleHealth::default(),
+            role_health: NodeRoleHealthFields::default(),
         }
     }
 
@@ -244,7 +244,7 @@ pub(super) mod tests {
             now: 1_900_000_205_000,
             current_host: "alpha".into(),
             current_id: id('1'),
-            facts: NodeFacts::default(),
+            facts: NodeZoneAndResources::default(),
             parents: Vec::new(),
             peers: vec![peer('3', "gamma", false), peer('2', "beta", true)],
             unanswered: 0,
@@ -254,7 +254,7 @@ pub(super) mod tests {
             errors: 0,
             applied: true,
             instances: None,
-            role_health: RoleHealth::default(),
+            role_health: NodeRoleHealthFields::default(),
             deployments: DeploymentMetadata::default(),
         }
     }
@@ -263,7 +263,7 @@ pub(super) mod tests {
     fn json_has_expected_fields_and_newest_parent_first() {
         let parent = |n: u64| {
             let data = json!({ "n": n }).as_object().cloned().unwrap();
-            Rc::new(Schedule::new(data, n, id('2')))
+            Rc::new(ClusterSchedule::new(data, n, id('2')))
         };
         let mut state = state();
         state.parents = vec![parent(1), parent(3), parent(2)];

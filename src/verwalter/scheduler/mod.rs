@@ -64,21 +64,21 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use self::actions::{RejectedAction, SchedulerActionQueue};
-use self::frame::{SchedulerWorkerMessage, WorkerMessageKind};
+use self::actions::{RejectedOperatorAction, SchedulerActionQueue};
+use self::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use self::status::SchedulerStatusInfo;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
 use super::error_subject::DaemonErrorSubject;
-use super::schedule::Schedule;
+use super::schedule::ClusterSchedule;
 use crate::cluster::MachineId;
 use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollPoller, PollInterest};
+use crate::sys::poller::{EpollInterest, EpollPoller};
 
 pub use self::input::{SchedulerInput, SchedulerInputPeer};
-pub use self::one_shot::OneShotWorker;
-pub use self::worker::SchedulerLimits;
+pub use self::one_shot::OneShotSchedulerWorker;
+pub use self::worker::SchedulerResourceLimits;
 
 /// Grace period before an unresponsive worker process is killed. The wall-clock timeout is this period plus
 /// the CPU time limit multiplied by `BUSY_NODE_SLOWDOWN`. Normally the interpreter reaches its CPU time limit
@@ -88,12 +88,12 @@ const KILL_GRACE_MS: u64 = 1_000;
 const BUSY_NODE_SLOWDOWN: u64 = 3;
 
 /// Returns the wall-clock timeout for loading the scheduler or for one run.
-fn timeout_ms(limits: SchedulerLimits) -> u64 {
+fn timeout_ms(limits: SchedulerResourceLimits) -> u64 {
     BUSY_NODE_SLOWDOWN * limits.time.as_millis() as u64 + KILL_GRACE_MS
 }
 
 /// Returns the wall-clock timeout in seconds, for error messages.
-fn timeout_secs(limits: SchedulerLimits) -> f64 {
+fn timeout_secs(limits: SchedulerResourceLimits) -> f64 {
     timeout_ms(limits) as f64 / 1000.0
 }
 
@@ -104,12 +104,12 @@ pub enum SchedulerEvent {
     Scheduled {
         /// The new schedule, with the timestamp of its input. It often has the same hash as the previous
         /// schedule.
-        schedule: Rc<Schedule>,
+        schedule: Rc<ClusterSchedule>,
         /// The scheduler's response to each completed action, by action ID.
         responses: BTreeMap<u64, Option<Value>>,
     },
     /// An action made the scheduler fail twice and will not be retried.
-    ActionRejected(RejectedAction),
+    ActionRejected(RejectedOperatorAction),
 }
 
 /// Statistics of scheduler runs since the daemon started, for the status report.
@@ -136,7 +136,7 @@ struct ActiveSchedulerRun {
 #[derive(Debug)]
 pub struct SchedulerRunner {
     command: SchedulerWorkerCommand,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     poller: EpollPoller,
     token: u64,
     is_leader: bool,
@@ -163,7 +163,7 @@ impl SchedulerRunner {
     pub fn new(
         config: &Path,
         storage: &Path,
-        limits: SchedulerLimits,
+        limits: SchedulerResourceLimits,
         poller: &EpollPoller,
         token: u64,
     ) -> SchedulerRunner {
@@ -173,7 +173,7 @@ impl SchedulerRunner {
 
     fn with_command(
         command: SchedulerWorkerCommand,
-        limits: SchedulerLimits,
+        limits: SchedulerResourceLimits,
         poller: &EpollPoller,
         token: u64,
     ) -> SchedulerRunner {
@@ -387,7 +387,7 @@ impl SchedulerRunner {
 
     fn create_watch(&self) -> std::io::Result<InotifyWatcher> {
         let watch = InotifyWatcher::new()?;
-        self.poller.add(&watch, self.token, PollInterest::Read)?;
+        self.poller.add(&watch, self.token, EpollInterest::Read)?;
         Ok(watch)
     }
 
@@ -417,21 +417,21 @@ impl SchedulerRunner {
 
     fn handle_load_message(&mut self, now: u64, frame: SchedulerWorkerMessage) {
         match frame.kind {
-            WorkerMessageKind::Problems => {
+            SchedulerWorkerMessageKind::Problems => {
                 if !frame.text.is_empty() {
                     self.timing.schedule_reload_retry(now);
                 }
                 self.status
                     .set_error(DaemonErrorSubject::Runtime, Some(frame.text));
             }
-            WorkerMessageKind::Runtime => self.status.runtime = frame.text,
+            SchedulerWorkerMessageKind::Runtime => self.status.runtime = frame.text,
             // The list of unreadable metadata files becomes an extra field of the scheduler input. Append it
             // to the JSON text of the runtime metadata.
-            WorkerMessageKind::Unread => {
+            SchedulerWorkerMessageKind::Unread => {
                 let runtime = &mut self.status.runtime;
                 runtime.extend([",\"", worker::unread::UNREAD_FIELD, "\":", &frame.text]);
             }
-            WorkerMessageKind::Failed => {
+            SchedulerWorkerMessageKind::Failed => {
                 self.loading = None;
                 self.status
                     .set_error(DaemonErrorSubject::SchedulerLoad, Some(frame.text));
@@ -442,7 +442,7 @@ impl SchedulerRunner {
                     None => self.timing.clear_run_request(),
                 }
             }
-            WorkerMessageKind::Loaded => {
+            SchedulerWorkerMessageKind::Loaded => {
                 let process = self.loading.take().map(|(process, _)| process);
                 self.status.set_error(DaemonErrorSubject::SchedulerLoad, None);
                 self.timing.reset_backoff();
@@ -458,13 +458,14 @@ impl SchedulerRunner {
                     self.status.runtime = String::new();
                 }
             }
-            WorkerMessageKind::Run | WorkerMessageKind::Preview | WorkerMessageKind::Result => self
-                .handle_load_failure(
-                    now,
-                    "unexpected message from the scheduler process; restart verwalter if it was \
+            SchedulerWorkerMessageKind::Run
+            | SchedulerWorkerMessageKind::Preview
+            | SchedulerWorkerMessageKind::Result => self.handle_load_failure(
+                now,
+                "unexpected message from the scheduler process; restart verwalter if it was \
                      upgraded, otherwise report this as a bug"
-                        .into(),
-                ),
+                    .into(),
+            ),
         }
     }
 
@@ -486,7 +487,7 @@ impl SchedulerRunner {
         let text = state.to_json(&submitted_actions, &self.status.runtime);
         self.timing.clear_run_request();
         self.status.log.clear();
-        let sent = process.send(WorkerMessageKind::Run, &text);
+        let sent = process.send(SchedulerWorkerMessageKind::Run, &text);
         self.status.input = Some(text);
         self.run = Some(ActiveSchedulerRun {
             submitted_actions,
@@ -543,7 +544,7 @@ impl SchedulerRunner {
         self.status.failing_since = None;
         self.status.stats.last_duration_ms = now.saturating_sub(run.started_at);
         self.status.set_error(DaemonErrorSubject::Scheduler, None);
-        let schedule = Schedule::new(data, run.timestamp, run.origin);
+        let schedule = ClusterSchedule::new(data, run.timestamp, run.origin);
         let hash = &schedule.stamp().hash;
         let changed = *hash != self.status.hash;
         self.status.hash.clone_from(hash);

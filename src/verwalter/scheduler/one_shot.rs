@@ -4,39 +4,39 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use super::frame::WorkerMessageKind;
+use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
-use super::{timeout_ms, timeout_secs, SchedulerLimits};
+use super::{timeout_ms, timeout_secs, SchedulerResourceLimits};
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::EpollPoller;
 
 /// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]
-pub struct OneShotWorker {
+pub struct OneShotSchedulerWorker {
     process: SchedulerWorkerProcess,
     /// The name of the code that the worker runs, for error messages.
     name: &'static str,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     started_at: u64,
 }
 
-impl OneShotWorker {
+impl OneShotSchedulerWorker {
     /// Starts a worker and sends it the request. `poller` reports `token` when `poll` has work to do.
     ///
     /// Fails if the process cannot be started.
     pub(super) fn start(
         command: &SchedulerWorkerCommand,
         (poller, token): (&EpollPoller, u64),
-        (name, limits): (&'static str, SchedulerLimits),
-        (kind, request): (WorkerMessageKind, &str),
+        (name, limits): (&'static str, SchedulerResourceLimits),
+        (kind, request): (SchedulerWorkerMessageKind, &str),
         now: u64,
-    ) -> io::Result<OneShotWorker> {
+    ) -> io::Result<OneShotSchedulerWorker> {
         // The worker expects an inotify descriptor. Give it one that is never read, because this worker exits
         // too soon for file changes to matter.
         let watch = InotifyWatcher::new()?;
         let mut process = SchedulerWorkerProcess::start(command, watch.as_fd(), poller, token)?;
         process.send(kind, request)?;
-        Ok(OneShotWorker {
+        Ok(OneShotSchedulerWorker {
             process,
             name,
             limits,
@@ -55,8 +55,8 @@ impl OneShotWorker {
         loop {
             return match self.process.next_message() {
                 Ok(Some(frame)) => match frame.kind {
-                    WorkerMessageKind::Result => Some(Ok(frame.text)),
-                    WorkerMessageKind::Failed => Some(Err(frame.text)),
+                    SchedulerWorkerMessageKind::Result => Some(Ok(frame.text)),
+                    SchedulerWorkerMessageKind::Failed => Some(Err(frame.text)),
                     _ => continue,
                 },
                 Ok(None) if now >= self.deadline() => {

@@ -5,8 +5,8 @@ use std::io;
 
 use serde_json::Value;
 
-use super::frame::WorkerMessageKind;
-use super::one_shot::OneShotWorker;
+use super::frame::SchedulerWorkerMessageKind;
+use super::one_shot::OneShotSchedulerWorker;
 use super::{SchedulerInput, SchedulerRunner};
 
 impl SchedulerRunner {
@@ -14,14 +14,19 @@ impl SchedulerRunner {
     ///
     /// The worker uses the scheduler's poller. Polling the worker yields a JSON object with `changes`,
     /// `notes`, `answer` and `log`, or the scheduler's error. Fails if the process cannot be started.
-    pub fn preview(&self, action: Value, state: &SchedulerInput, now: u64) -> io::Result<OneShotWorker> {
+    pub fn preview(
+        &self,
+        action: Value,
+        state: &SchedulerInput,
+        now: u64,
+    ) -> io::Result<OneShotSchedulerWorker> {
         let actions = BTreeMap::from([(state.now, action)]);
         let text = state.to_json(&actions, &self.status.runtime);
-        OneShotWorker::start(
+        OneShotSchedulerWorker::start(
             &self.command,
             (&self.poller, self.token),
             ("the scheduler", self.limits),
-            (WorkerMessageKind::Preview, &text),
+            (SchedulerWorkerMessageKind::Preview, &text),
             now,
         )
     }

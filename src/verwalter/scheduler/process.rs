@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
-use super::frame::{SchedulerWorkerMessage, WorkerMessageKind};
-use super::worker::{SchedulerLimits, INHERITED_FDS, METADATA_CACHE_ENV_VAR, WORKER_PROCESS_NAME};
-use crate::sys::poller::{EpollPoller, PollInterest};
-use crate::sys::process::{pipe, spawn, wait, ChildProcess, SpawnOptions, WaitOptions};
+use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
+use super::worker::{SchedulerResourceLimits, INHERITED_FDS, METADATA_CACHE_ENV_VAR, WORKER_PROCESS_NAME};
+use crate::sys::poller::{EpollInterest, EpollPoller};
+use crate::sys::process::{pipe, spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::verwalter::runtime::cache;
 
 /// The number of bytes requested per read from the worker.
@@ -35,7 +35,7 @@ pub struct SchedulerWorkerCommand {
 
 impl SchedulerWorkerCommand {
     /// Creates a command that runs the current executable, even if the file on disk has been replaced.
-    pub fn current_exe(config: &Path, limits: SchedulerLimits) -> SchedulerWorkerCommand {
+    pub fn current_exe(config: &Path, limits: SchedulerResourceLimits) -> SchedulerWorkerCommand {
         let time = limits.time.as_millis().to_string();
         SchedulerWorkerCommand {
             program: "/proc/self/exe".into(),
@@ -92,7 +92,7 @@ impl SchedulerWorkerProcess {
             (child_output.as_fd(), output_fd),
             (watch, watch_fd),
         ];
-        let child = spawn(&SpawnOptions {
+        let child = spawn(&ProcessSpawnOptions {
             program: &command.program,
             argv: &command.argv,
             env: &command.env,
@@ -111,7 +111,7 @@ impl SchedulerWorkerProcess {
             awaits_writable: false,
             is_reaped: false,
         };
-        poller.add(&process.output, token, PollInterest::Read)?;
+        poller.add(&process.output, token, EpollInterest::Read)?;
         Ok(process)
     }
 
@@ -122,7 +122,7 @@ impl SchedulerWorkerProcess {
     }
 
     /// Queues a message and writes as much as fits into the pipe. Fails if the message is too long.
-    pub fn send(&mut self, kind: WorkerMessageKind, text: &str) -> io::Result<()> {
+    pub fn send(&mut self, kind: SchedulerWorkerMessageKind, text: &str) -> io::Result<()> {
         self.write_buffer.drain(..self.written);
         self.written = 0;
         self.write_buffer
@@ -184,7 +184,7 @@ impl SchedulerWorkerProcess {
 
     fn set_write_interest(&mut self, enabled: bool) -> io::Result<()> {
         match (std::mem::replace(&mut self.awaits_writable, enabled), enabled) {
-            (false, true) => self.poller.add(&self.input, self.token, PollInterest::Write),
+            (false, true) => self.poller.add(&self.input, self.token, EpollInterest::Write),
             (true, false) => self.poller.remove(&self.input),
             _ => Ok(()),
         }
@@ -211,7 +211,7 @@ impl SchedulerWorkerProcess {
             return 0;
         }
         let _ = self.child.signal(libc::SIGKILL);
-        match wait(Some(self.child.pid), WaitOptions::default()) {
+        match wait(Some(self.child.pid), ChildWaitOptions::default()) {
             Ok(Some((_, status))) => status.exit_code(),
             _ => 0,
         }

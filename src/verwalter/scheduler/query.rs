@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::frame::WorkerMessageKind;
-use super::one_shot::OneShotWorker;
+use super::frame::SchedulerWorkerMessageKind;
+use super::one_shot::OneShotSchedulerWorker;
 use super::process::SchedulerWorkerCommand;
 use super::worker::query::QUERY_MODULE_FILE;
-use super::SchedulerLimits;
+use super::SchedulerResourceLimits;
 use crate::sys::poller::EpollPoller;
 
 pub use super::worker::query::WasmQueryRequest;
@@ -18,11 +18,11 @@ pub use super::worker::query::WasmQueryRequest;
 #[derive(Debug)]
 pub struct WasmQueryRunner<T> {
     command: SchedulerWorkerCommand,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     module: PathBuf,
     poller: EpollPoller,
     token: u64,
-    running: Vec<(T, OneShotWorker)>,
+    running: Vec<(T, OneShotSchedulerWorker)>,
 }
 
 impl<T> WasmQueryRunner<T> {
@@ -30,7 +30,7 @@ impl<T> WasmQueryRunner<T> {
     /// `token` when `next_response` has work to do.
     pub fn new(
         config: &Path,
-        limits: SchedulerLimits,
+        limits: SchedulerResourceLimits,
         poller: &EpollPoller,
         token: u64,
     ) -> WasmQueryRunner<T> {
@@ -46,7 +46,7 @@ impl<T> WasmQueryRunner<T> {
     pub(super) fn with_command(
         mut command: SchedulerWorkerCommand,
         config: &Path,
-        limits: SchedulerLimits,
+        limits: SchedulerResourceLimits,
         poller: &EpollPoller,
         token: u64,
     ) -> WasmQueryRunner<T> {
@@ -69,11 +69,11 @@ impl<T> WasmQueryRunner<T> {
     /// Starts a query. Fails if the worker process cannot be started.
     pub fn start_query(&mut self, context: T, request: &WasmQueryRequest, now: u64) -> Result<(), String> {
         let text = serde_json::to_string(request).map_err(|e| e.to_string())?;
-        let started = OneShotWorker::start(
+        let started = OneShotSchedulerWorker::start(
             &self.command,
             (&self.poller, self.token),
             (QUERY_MODULE_FILE, self.limits),
-            (WorkerMessageKind::Run, &text),
+            (SchedulerWorkerMessageKind::Run, &text),
             now,
         );
         let process = started.map_err(|e| {

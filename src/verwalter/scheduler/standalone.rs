@@ -8,10 +8,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::frame::WorkerMessageKind;
+use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use super::worker::SchedulerRunReport;
-use super::{timeout_ms, SchedulerLimits};
+use super::{timeout_ms, SchedulerResourceLimits};
 use crate::cli::output::{print, print_stderr};
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::monotonic::millis;
@@ -22,7 +22,7 @@ use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 /// The schedule is printed to standard output, and the scheduler's own output to standard error. Returns the
 /// exit code, which is 1 on error.
 pub fn main(config: &Path, file: &Path) -> i32 {
-    let limits = SchedulerLimits::default();
+    let limits = SchedulerResourceLimits::default();
     let state = read_input(file).map_err(|e| format!("{}: {e}", file.display()));
     let report =
         match state.and_then(|state| StandaloneScheduler::new(config, limits)?.run(&state.to_string())) {
@@ -76,7 +76,7 @@ fn parse_input(text: &str) -> Result<Value, String> {
 pub struct StandaloneScheduler {
     poller: EpollPoller,
     process: SchedulerWorkerProcess,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     /// The metadata under `runtime/`, as JSON.
     pub runtime: String,
     /// The errors from reading the metadata, one per line.
@@ -85,13 +85,13 @@ pub struct StandaloneScheduler {
 
 impl StandaloneScheduler {
     /// Loads the scheduler from the configuration directory `config`. Fails if the code cannot be loaded.
-    pub fn new(config: &Path, limits: SchedulerLimits) -> Result<StandaloneScheduler, String> {
+    pub fn new(config: &Path, limits: SchedulerResourceLimits) -> Result<StandaloneScheduler, String> {
         StandaloneScheduler::start(&SchedulerWorkerCommand::current_exe(config, limits), limits)
     }
 
     pub(super) fn start(
         command: &SchedulerWorkerCommand,
-        limits: SchedulerLimits,
+        limits: SchedulerResourceLimits,
     ) -> Result<StandaloneScheduler, String> {
         let start = || {
             let poller = EpollPoller::new()?;
@@ -106,7 +106,7 @@ impl StandaloneScheduler {
             runtime: String::new(),
             problems: String::new(),
         };
-        scheduler.wait_for_message(WorkerMessageKind::Loaded)?;
+        scheduler.wait_for_message(SchedulerWorkerMessageKind::Loaded)?;
         Ok(scheduler)
     }
 
@@ -114,21 +114,24 @@ impl StandaloneScheduler {
     /// scheduler code itself are part of the returned report.
     pub fn run(&mut self, state: &str) -> Result<SchedulerRunReport, String> {
         self.process
-            .send(WorkerMessageKind::Run, state)
+            .send(SchedulerWorkerMessageKind::Run, state)
             .map_err(|e| e.to_string())?;
-        serde_json::from_str(&self.wait_for_message(WorkerMessageKind::Result)?).map_err(|e| e.to_string())
+        serde_json::from_str(&self.wait_for_message(SchedulerWorkerMessageKind::Result)?)
+            .map_err(|e| e.to_string())
     }
 
     /// Waits for the next message of the given `kind` and returns its payload.
-    fn wait_for_message(&mut self, kind: WorkerMessageKind) -> Result<String, String> {
+    fn wait_for_message(&mut self, kind: SchedulerWorkerMessageKind) -> Result<String, String> {
         let limit_ms = timeout_ms(self.limits);
         let deadline = millis() + limit_ms;
         loop {
             match self.process.next_message()? {
                 Some(frame) if frame.kind == kind => return Ok(frame.text),
-                Some(frame) if frame.kind == WorkerMessageKind::Failed => return Err(frame.text),
-                Some(frame) if frame.kind == WorkerMessageKind::Runtime => self.runtime = frame.text,
-                Some(frame) if frame.kind == WorkerMessageKind::Problems => self.problems = frame.text,
+                Some(frame) if frame.kind == SchedulerWorkerMessageKind::Failed => return Err(frame.text),
+                Some(frame) if frame.kind == SchedulerWorkerMessageKind::Runtime => self.runtime = frame.text,
+                Some(frame) if frame.kind == SchedulerWorkerMessageKind::Problems => {
+                    self.problems = frame.text
+                }
                 Some(_) => {}
                 None if millis() >= deadline => {
                     return Err(format!(

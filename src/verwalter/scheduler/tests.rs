@@ -15,7 +15,7 @@ mod wasm;
 
 /// The environment variable that passes the configuration directory to the test worker.
 const CONFIG_DIR_ENV_VAR: &str = "VERWALTER_TEST_CONFIG";
-const LIMITS: SchedulerLimits = SchedulerLimits {
+const LIMITS: SchedulerResourceLimits = SchedulerResourceLimits {
     memory: 64 << 20,
     time: Duration::from_millis(1000),
 };

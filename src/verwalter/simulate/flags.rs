@@ -1,7 +1,7 @@
 //! The command line definition of `verwalter_simulate`.
 
 use crate::cli::{
-    CliDefinition, CliOption, CompletionSource, ManPageContent, PositionalArg, PositionalArity,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
 };
 
 /// The exit code for a failed expectation or a scheduler error.
@@ -9,7 +9,7 @@ pub const EXIT_FAILED: i32 = 10;
 
 /// A command line option of `verwalter_simulate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SimulateOption {
+pub enum VerwalterSimulateFlag {
     /// The `--config-dir` option.
     Config,
     /// The `--quiet` option.
@@ -21,26 +21,26 @@ pub enum SimulateOption {
 }
 
 /// The options and manual page of `verwalter_simulate`.
-pub const TOOL: CliDefinition<SimulateOption> = CliDefinition {
+pub const TOOL: CliProgramSpec<VerwalterSimulateFlag> = CliProgramSpec {
     flags: &[
         CliOption::new(
-            SimulateOption::Config,
+            VerwalterSimulateFlag::Config,
             &["--config-dir"],
             "Configuration directory that contains the scheduler (default: /etc/verwalter)",
         )
         .takes("DIR"),
         CliOption::new(
-            SimulateOption::Quiet,
+            VerwalterSimulateFlag::Quiet,
             &["-q", "--quiet"],
             "Print only failed expectations",
         ),
         CliOption::new(
-            SimulateOption::Json,
+            VerwalterSimulateFlag::Json,
             &["--json"],
             "Print the result as one JSON object",
         ),
         CliOption::new(
-            SimulateOption::Seed,
+            VerwalterSimulateFlag::Seed,
             &["--seed"],
             "Seed for `random` lines that do not set their own",
         )
@@ -48,11 +48,11 @@ pub const TOOL: CliDefinition<SimulateOption> = CliDefinition {
     ],
     positionals: &[PositionalArg {
         name: "script",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "Scenario file with one event per line",
-        completion: CompletionSource::Files,
+        completion: ShellCompletionSource::Files,
     }],
-    value_completions: &[("DIR", CompletionSource::Directories)],
+    value_completions: &[("DIR", ShellCompletionSource::Directories)],
     manual: ManPageContent {
         section: 1,
         description: &[
@@ -124,7 +124,7 @@ pub const TOOL: CliDefinition<SimulateOption> = CliDefinition {
         ],
         see_also: &["verwalter_plan(1)", "verwalter(8)"],
     },
-    ..CliDefinition::new(
+    ..CliProgramSpec::new(
         "verwalter_simulate",
         "runs a scheduler against a simulated cluster",
     )

@@ -16,7 +16,7 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
-use self::flags::{SimulateOption, EXIT_FAILED, TOOL};
+use self::flags::{VerwalterSimulateFlag, EXIT_FAILED, TOOL};
 use self::scenarios::{check_condition, RandomScenarioRules};
 use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use self::world::SimulatedCluster;
@@ -24,7 +24,7 @@ use super::roles;
 use super::schedule::diff::{diff_schedules, format_changes};
 use super::scheduler::standalone::StandaloneScheduler;
 use super::scheduler::worker::SchedulerRunReport;
-use super::scheduler::SchedulerLimits;
+use super::scheduler::SchedulerResourceLimits;
 use crate::cli::output::{print, print_stderr, replace_line};
 
 /// The output format of the simulator.
@@ -47,15 +47,15 @@ struct SimulationFailure {
 /// Runs `verwalter_simulate` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
-        let config = Path::new(parsed.last(SimulateOption::Config).unwrap_or("/etc/verwalter"));
+        let config = Path::new(parsed.last(VerwalterSimulateFlag::Config).unwrap_or("/etc/verwalter"));
         let file = parsed.positionals.first().map_or("", String::as_str);
         let script = std::fs::read_to_string(file).map_err(|e| format!("{file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
-        if let Some(seed) = parsed.last(SimulateOption::Seed) {
+        if let Some(seed) = parsed.last(VerwalterSimulateFlag::Seed) {
             let seed = seed.parse().map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
             set_default_seed(&mut steps, seed);
         }
-        let output = match (parsed.has(SimulateOption::Json), parsed.has(SimulateOption::Quiet)) {
+        let output = match (parsed.has(VerwalterSimulateFlag::Json), parsed.has(VerwalterSimulateFlag::Quiet)) {
             (true, _) => SimulatorOutputFormat::Json,
             (false, true) => SimulatorOutputFormat::Quiet,
             (false, false) => SimulatorOutputFormat::Text,
@@ -130,7 +130,7 @@ fn run_scheduler(
 ) -> Result<SchedulerRunReport, String> {
     let report = scheduler.run(state);
     if report.is_err() {
-        *scheduler = StandaloneScheduler::new(config, SchedulerLimits::default())?;
+        *scheduler = StandaloneScheduler::new(config, SchedulerResourceLimits::default())?;
     }
     report
 }
@@ -166,7 +166,7 @@ impl SimulationScriptRunner<'_> {
 
     fn execute(&mut self, line: usize, step: &SimulatorStatement) -> Result<(), SimulationFailure> {
         if let SimulatorStatement::DeclareNodes(names) = step {
-            let scheduler = StandaloneScheduler::new(self.config, SchedulerLimits::default())?;
+            let scheduler = StandaloneScheduler::new(self.config, SchedulerResourceLimits::default())?;
             scheduler
                 .problems
                 .lines()

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
-use super::world::{RunSchedulerFn, SimulatedCluster};
+use super::world::{SchedulerCallback, SimulatedCluster};
 use crate::cluster::SeededRng;
 use crate::sys::monotonic::millis;
 
@@ -44,7 +44,7 @@ impl RandomScenarioRules<'_> {
         &self,
         start: &SimulatedCluster,
         params: &RandomScenarioParams,
-        run: &mut RunSchedulerFn<'_>,
+        run: &mut SchedulerCallback<'_>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), FailingScenario> {
         let max_down = params.max_down.unwrap_or(start.tolerated_failures());
@@ -80,7 +80,7 @@ impl RandomScenarioRules<'_> {
         &self,
         world: &mut SimulatedCluster,
         events: &[SimulatorStatement],
-        run: &mut RunSchedulerFn<'_>,
+        run: &mut SchedulerCallback<'_>,
     ) -> Result<(), String> {
         events.iter().try_for_each(|event| {
             world.apply_and_schedule(event, run)?;

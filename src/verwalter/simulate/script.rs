@@ -9,12 +9,12 @@ use serde_json::Value;
 pub struct InstanceCountCondition {
     /// The role or daemon to count, as `ROLE` or `ROLE/DAEMON`.
     pub target: String,
-    pub relation: CountComparison,
+    pub relation: InstanceCountOperator,
     pub number: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CountComparison {
+pub enum InstanceCountOperator {
     AtLeast,
     Equal,
     AtMost,
@@ -73,9 +73,9 @@ impl InstanceCountCondition {
     /// Returns true if the count `actual` satisfies the condition.
     pub fn holds(&self, actual: u64) -> bool {
         match self.relation {
-            CountComparison::AtLeast => actual >= self.number,
-            CountComparison::Equal => actual == self.number,
-            CountComparison::AtMost => actual <= self.number,
+            InstanceCountOperator::AtLeast => actual >= self.number,
+            InstanceCountOperator::Equal => actual == self.number,
+            InstanceCountOperator::AtMost => actual <= self.number,
         }
     }
 }
@@ -83,9 +83,9 @@ impl InstanceCountCondition {
 impl fmt::Display for InstanceCountCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let relation = match self.relation {
-            CountComparison::AtLeast => ">=",
-            CountComparison::Equal => "=",
-            CountComparison::AtMost => "<=",
+            InstanceCountOperator::AtLeast => ">=",
+            InstanceCountOperator::Equal => "=",
+            InstanceCountOperator::AtMost => "<=",
         };
         write!(f, "{} {relation} {}", self.target, self.number)
     }
@@ -249,9 +249,9 @@ fn parse_condition(text: &str) -> Result<InstanceCountCondition, String> {
     Ok(InstanceCountCondition {
         target: target.into(),
         relation: match relation {
-            ">=" => CountComparison::AtLeast,
-            "=" | "==" => CountComparison::Equal,
-            "<=" => CountComparison::AtMost,
+            ">=" => InstanceCountOperator::AtLeast,
+            "=" | "==" => InstanceCountOperator::Equal,
+            "<=" => InstanceCountOperator::AtMost,
             _ => return Err(syntax_error()),
         },
         number: number.parse().map_err(|_| syntax_error())?,

@@ -15,9 +15,9 @@ use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
 use crate::cluster::MachineId;
 use crate::verwalter::election::majority;
 use crate::verwalter::exchange::ParentSchedules;
-use crate::verwalter::facts::NodeFacts;
-use crate::verwalter::schedule::diff::{first_difference, VariableChange};
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::schedule::diff::{first_difference, RoleVariableChange};
+use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::worker::SchedulerRunReport;
 use crate::verwalter::scheduler::{SchedulerInput, SchedulerInputPeer};
 
@@ -34,16 +34,16 @@ const MAX_RUN_INTERVAL_MS: u64 = 60_000;
 const MAX_CONVERGENCE_RUNS: u64 = 100;
 
 /// A callback that runs the scheduler with a JSON input.
-pub type RunSchedulerFn<'a> = dyn FnMut(&str) -> Result<SchedulerRunReport, String> + 'a;
+pub type SchedulerCallback<'a> = dyn FnMut(&str) -> Result<SchedulerRunReport, String> + 'a;
 
 /// A previous schedule, if any, and the schedule that replaced it.
-type ScheduleTransition = (Option<Rc<Schedule>>, Rc<Schedule>);
+type ScheduleTransition = (Option<Rc<ClusterSchedule>>, Rc<ClusterSchedule>);
 
 /// A node of the simulated cluster.
 #[derive(Debug, Clone)]
 pub struct SimulatedNode {
     pub name: String,
-    facts: NodeFacts,
+    facts: NodeZoneAndResources,
     pub is_up: bool,
     /// The network partition that contains this node. All nodes are in partition 0 while the network is
     /// intact.
@@ -54,9 +54,9 @@ pub struct SimulatedNode {
     /// The time at which the node entered its current partition.
     partition_changed_at: u64,
     /// The last schedule that the node received, which is its active schedule.
-    schedule: Option<Rc<Schedule>>,
+    schedule: Option<Rc<ClusterSchedule>>,
     /// Earlier schedules whose instances may still be running on this node.
-    draining_schedules: Vec<Rc<Schedule>>,
+    draining_schedules: Vec<Rc<ClusterSchedule>>,
     /// True if the node has stopped all instances of earlier schedules.
     is_settled: bool,
     /// True if the node has received a schedule from a leader since it was started.
@@ -129,7 +129,7 @@ impl SimulatedCluster {
     pub fn apply_and_schedule(
         &mut self,
         step: &SimulatorStatement,
-        run: &mut RunSchedulerFn<'_>,
+        run: &mut SchedulerCallback<'_>,
     ) -> Result<(), String> {
         self.apply(step)?;
         if let SimulatorStatement::Quick(_) = step {
@@ -285,7 +285,7 @@ impl SimulatedCluster {
 
     /// Runs the scheduler once in each network partition. If the simulated time in seconds is odd, the new
     /// schedule reaches only the leader and the next node, which simulates an incomplete delivery.
-    fn run_once(&mut self, run: &mut RunSchedulerFn<'_>) -> Result<(), String> {
+    fn run_once(&mut self, run: &mut SchedulerCallback<'_>) -> Result<(), String> {
         let is_partial_delivery = self.now / QUICK_STEP_MS % 2 == 1;
         for partition in self.partitions() {
             self.schedule_partition(partition, is_partial_delivery, run)?;
@@ -300,7 +300,7 @@ impl SimulatedCluster {
     fn run_until_converged(
         &mut self,
         min_duration_ms: u64,
-        run: &mut RunSchedulerFn<'_>,
+        run: &mut SchedulerCallback<'_>,
     ) -> Result<(), String> {
         let end = self.now.saturating_add(min_duration_ms);
         let (mut interval, mut last) = (MIN_RUN_INTERVAL_MS, None);
@@ -328,7 +328,7 @@ impl SimulatedCluster {
             }
         }
         let last = last.and_then(|(before, after)| first_difference(before?.data(), after.data()));
-        let last = last.map(|VariableChange { name, before, after }| {
+        let last = last.map(|RoleVariableChange { name, before, after }| {
             format!("; the last difference is {name}: {before} -> {after}")
         });
         Err(format!(
@@ -349,7 +349,7 @@ impl SimulatedCluster {
         &mut self,
         partition: usize,
         is_partial_delivery: bool,
-        run: &mut RunSchedulerFn<'_>,
+        run: &mut SchedulerCallback<'_>,
     ) -> Result<Option<ScheduleTransition>, String> {
         let Some(mut leader) = self.take_leader(partition) else {
             return Ok(None);
@@ -369,7 +369,7 @@ impl SimulatedCluster {
             return Err(error);
         }
         let data = report.schedule.unwrap_or_default();
-        let schedule = Rc::new(Schedule::new(data, self.now, state.current_id));
+        let schedule = Rc::new(ClusterSchedule::new(data, self.now, state.current_id));
         leader.parents.finish_run(Rc::clone(&schedule));
         let before = self.nodes[leader.node_index].schedule.clone();
         let first_recipients = [leader.node_index, (leader.node_index + 1) % self.nodes.len()];
@@ -429,7 +429,7 @@ impl SimulatedCluster {
     }
 
     /// Builds the scheduler input as the node at index `leader` sees the cluster.
-    fn scheduler_input(&self, leader: usize, parents: Vec<Rc<Schedule>>) -> SchedulerInput {
+    fn scheduler_input(&self, leader: usize, parents: Vec<Rc<ClusterSchedule>>) -> SchedulerInput {
         let leader_node = &self.nodes[leader];
         let newest = parents.first().map(|parent| parent.stamp().hash.clone());
         let hash = |node: &SimulatedNode| Some(node.schedule.as_ref()?.stamp().hash.clone());
@@ -478,7 +478,7 @@ impl SimulatedCluster {
 impl SimulatedNode {
     /// Makes `schedule` the node's active schedule. Instances of earlier schedules count as still running
     /// until the node receives the same schedule a second time.
-    fn adopt(&mut self, schedule: &Rc<Schedule>) {
+    fn adopt(&mut self, schedule: &Rc<ClusterSchedule>) {
         let before = self.schedule.replace(Rc::clone(schedule));
         let is_same = before
             .as_ref()

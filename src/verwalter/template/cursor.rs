@@ -2,7 +2,7 @@
 
 /// An error in a Trimmer template, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TrimmerError {
+pub struct TrimmerTemplateError {
     /// The byte offset of the error in the template source.
     pub offset: usize,
     /// A one-line description of the error.
@@ -10,8 +10,8 @@ pub struct TrimmerError {
 }
 
 /// Returns an `Err` with `message` at the byte `offset`.
-pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, TrimmerError> {
-    Err(TrimmerError {
+pub fn error_at<T>(offset: usize, message: impl Into<String>) -> Result<T, TrimmerTemplateError> {
+    Err(TrimmerTemplateError {
         offset,
         message: message.into(),
     })

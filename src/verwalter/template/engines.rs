@@ -10,17 +10,21 @@ use super::{TrimmerTemplate, TrimmerVariables};
 use crate::config::document::read_limited;
 
 /// The Trimmer and Jinja templates of a directory, with the variables for rendering them.
-pub struct TemplateSet {
+pub struct TemplateDirRenderer {
     trimmer: BTreeMap<String, TrimmerTemplate>,
     trimmer_variables: TrimmerVariables,
     jinja: JinjaEngine,
 }
 
-impl TemplateSet {
+impl TemplateDirRenderer {
     /// Loads every template among the files `names` in `dir`, whether or not it is used. Also returns the
     /// errors of the templates that could not be loaded.
-    pub fn read(dir: &Path, names: &[String], variables: &Map<String, Value>) -> (TemplateSet, Vec<String>) {
-        let mut templates = TemplateSet {
+    pub fn read(
+        dir: &Path,
+        names: &[String],
+        variables: &Map<String, Value>,
+    ) -> (TemplateDirRenderer, Vec<String>) {
+        let mut templates = TemplateDirRenderer {
             trimmer: BTreeMap::new(),
             trimmer_variables: TrimmerVariables::new(variables),
             jinja: JinjaEngine::new(dir, variables),
@@ -107,7 +111,7 @@ mod tests {
         std::fs::write(t.0.join("a.trm"), "\u{feff}## syntax: oneline\n{{ x }}\n  b\n").unwrap();
         std::fs::write(t.0.join("b.j2"), "\u{feff}{{ x }}").unwrap();
         let variables = serde_json::json!({ "x": 1 });
-        let (templates, problems) = TemplateSet::read(&t.0, &names, variables.as_object().unwrap());
+        let (templates, problems) = TemplateDirRenderer::read(&t.0, &names, variables.as_object().unwrap());
         assert_eq!(problems, Vec::<String>::new());
         let text = |name: &str| templates.render(name).unwrap().unwrap();
         assert_eq!((text("a.trm").trim_end(), text("b.j2").as_str()), ("1 b", "1"));

@@ -1,7 +1,7 @@
 //! Parses the expressions of Trimmer templates into a syntax tree. A chain of operators becomes one flat
 //! node, and only brackets add nesting. The tree therefore stays shallow even for a long expression.
 
-use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerError};
+use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerTemplateError};
 use super::value::TemplateValue;
 
 /// The maximum nesting depth of brackets.
@@ -95,12 +95,12 @@ pub enum TemplateValueAccessor {
 }
 
 /// Parses an expression at the cursor.
-pub fn parse_expression(cursor: &mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError> {
+pub fn parse_expression(cursor: &mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerTemplateError> {
     parse_or(cursor, 0)
 }
 
 /// Parses a variable or attribute name. Fails on a reserved word.
-pub fn parse_name(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerError> {
+pub fn parse_name(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerTemplateError> {
     cursor.skip_whitespace();
     match cursor.peek_word() {
         Some(word) if RESERVED.contains(&word) || word == NOT => {
@@ -118,7 +118,10 @@ pub fn parse_name(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerErro
     }
 }
 
-fn parse_or(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+fn parse_or(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     if depth > MAX_DEPTH {
         return error_at(
             cursor.offset,
@@ -137,8 +140,8 @@ fn parse_keyword_chain(
     cursor: &mut TemplateCursor<'_>,
     word: &str,
     join: fn(Vec<TrimmerExpression>) -> TrimmerExpression,
-    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError>,
-) -> Result<TrimmerExpression, TrimmerError> {
+    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerTemplateError>,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     let first = operand(cursor)?;
     if !cursor.consume_word(word) {
         return Ok(first);
@@ -153,7 +156,7 @@ fn parse_keyword_chain(
 fn parse_comparison(
     cursor: &mut TemplateCursor<'_>,
     depth: usize,
-) -> Result<TrimmerExpression, TrimmerError> {
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     parse_operator_chain(cursor, &COMPARISONS, TrimmerExpression::Comparison, |cursor| {
         parse_operator_chain(
             cursor,
@@ -176,8 +179,8 @@ fn parse_operator_chain(
     cursor: &mut TemplateCursor<'_>,
     operators: &[(&str, TrimmerOperator)],
     join: fn(Box<TrimmerExpression>, Vec<OperatorChainLink>) -> TrimmerExpression,
-    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerError>,
-) -> Result<TrimmerExpression, TrimmerError> {
+    operand: impl Fn(&mut TemplateCursor<'_>) -> Result<TrimmerExpression, TrimmerTemplateError>,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     let first = operand(cursor)?;
     let mut links = Vec::new();
     loop {
@@ -199,14 +202,20 @@ fn parse_operator_chain(
     })
 }
 
-fn parse_unary(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+fn parse_unary(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     match cursor.consume_word(NOT) {
         true => Ok(TrimmerExpression::Not(Box::new(parse_postfix(cursor, depth)?))),
         false => parse_postfix(cursor, depth),
     }
 }
 
-fn parse_postfix(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+fn parse_postfix(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     let value = parse_atom(cursor, depth)?;
     let mut steps = Vec::new();
     loop {
@@ -229,7 +238,10 @@ fn parse_postfix(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<Trimme
     })
 }
 
-fn parse_atom(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerExpression, TrimmerError> {
+fn parse_atom(
+    cursor: &mut TemplateCursor<'_>,
+    depth: usize,
+) -> Result<TrimmerExpression, TrimmerTemplateError> {
     cursor.skip_whitespace();
     let offset = cursor.offset;
     match cursor.rest().chars().next() {
@@ -269,8 +281,8 @@ fn parse_atom(cursor: &mut TemplateCursor<'_>, depth: usize) -> Result<TrimmerEx
 fn parse_bracketed<T>(
     cursor: &mut TemplateCursor<'_>,
     end: &str,
-    content: impl FnOnce(&mut TemplateCursor<'_>) -> Result<T, TrimmerError>,
-) -> Result<T, TrimmerError> {
+    content: impl FnOnce(&mut TemplateCursor<'_>) -> Result<T, TrimmerTemplateError>,
+) -> Result<T, TrimmerTemplateError> {
     let spans_lines = std::mem::replace(&mut cursor.spans_lines, true);
     let content = content(cursor)?;
     if !cursor.consume_symbol(end) {
@@ -287,8 +299,8 @@ fn parse_bracketed<T>(
 fn parse_items<T>(
     cursor: &mut TemplateCursor<'_>,
     end: &str,
-    item: impl Fn(&mut TemplateCursor<'_>) -> Result<T, TrimmerError>,
-) -> Result<Vec<T>, TrimmerError> {
+    item: impl Fn(&mut TemplateCursor<'_>) -> Result<T, TrimmerTemplateError>,
+) -> Result<Vec<T>, TrimmerTemplateError> {
     let mut items = Vec::new();
     loop {
         cursor.skip_whitespace();
@@ -305,7 +317,7 @@ fn parse_items<T>(
 fn parse_object_entry(
     cursor: &mut TemplateCursor<'_>,
     depth: usize,
-) -> Result<(TrimmerExpression, TrimmerExpression), TrimmerError> {
+) -> Result<(TrimmerExpression, TrimmerExpression), TrimmerTemplateError> {
     let key = parse_or(cursor, depth)?;
     if !cursor.consume_symbol(":") {
         return error_at(
@@ -317,7 +329,7 @@ fn parse_object_entry(
 }
 
 /// Parses a number literal, which consists of digits with at most one decimal point.
-fn parse_number(cursor: &mut TemplateCursor<'_>) -> Result<TemplateValue, TrimmerError> {
+fn parse_number(cursor: &mut TemplateCursor<'_>) -> Result<TemplateValue, TrimmerTemplateError> {
     let rest = cursor.rest();
     let end = rest.find(|c: char| !is_word_char(c)).unwrap_or(rest.len());
     let fraction = rest
@@ -351,7 +363,7 @@ fn parse_number(cursor: &mut TemplateCursor<'_>) -> Result<TemplateValue, Trimme
 }
 
 /// Parses a string literal in single or double quotes.
-fn parse_string(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerError> {
+fn parse_string(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerTemplateError> {
     let start = cursor.offset;
     let mut chars = cursor.rest().char_indices();
     let quote = chars.next().map(|(_, c)| c);

@@ -2,11 +2,11 @@
 
 use regex::Regex;
 
-use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerError};
+use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerTemplateError};
 
 /// The whitespace mode of a template, declared with `## syntax:`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum WhitespaceMode {
+pub enum TemplateWhitespaceMode {
     /// Whitespace is printed unchanged.
     #[default]
     Plain,
@@ -18,7 +18,7 @@ pub enum WhitespaceMode {
 
 /// A validator or escaping filter that is applied to a value before it is printed.
 #[derive(Debug, Clone)]
-pub enum OutputFilter {
+pub enum TemplateOutputFilter {
     /// A validator that requires the whole value to match the regular expression.
     Matches(Regex),
     /// The `builtin.html_entities` filter, which escapes HTML special characters.
@@ -30,10 +30,10 @@ pub enum OutputFilter {
 /// The `## syntax`, `## validate` and `## filter` declarations at the top of a template.
 #[derive(Debug, Clone, Default)]
 pub struct TemplateHeader {
-    pub syntax: WhitespaceMode,
+    pub syntax: TemplateWhitespaceMode,
     /// The named validators and filters. The entry named `default` applies to expressions without an explicit
     /// filter.
-    pub filters: Vec<(String, OutputFilter)>,
+    pub filters: Vec<(String, TemplateOutputFilter)>,
 }
 
 /// Name of the validator or filter that applies to expressions without an explicit filter.
@@ -41,7 +41,7 @@ pub const DEFAULT_FILTER_NAME: &str = "default";
 
 impl TemplateHeader {
     /// Parses the template header, which may be empty, and advances `cursor` past it.
-    pub fn parse(cursor: &mut TemplateCursor<'_>) -> Result<TemplateHeader, TrimmerError> {
+    pub fn parse(cursor: &mut TemplateCursor<'_>) -> Result<TemplateHeader, TrimmerTemplateError> {
         let mut header = TemplateHeader::default();
         let mut has_syntax = false;
         loop {
@@ -69,7 +69,13 @@ impl TemplateHeader {
         }
     }
 
-    fn add_filter(&mut self, offset: usize, kind: &str, name: &str, value: &str) -> Result<(), TrimmerError> {
+    fn add_filter(
+        &mut self,
+        offset: usize,
+        kind: &str,
+        name: &str,
+        value: &str,
+    ) -> Result<(), TrimmerTemplateError> {
         if name.is_empty() || !name.chars().all(is_word_char) {
             return error_at(offset, format!("invalid {kind} name {name:?}"));
         }
@@ -77,9 +83,9 @@ impl TemplateHeader {
             return error_at(offset, format!("{name:?} is defined twice"));
         }
         let filter = match (kind, value) {
-            ("validate", _) => OutputFilter::Matches(compile_anchored(offset, value)?),
-            (_, "builtin.html_entities") => OutputFilter::HtmlEntities,
-            (_, "builtin.quoted_shell_argument") => OutputFilter::ShellArgument,
+            ("validate", _) => TemplateOutputFilter::Matches(compile_anchored(offset, value)?),
+            (_, "builtin.html_entities") => TemplateOutputFilter::HtmlEntities,
+            (_, "builtin.quoted_shell_argument") => TemplateOutputFilter::ShellArgument,
             _ => {
                 let known = "builtin.html_entities and builtin.quoted_shell_argument";
                 return error_at(
@@ -93,7 +99,7 @@ impl TemplateHeader {
     }
 
     /// Returns the validator or filter called `name`.
-    pub fn find_filter(&self, name: &str) -> Option<&OutputFilter> {
+    pub fn find_filter(&self, name: &str) -> Option<&TemplateOutputFilter> {
         self.filters
             .iter()
             .find(|(n, _)| n == name)
@@ -109,16 +115,16 @@ fn header_keyword(line: &str) -> Option<&'static str> {
     known.next()
 }
 
-fn parse_whitespace_mode(offset: usize, value: &str) -> Result<WhitespaceMode, TrimmerError> {
+fn parse_whitespace_mode(offset: usize, value: &str) -> Result<TemplateWhitespaceMode, TrimmerTemplateError> {
     match value {
-        "indent" => Ok(WhitespaceMode::Indent),
-        "oneline" => Ok(WhitespaceMode::Oneline),
+        "indent" => Ok(TemplateWhitespaceMode::Indent),
+        "oneline" => Ok(TemplateWhitespaceMode::Oneline),
         _ => error_at(offset, format!("unknown syntax {value:?}; use indent or oneline")),
     }
 }
 
 /// Compiles `pattern` with anchors, so that every alternative has to match the whole string.
-fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerError> {
+fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerTemplateError> {
     // First compile the pattern on its own. Once it is wrapped in `^(?:…)$`, a pattern with unbalanced
     // parentheses could compile by accident.
     let compiled = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
@@ -134,12 +140,12 @@ fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerError>
     })
 }
 
-impl OutputFilter {
+impl TemplateOutputFilter {
     /// Returns the filtered form of `text`. Fails if a validator rejects `text`.
     pub fn apply(&self, text: &str) -> Result<String, String> {
         match self {
-            OutputFilter::Matches(pattern) if pattern.is_match(text) => Ok(text.to_string()),
-            OutputFilter::Matches(pattern) => {
+            TemplateOutputFilter::Matches(pattern) if pattern.is_match(text) => Ok(text.to_string()),
+            TemplateOutputFilter::Matches(pattern) => {
                 let pattern = pattern.as_str();
                 let unanchored = pattern.get("^(?:".len()..pattern.len().saturating_sub(")$".len()));
                 Err(format!(
@@ -148,8 +154,8 @@ impl OutputFilter {
                     unanchored.unwrap_or(pattern)
                 ))
             }
-            OutputFilter::HtmlEntities => Ok(text.chars().fold(String::new(), push_html_escaped)),
-            OutputFilter::ShellArgument => Ok(format!("'{}'", text.replace('\'', "'\"'\"'"))),
+            TemplateOutputFilter::HtmlEntities => Ok(text.chars().fold(String::new(), push_html_escaped)),
+            TemplateOutputFilter::ShellArgument => Ok(format!("'{}'", text.replace('\'', "'\"'\"'"))),
         }
     }
 }

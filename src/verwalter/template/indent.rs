@@ -1,25 +1,25 @@
 //! Implements `## syntax: indent`, which removes the extra indentation inside blocks from the output.
 
-use super::cursor::{error_at, TrimmerError};
-use super::parser::{TemplateBlockKind, TemplateNode};
+use super::cursor::{error_at, TrimmerTemplateError};
+use super::parser::{TemplateBlockKind, TemplateSyntaxNode};
 
 /// Dedents the body of every block to the level of the statement that opens the block.
 ///
 /// Fails if a line is indented less than the statement that opens its block.
-pub fn dedent(nodes: &mut [TemplateNode]) -> Result<(), TrimmerError> {
+pub fn dedent(nodes: &mut [TemplateSyntaxNode]) -> Result<(), TrimmerTemplateError> {
     strip(nodes, 0)
 }
 
 /// Removes `surplus` bytes of indentation from every line in `nodes`. Nested blocks also lose their own extra
 /// indentation.
-fn strip(nodes: &mut [TemplateNode], surplus: usize) -> Result<(), TrimmerError> {
+fn strip(nodes: &mut [TemplateSyntaxNode], surplus: usize) -> Result<(), TrimmerTemplateError> {
     for node in nodes {
         match node {
-            TemplateNode::Indent(whitespace, _) => {
+            TemplateSyntaxNode::Indent(whitespace, _) => {
                 *whitespace = whitespace.get(surplus..).unwrap_or_default().to_string()
             }
-            TemplateNode::Block(block) => {
-                let bodies: Vec<&mut Vec<TemplateNode>> = match &mut block.kind {
+            TemplateSyntaxNode::Block(block) => {
+                let bodies: Vec<&mut Vec<TemplateSyntaxNode>> = match &mut block.kind {
                     TemplateBlockKind::If(branches) => branches.iter_mut().map(|(_, body)| body).collect(),
                     TemplateBlockKind::For { body, .. } => vec![body],
                 };
@@ -36,12 +36,12 @@ fn strip(nodes: &mut [TemplateNode], surplus: usize) -> Result<(), TrimmerError>
 
 /// Returns the number of bytes by which the least indented line in `body` is indented beyond `indent`. Empty
 /// lines are ignored.
-fn min_extra_indent(body: &[TemplateNode], indent: usize) -> Result<usize, TrimmerError> {
+fn min_extra_indent(body: &[TemplateSyntaxNode], indent: usize) -> Result<usize, TrimmerTemplateError> {
     let mut min_extra = None;
     for node in body {
         let (width, offset) = match node {
-            TemplateNode::Indent(whitespace, offset) => (whitespace.len(), *offset),
-            TemplateNode::Block(block) => (block.indent, block.offset),
+            TemplateSyntaxNode::Indent(whitespace, offset) => (whitespace.len(), *offset),
+            TemplateSyntaxNode::Block(block) => (block.indent, block.offset),
             _ => continue,
         };
         let Some(extra) = width.checked_sub(indent) else {

@@ -32,19 +32,19 @@ mod tests;
 mod value;
 mod writer;
 
-use self::cursor::TrimmerError;
-use self::header::{TemplateHeader, WhitespaceMode};
-use self::parser::TemplateNode;
-use self::value::{TemplateObject, TemplateValue};
+use self::cursor::TrimmerTemplateError;
+use self::header::{TemplateHeader, TemplateWhitespaceMode};
+use self::parser::TemplateSyntaxNode;
+use self::value::{TemplateValue, TemplateValueMap};
 use crate::config::problem::ConfigErrorStage;
 use crate::config::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
 use crate::config::{ConfigDiagnostic, ConfigDiagnosticList};
 
-pub use self::engines::TemplateSet;
+pub use self::engines::TemplateDirRenderer;
 
 /// The variables of a Trimmer template, by name.
 #[derive(Debug, Clone, Default)]
-pub struct TrimmerVariables(TemplateObject);
+pub struct TrimmerVariables(TemplateValueMap);
 
 impl TrimmerVariables {
     /// Converts a JSON object to template variables.
@@ -61,7 +61,7 @@ pub struct TrimmerTemplate {
     name: String,
     text: String,
     header: TemplateHeader,
-    nodes: Vec<TemplateNode>,
+    nodes: Vec<TemplateSyntaxNode>,
 }
 
 impl TrimmerTemplate {
@@ -70,7 +70,7 @@ impl TrimmerTemplate {
     /// Fails with the first syntax error and its position.
     pub fn parse(name: &str, text: &str) -> Result<TrimmerTemplate, ConfigDiagnosticList> {
         let parsed = parser::parse(text).and_then(|(header, mut nodes)| {
-            if header.syntax == WhitespaceMode::Indent {
+            if header.syntax == TemplateWhitespaceMode::Indent {
                 indent::dedent(&mut nodes)?;
             }
             Ok((header, nodes))
@@ -95,7 +95,7 @@ impl TrimmerTemplate {
 }
 
 /// Converts a template error to the diagnostic format that is used for configuration files.
-fn to_diagnostics(name: &str, text: &str, error: TrimmerError) -> ConfigDiagnosticList {
+fn to_diagnostics(name: &str, text: &str, error: TrimmerTemplateError) -> ConfigDiagnosticList {
     let source = ConfigSourceText {
         name: name.to_string(),
         base: None,

@@ -1,6 +1,6 @@
 //! Parses the source of a Trimmer template into a syntax tree.
 
-use super::cursor::{error_at, TemplateCursor, TrimmerError};
+use super::cursor::{error_at, TemplateCursor, TrimmerTemplateError};
 use super::expression::{parse_expression, parse_name, TrimmerExpression};
 use super::header::{TemplateHeader, DEFAULT_FILTER_NAME};
 
@@ -9,7 +9,7 @@ const MAX_BLOCK_DEPTH: usize = 50;
 
 /// A whitespace control marker on one side of a `{{ value }}` expression.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WhitespaceControl {
+pub enum TemplateWhitespaceMarker {
     /// No marker: the adjacent whitespace is kept.
     #[default]
     Keep,
@@ -21,7 +21,7 @@ pub enum WhitespaceControl {
 
 /// A node in the syntax tree of a template.
 #[derive(Debug, Clone)]
-pub enum TemplateNode {
+pub enum TemplateSyntaxNode {
     /// The leading whitespace of a non-blank line, and its byte offset in the source.
     Indent(String, usize),
     /// Literal text other than indentation.
@@ -31,19 +31,19 @@ pub enum TemplateNode {
         value: TrimmerExpression,
         /// Index of the validator or filter in `TemplateHeader::filters`.
         filter_index: Option<usize>,
-        before: WhitespaceControl,
-        after: WhitespaceControl,
+        before: TemplateWhitespaceMarker,
+        after: TemplateWhitespaceMarker,
         offset: usize,
     },
     /// A `## let name = value` statement.
     Let(String, TrimmerExpression),
     /// An `## if` or `## for` block with nested nodes.
-    Block(TemplateBlock),
+    Block(TemplateControlBlock),
 }
 
 /// An `## if` or `## for` block in a template.
 #[derive(Debug, Clone)]
-pub struct TemplateBlock {
+pub struct TemplateControlBlock {
     pub kind: TemplateBlockKind,
     /// Indentation of the opening statement, in bytes.
     pub indent: usize,
@@ -55,19 +55,19 @@ pub struct TemplateBlock {
 #[derive(Debug, Clone)]
 pub enum TemplateBlockKind {
     /// The branches of an `## if`, each with its condition and body. The `## else` branch has no condition.
-    If(Vec<(Option<TrimmerExpression>, Vec<TemplateNode>)>),
+    If(Vec<(Option<TrimmerExpression>, Vec<TemplateSyntaxNode>)>),
     /// A `## for` loop.
     For {
         names: Vec<String>,
         iterable: TrimmerExpression,
         /// The `## skip if` conditions. An iteration is skipped if any condition is true.
         skip_conditions: Vec<TrimmerExpression>,
-        body: Vec<TemplateNode>,
+        body: Vec<TemplateSyntaxNode>,
     },
 }
 
 /// Parses template source into its header and top-level nodes.
-pub fn parse(text: &str) -> Result<(TemplateHeader, Vec<TemplateNode>), TrimmerError> {
+pub fn parse(text: &str) -> Result<(TemplateHeader, Vec<TemplateSyntaxNode>), TrimmerTemplateError> {
     let mut cursor = TemplateCursor::new(text);
     let header = TemplateHeader::parse(&mut cursor)?;
     let mut parser = TemplateParser {
@@ -93,15 +93,15 @@ struct TemplateParser<'a> {
     cursor: TemplateCursor<'a>,
     header: TemplateHeader,
     /// The nodes parsed so far in the innermost open block.
-    nodes: Vec<TemplateNode>,
+    nodes: Vec<TemplateSyntaxNode>,
     /// The stack of blocks whose end has not been parsed yet, innermost last. Each block is paired with the
     /// nodes that precede it in its parent block.
-    open_blocks: Vec<(TemplateBlock, Vec<TemplateNode>)>,
+    open_blocks: Vec<(TemplateControlBlock, Vec<TemplateSyntaxNode>)>,
     /// True if the previous line ended with the line continuation marker `##`.
     is_continuation: bool,
 }
 
-impl TemplateBlock {
+impl TemplateControlBlock {
     fn end_keyword(&self) -> &'static str {
         match self.kind {
             TemplateBlockKind::If(_) => "endif",
@@ -110,7 +110,7 @@ impl TemplateBlock {
     }
 
     /// Stores `nodes` as the body of the loop, or of the last branch of the conditional.
-    fn set_body(&mut self, nodes: Vec<TemplateNode>) {
+    fn set_body(&mut self, nodes: Vec<TemplateSyntaxNode>) {
         match &mut self.kind {
             TemplateBlockKind::If(branches) => {
                 if let Some((_, body)) = branches.last_mut() {
@@ -123,7 +123,7 @@ impl TemplateBlock {
 }
 
 impl TemplateParser<'_> {
-    fn parse_line(&mut self) -> Result<(), TrimmerError> {
+    fn parse_line(&mut self) -> Result<(), TrimmerTemplateError> {
         let start = self.cursor.offset;
         self.cursor.skip_whitespace();
         let indent = self.cursor.offset - start;
@@ -143,13 +143,15 @@ impl TemplateParser<'_> {
         match (std::mem::take(&mut self.is_continuation), is_blank) {
             (true, _) => {}
             (false, true) => self.push_text(&leading_whitespace),
-            (false, false) => self.nodes.push(TemplateNode::Indent(leading_whitespace, start)),
+            (false, false) => self
+                .nodes
+                .push(TemplateSyntaxNode::Indent(leading_whitespace, start)),
         }
         self.parse_text_line()
     }
 
     /// Parses the rest of a text line, including its newline.
-    fn parse_text_line(&mut self) -> Result<(), TrimmerError> {
+    fn parse_text_line(&mut self) -> Result<(), TrimmerTemplateError> {
         loop {
             let rest = self.cursor.rest();
             let next = rest.find(['{', '#', '\n']).unwrap_or(rest.len());
@@ -186,7 +188,7 @@ impl TemplateParser<'_> {
 
     /// Handles a trailing `##`, which replaces the line break and the surrounding whitespace with a single
     /// space.
-    fn join_lines(&mut self, offset: usize) -> Result<(), TrimmerError> {
+    fn join_lines(&mut self, offset: usize) -> Result<(), TrimmerTemplateError> {
         if !is_line_continuation(self.cursor.rest()) {
             let hint = "followed by a space; to print these characters, write {{ \"##\" }}";
             return error_at(
@@ -201,7 +203,7 @@ impl TemplateParser<'_> {
         Ok(())
     }
 
-    fn parse_output(&mut self, offset: usize) -> Result<(), TrimmerError> {
+    fn parse_output(&mut self, offset: usize) -> Result<(), TrimmerTemplateError> {
         let before = self.parse_whitespace_control();
         self.cursor.spans_lines = true;
         let value = parse_expression(&mut self.cursor)?;
@@ -227,7 +229,7 @@ impl TemplateParser<'_> {
             );
         }
         self.cursor.spans_lines = false;
-        self.nodes.push(TemplateNode::Output {
+        self.nodes.push(TemplateSyntaxNode::Output {
             value,
             filter_index,
             before,
@@ -237,15 +239,15 @@ impl TemplateParser<'_> {
         Ok(())
     }
 
-    fn parse_whitespace_control(&mut self) -> WhitespaceControl {
+    fn parse_whitespace_control(&mut self) -> TemplateWhitespaceMarker {
         match (self.cursor.consume("-"), self.cursor.consume("+")) {
-            (true, _) => WhitespaceControl::Strip,
-            (_, true) => WhitespaceControl::SingleSpace,
-            _ => WhitespaceControl::Keep,
+            (true, _) => TemplateWhitespaceMarker::Strip,
+            (_, true) => TemplateWhitespaceMarker::SingleSpace,
+            _ => TemplateWhitespaceMarker::Keep,
         }
     }
 
-    fn resolve_filter(&self, name: &str, offset: usize) -> Result<usize, TrimmerError> {
+    fn resolve_filter(&self, name: &str, offset: usize) -> Result<usize, TrimmerTemplateError> {
         if name == DEFAULT_FILTER_NAME {
             return error_at(
                 offset,
@@ -262,7 +264,7 @@ impl TemplateParser<'_> {
     }
 
     /// Parses the statement that follows `##` at the start of a line.
-    fn parse_statement(&mut self, indent: usize, start: usize) -> Result<(), TrimmerError> {
+    fn parse_statement(&mut self, indent: usize, start: usize) -> Result<(), TrimmerTemplateError> {
         self.cursor.skip_whitespace();
         let offset = self.cursor.offset;
         let word = self.cursor.peek_word().unwrap_or_default();
@@ -293,7 +295,7 @@ impl TemplateParser<'_> {
                 let name = parse_name(&mut self.cursor)?;
                 self.expect("=")?;
                 let value = parse_expression(&mut self.cursor)?;
-                self.nodes.push(TemplateNode::Let(name, value));
+                self.nodes.push(TemplateSyntaxNode::Let(name, value));
             }
             "syntax" | "validate" | "filter" => {
                 return error_at(
@@ -321,7 +323,7 @@ impl TemplateParser<'_> {
         Ok(())
     }
 
-    fn parse_loop_header(&mut self) -> Result<TemplateBlockKind, TrimmerError> {
+    fn parse_loop_header(&mut self) -> Result<TemplateBlockKind, TrimmerTemplateError> {
         let mut names = vec![parse_name(&mut self.cursor)?];
         if self.cursor.consume_symbol(",") {
             names.push(parse_name(&mut self.cursor)?);
@@ -340,7 +342,7 @@ impl TemplateParser<'_> {
         })
     }
 
-    fn parse_skip_if(&mut self, offset: usize) -> Result<(), TrimmerError> {
+    fn parse_skip_if(&mut self, offset: usize) -> Result<(), TrimmerTemplateError> {
         if !self.cursor.consume_word("if") {
             return error_at(
                 self.cursor.offset,
@@ -365,7 +367,7 @@ impl TemplateParser<'_> {
         kind: TemplateBlockKind,
         indent: usize,
         offset: usize,
-    ) -> Result<(), TrimmerError> {
+    ) -> Result<(), TrimmerTemplateError> {
         if self.open_blocks.len() >= MAX_BLOCK_DEPTH {
             return error_at(
                 offset,
@@ -374,7 +376,7 @@ impl TemplateParser<'_> {
         }
         let before = std::mem::take(&mut self.nodes);
         self.open_blocks
-            .push((TemplateBlock { kind, indent, offset }, before));
+            .push((TemplateControlBlock { kind, indent, offset }, before));
         Ok(())
     }
 
@@ -382,7 +384,7 @@ impl TemplateParser<'_> {
         &mut self,
         condition: Option<TrimmerExpression>,
         offset: usize,
-    ) -> Result<(), TrimmerError> {
+    ) -> Result<(), TrimmerTemplateError> {
         let nodes = std::mem::take(&mut self.nodes);
         if let Some((block, _)) = self.open_blocks.last_mut() {
             block.set_body(nodes);
@@ -397,11 +399,11 @@ impl TemplateParser<'_> {
         error_at(offset, "this statement has no matching \"## if\"")
     }
 
-    fn close_block(&mut self, word: &str, offset: usize) -> Result<(), TrimmerError> {
+    fn close_block(&mut self, word: &str, offset: usize) -> Result<(), TrimmerTemplateError> {
         match self.open_blocks.pop() {
             Some((mut block, before)) if block.end_keyword() == word => {
                 block.set_body(std::mem::replace(&mut self.nodes, before));
-                self.nodes.push(TemplateNode::Block(block));
+                self.nodes.push(TemplateSyntaxNode::Block(block));
                 Ok(())
             }
             Some((block, _)) => error_at(
@@ -412,7 +414,7 @@ impl TemplateParser<'_> {
         }
     }
 
-    fn expect(&mut self, token: &str) -> Result<(), TrimmerError> {
+    fn expect(&mut self, token: &str) -> Result<(), TrimmerTemplateError> {
         match self.cursor.consume_symbol(token) {
             true => Ok(()),
             false => error_at(
@@ -426,14 +428,14 @@ impl TemplateParser<'_> {
     fn push_text(&mut self, push_text: &str) {
         match self.nodes.last_mut() {
             _ if push_text.is_empty() => {}
-            Some(TemplateNode::Text(before)) => before.push_str(push_text),
-            _ => self.nodes.push(TemplateNode::Text(push_text.to_string())),
+            Some(TemplateSyntaxNode::Text(before)) => before.push_str(push_text),
+            _ => self.nodes.push(TemplateSyntaxNode::Text(push_text.to_string())),
         }
     }
 
     /// Removes trailing spaces and tabs from the last text node.
     fn trim_trailing_whitespace(&mut self) {
-        if let Some(TemplateNode::Text(text)) = self.nodes.last_mut() {
+        if let Some(TemplateSyntaxNode::Text(text)) = self.nodes.last_mut() {
             text.truncate(text.trim_end_matches([' ', '\t']).len());
         }
     }

@@ -1,11 +1,11 @@
 //! Renders a parsed Trimmer template with a set of variables.
 
-use super::cursor::{error_at, TrimmerError};
+use super::cursor::{error_at, TrimmerTemplateError};
 use super::expression::{OperatorChainLink, TemplateValueAccessor, TrimmerExpression};
 use super::header::TemplateHeader;
-use super::parser::{TemplateBlock, TemplateBlockKind, TemplateNode};
-use super::value::{TemplateObject, TemplateValue};
-use super::writer::TemplateWriter;
+use super::parser::{TemplateBlockKind, TemplateControlBlock, TemplateSyntaxNode};
+use super::value::{TemplateValue, TemplateValueMap};
+use super::writer::TemplateOutputBuffer;
 use crate::config::suggest;
 
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -15,14 +15,14 @@ const MAX_NODES: u32 = 1_000_000;
 /// Renders a parsed template. See [`super::TrimmerTemplate::render`] for the possible errors.
 pub fn render(
     header: &TemplateHeader,
-    nodes: &[TemplateNode],
-    variables: &TemplateObject,
-) -> Result<String, TrimmerError> {
+    nodes: &[TemplateSyntaxNode],
+    variables: &TemplateValueMap,
+) -> Result<String, TrimmerTemplateError> {
     let mut renderer = TemplateRenderer {
         header,
         variables,
         bindings: Vec::new(),
-        writer: TemplateWriter::new(header.syntax),
+        writer: TemplateOutputBuffer::new(header.syntax),
         node_count: 0,
     };
     renderer.render_nodes(nodes)?;
@@ -31,27 +31,29 @@ pub fn render(
 
 struct TemplateRenderer<'a> {
     header: &'a TemplateHeader,
-    variables: &'a TemplateObject,
+    variables: &'a TemplateValueMap,
     /// The variables bound by loops and `## let`, innermost last.
     bindings: Vec<(&'a str, TemplateValue)>,
-    writer: TemplateWriter,
+    writer: TemplateOutputBuffer,
     node_count: u32,
 }
 
 impl<'a> TemplateRenderer<'a> {
     /// Renders `nodes` in a new scope. Variables bound by these nodes are dropped afterwards.
-    fn render_nodes(&mut self, render_nodes: &'a [TemplateNode]) -> Result<(), TrimmerError> {
+    fn render_nodes(&mut self, render_nodes: &'a [TemplateSyntaxNode]) -> Result<(), TrimmerTemplateError> {
         let outer_scope_len = self.bindings.len();
         render_nodes.iter().try_for_each(|node| self.render_node(node))?;
         self.bindings.truncate(outer_scope_len);
         Ok(())
     }
 
-    fn render_node(&mut self, render_node: &'a TemplateNode) -> Result<(), TrimmerError> {
+    fn render_node(&mut self, render_node: &'a TemplateSyntaxNode) -> Result<(), TrimmerTemplateError> {
         self.node_count += 1;
         match render_node {
-            TemplateNode::Indent(text, _) | TemplateNode::Text(text) => self.writer.write_literal(text),
-            TemplateNode::Output {
+            TemplateSyntaxNode::Indent(text, _) | TemplateSyntaxNode::Text(text) => {
+                self.writer.write_literal(text)
+            }
+            TemplateSyntaxNode::Output {
                 value,
                 filter_index: check,
                 before,
@@ -71,16 +73,16 @@ impl<'a> TemplateRenderer<'a> {
                 }
                 self.check_limits(*offset)?;
             }
-            TemplateNode::Let(name, value) => {
+            TemplateSyntaxNode::Let(name, value) => {
                 let value = self.evaluate(value)?;
                 self.bindings.push((name, value));
             }
-            TemplateNode::Block(block) => self.render_block(block)?,
+            TemplateSyntaxNode::Block(block) => self.render_block(block)?,
         }
         Ok(())
     }
 
-    fn check_limits(&self, offset: usize) -> Result<(), TrimmerError> {
+    fn check_limits(&self, offset: usize) -> Result<(), TrimmerTemplateError> {
         match self.writer.len() > MAX_OUTPUT_BYTES || self.node_count > MAX_NODES {
             true => error_at(
                 offset,
@@ -90,7 +92,7 @@ impl<'a> TemplateRenderer<'a> {
         }
     }
 
-    fn render_block(&mut self, render_block: &'a TemplateBlock) -> Result<(), TrimmerError> {
+    fn render_block(&mut self, render_block: &'a TemplateControlBlock) -> Result<(), TrimmerTemplateError> {
         match &render_block.kind {
             TemplateBlockKind::If(branches) => {
                 for (condition, body) in branches {
@@ -129,8 +131,8 @@ impl<'a> TemplateRenderer<'a> {
         offset: usize,
         names: &'a [String],
         iterable: &TemplateValue,
-        render_body: impl Fn(&mut Self) -> Result<(), TrimmerError>,
-    ) -> Result<(), TrimmerError> {
+        render_body: impl Fn(&mut Self) -> Result<(), TrimmerTemplateError>,
+    ) -> Result<(), TrimmerTemplateError> {
         let outer_scope_len = self.bindings.len();
         match (names, iterable) {
             (_, TemplateValue::Undefined | TemplateValue::Null) => {}
@@ -168,8 +170,8 @@ impl<'a> TemplateRenderer<'a> {
         &mut self,
         offset: usize,
         outer_scope_len: usize,
-        render_body: &impl Fn(&mut Self) -> Result<(), TrimmerError>,
-    ) -> Result<(), TrimmerError> {
+        render_body: &impl Fn(&mut Self) -> Result<(), TrimmerTemplateError>,
+    ) -> Result<(), TrimmerTemplateError> {
         self.node_count += 1;
         self.check_limits(offset)?;
         render_body(self)?;
@@ -177,11 +179,11 @@ impl<'a> TemplateRenderer<'a> {
         Ok(())
     }
 
-    fn evaluate_condition(&self, condition: &TrimmerExpression) -> Result<bool, TrimmerError> {
+    fn evaluate_condition(&self, condition: &TrimmerExpression) -> Result<bool, TrimmerTemplateError> {
         Ok(self.evaluate(condition)?.is_truthy())
     }
 
-    fn evaluate(&self, expression: &TrimmerExpression) -> Result<TemplateValue, TrimmerError> {
+    fn evaluate(&self, expression: &TrimmerExpression) -> Result<TemplateValue, TrimmerTemplateError> {
         match expression {
             TrimmerExpression::Constant(value) => Ok(value.clone()),
             TrimmerExpression::Variable(name, offset) => self.lookup_variable(name, *offset),
@@ -211,7 +213,7 @@ impl<'a> TemplateRenderer<'a> {
         }
     }
 
-    fn lookup_variable(&self, name: &str, offset: usize) -> Result<TemplateValue, TrimmerError> {
+    fn lookup_variable(&self, name: &str, offset: usize) -> Result<TemplateValue, TrimmerTemplateError> {
         let local = self
             .bindings
             .iter()
@@ -238,7 +240,7 @@ impl<'a> TemplateRenderer<'a> {
         &self,
         value: &TrimmerExpression,
         steps: &[(TemplateValueAccessor, usize)],
-    ) -> Result<TemplateValue, TrimmerError> {
+    ) -> Result<TemplateValue, TrimmerTemplateError> {
         let mut value = self.evaluate(value)?;
         for (step, offset) in steps {
             let part = match step {
@@ -256,7 +258,7 @@ impl<'a> TemplateRenderer<'a> {
         &self,
         first: &TrimmerExpression,
         links: &[OperatorChainLink],
-    ) -> Result<TemplateValue, TrimmerError> {
+    ) -> Result<TemplateValue, TrimmerTemplateError> {
         let mut left = self.evaluate(first)?;
         for (operator, offset, operand) in links {
             let right = self.evaluate(operand)?;
@@ -277,7 +279,7 @@ impl<'a> TemplateRenderer<'a> {
         &self,
         operands: &[TrimmerExpression],
         stop_on: bool,
-    ) -> Result<TemplateValue, TrimmerError> {
+    ) -> Result<TemplateValue, TrimmerTemplateError> {
         let mut last = TemplateValue::Undefined;
         for operand in operands {
             last = self.evaluate(operand)?;
@@ -292,8 +294,8 @@ impl<'a> TemplateRenderer<'a> {
         &self,
         entries: &[(TrimmerExpression, TrimmerExpression)],
         offset: usize,
-    ) -> Result<TemplateValue, TrimmerError> {
-        let mut object = TemplateObject::new();
+    ) -> Result<TemplateValue, TrimmerTemplateError> {
+        let mut object = TemplateValueMap::new();
         for (key, value) in entries {
             let TemplateValue::Text(key) = self.evaluate(key)? else {
                 return error_at(offset, "object keys must be strings");

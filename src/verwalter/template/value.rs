@@ -11,7 +11,7 @@ use super::expression::TrimmerOperator;
 const MAX_DEPTH: u16 = 300;
 
 /// A map from string keys to template values.
-pub type TemplateObject = BTreeMap<String, TemplateValue>;
+pub type TemplateValueMap = BTreeMap<String, TemplateValue>;
 
 /// A dynamically typed template value. Clones share the underlying strings, lists and objects.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ pub enum TemplateValue {
     /// A list and its nesting depth.
     List(Rc<Vec<TemplateValue>>, u16),
     /// An object and its nesting depth.
-    Object(Rc<TemplateObject>, u16),
+    Object(Rc<TemplateValueMap>, u16),
 }
 
 impl TemplateValue {
@@ -50,7 +50,7 @@ impl TemplateValue {
                 let convert_entry = |(name, value): (&String, &serde_json::Value)| {
                     (name.clone(), TemplateValue::from_json(value))
                 };
-                let entries: TemplateObject = entries.iter().map(convert_entry).collect();
+                let entries: TemplateValueMap = entries.iter().map(convert_entry).collect();
                 let depth = entries.values().map(TemplateValue::depth).max().unwrap_or(0) + 1;
                 TemplateValue::Object(Rc::new(entries), depth)
             }
@@ -64,7 +64,7 @@ impl TemplateValue {
     }
 
     /// Creates an object. Fails if the nesting depth would exceed `MAX_DEPTH`.
-    pub fn object(entries: TemplateObject) -> Result<TemplateValue, String> {
+    pub fn object(entries: TemplateValueMap) -> Result<TemplateValue, String> {
         let depth = checked_container_depth(entries.values())?;
         Ok(TemplateValue::Object(Rc::new(entries), depth))
     }

@@ -3,27 +3,27 @@
 //! Template whitespace is buffered until more output follows, because a `-` or `+` marker on either side may
 //! still change it. The values of expressions are never modified.
 
-use super::header::WhitespaceMode;
-use super::parser::WhitespaceControl;
+use super::header::TemplateWhitespaceMode;
+use super::parser::TemplateWhitespaceMarker;
 
 /// The output buffer of a template that is being rendered.
 #[derive(Debug, Default)]
-pub struct TemplateWriter {
+pub struct TemplateOutputBuffer {
     text: String,
     /// Whitespace from the template that comes after the output written so far. It is held back because a
     /// following `-` or `+` marker may still change it.
     pending_whitespace: String,
     /// The whitespace control marker that precedes `pending_whitespace`.
-    trim: WhitespaceControl,
+    trim: TemplateWhitespaceMarker,
     is_oneline: bool,
 }
 
-impl TemplateWriter {
+impl TemplateOutputBuffer {
     /// Creates an empty writer for the given whitespace mode.
-    pub fn new(syntax: WhitespaceMode) -> TemplateWriter {
-        TemplateWriter {
-            is_oneline: syntax == WhitespaceMode::Oneline,
-            ..TemplateWriter::default()
+    pub fn new(syntax: TemplateWhitespaceMode) -> TemplateOutputBuffer {
+        TemplateOutputBuffer {
+            is_oneline: syntax == TemplateWhitespaceMode::Oneline,
+            ..TemplateOutputBuffer::default()
         }
     }
 
@@ -55,17 +55,22 @@ impl TemplateWriter {
     }
 
     /// Appends the value of an expression and applies the whitespace control markers on both sides.
-    pub fn write_value(&mut self, before: WhitespaceControl, write_value: &str, after: WhitespaceControl) {
+    pub fn write_value(
+        &mut self,
+        before: TemplateWhitespaceMarker,
+        write_value: &str,
+        after: TemplateWhitespaceMarker,
+    ) {
         match self.trim.max(before) {
-            WhitespaceControl::Keep => {}
-            WhitespaceControl::SingleSpace => {
+            TemplateWhitespaceMarker::Keep => {}
+            TemplateWhitespaceMarker::SingleSpace => {
                 self.pending_whitespace.clear();
                 self.pending_whitespace
                     .push_str(if self.text.is_empty() { "" } else { " " });
             }
-            WhitespaceControl::Strip => self.pending_whitespace.clear(),
+            TemplateWhitespaceMarker::Strip => self.pending_whitespace.clear(),
         }
-        self.trim = WhitespaceControl::Keep;
+        self.trim = TemplateWhitespaceMarker::Keep;
         if !write_value.is_empty() {
             self.flush();
             self.text.push_str(write_value);
@@ -76,7 +81,7 @@ impl TemplateWriter {
     /// Returns the complete output. A `-` or `+` marker at the end of the output removes the trailing
     /// whitespace.
     pub fn finish(mut self) -> String {
-        if self.trim == WhitespaceControl::Keep && !self.is_oneline {
+        if self.trim == TemplateWhitespaceMarker::Keep && !self.is_oneline {
             self.text.push_str(&self.pending_whitespace);
         }
         self.text
@@ -85,10 +90,10 @@ impl TemplateWriter {
     fn flush(&mut self) {
         let is_start = self.text.is_empty();
         match self.trim {
-            WhitespaceControl::Strip => {}
-            WhitespaceControl::SingleSpace if is_start => {}
-            WhitespaceControl::SingleSpace => self.text.push(' '),
-            WhitespaceControl::Keep if self.is_oneline => {
+            TemplateWhitespaceMarker::Strip => {}
+            TemplateWhitespaceMarker::SingleSpace if is_start => {}
+            TemplateWhitespaceMarker::SingleSpace => self.text.push(' '),
+            TemplateWhitespaceMarker::Keep if self.is_oneline => {
                 let separator = if is_start || self.pending_whitespace.is_empty() {
                     ""
                 } else {
@@ -96,9 +101,9 @@ impl TemplateWriter {
                 };
                 self.text.push_str(separator);
             }
-            WhitespaceControl::Keep => self.text.push_str(&self.pending_whitespace),
+            TemplateWhitespaceMarker::Keep => self.text.push_str(&self.pending_whitespace),
         }
         self.pending_whitespace.clear();
-        self.trim = WhitespaceControl::Keep;
+        self.trim = TemplateWhitespaceMarker::Keep;
     }
 }

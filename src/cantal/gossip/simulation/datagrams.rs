@@ -4,13 +4,13 @@ use super::super::packet::tests::{hex, PING};
 use super::*;
 
 /// Returns a node with no peers, and the current time.
-fn isolated_node() -> (GossipProtocol, ClockReading) {
+fn isolated_node() -> (GossipProtocolState, ClockReading) {
     let now = SimulatedGossipCluster::new(1).now(0);
-    let local_identity = GossipIdentity {
+    let local_identity = GossipNodeIdentity {
         cluster: "prod".into(),
         ..identity(0)
     };
-    (GossipProtocol::new(local_identity, 1, now), now)
+    (GossipProtocolState::new(local_identity, 1, now), now)
 }
 
 /// Encodes a ping from another node that shares the given peers.

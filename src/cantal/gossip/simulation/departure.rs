@@ -46,7 +46,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
     // The node repeatedly restarts with an empty peer table and leaves again.
     for away in [1000, 60_000] {
         let now = cluster.now(3);
-        cluster.nodes[3] = GossipProtocol::new(identity(3), 1, now);
+        cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
         cluster.down[3] = false;
         cluster.run(600_000);
         assert_eq!(cluster.alive_counts(), [4; 5]);
@@ -54,7 +54,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
         cluster.run(away);
     }
     let now = cluster.now(3);
-    cluster.nodes[3] = GossipProtocol::new(identity(3), 1, now);
+    cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
     cluster.down[3] = false;
     cluster.run(70_000);
     assert_eq!(cluster.alive_counts(), [4; 5], "it was away for a minute");

@@ -8,9 +8,9 @@ use std::time::SystemTime;
 
 use super::opener::OpenedMetricFiles;
 use super::MAX_VALUES_BYTES;
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SampleKind, SeriesKey};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SampleNumericType, TimeSeriesKey};
 use crate::cantal::scan::processes::ProcessSnapshot;
-use crate::metrics::meta::{self, MetricField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
+use crate::metrics::meta::{self, MetricFileField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
 use crate::metrics::values::{decode, MetricValue};
 use crate::sys::at;
 use crate::sys::fs::FileTimestamp;
@@ -33,9 +33,9 @@ pub struct ApplicationMetricFiles {
     /// Whether both files are in-memory snapshots of remote files.
     pub is_copy: bool,
     length: usize,
-    pub fields: Vec<MetricField>,
+    pub fields: Vec<MetricFileField>,
     /// Series key and history slot of each field. Fields with `None` are not recorded.
-    keys: Vec<Option<(SeriesKey, CachedSeriesIndex)>>,
+    keys: Vec<Option<(TimeSeriesKey, CachedSeriesIndex)>>,
     /// Whether the files contain more metrics than the agent reads.
     pub is_truncated: bool,
     /// A log message that names the first skipped metric and the reason.
@@ -92,7 +92,7 @@ impl ApplicationMetricFiles {
         })?;
         let (mut fields, is_truncated) = (parsed.0, parsed.1 || is_long);
         let key =
-            |field: &MetricField| series_key(&field.json, process, name).filter(|_| field.is_readable());
+            |field: &MetricFileField| series_key(&field.json, process, name).filter(|_| field.is_readable());
         let keys: Vec<_> = fields
             .iter()
             .map(|field| key(field).map(|key| (key, CachedSeriesIndex::default())))
@@ -177,7 +177,7 @@ impl ApplicationMetricFiles {
         let counts: Vec<_> = values
             .filter_map(|(index, value)| Some((self.cumulative_series(index)?.0, value)))
             .collect();
-        let has_grown = |(key, value): &(&SeriesKey, MetricValue)| {
+        let has_grown = |(key, value): &(&TimeSeriesKey, MetricValue)| {
             let series = history.get(&key.pairs().collect::<Vec<_>>());
             matches!(value, MetricValue::Counter(count) if series.is_some_and(|series| *count > series.last().0))
         };
@@ -205,12 +205,12 @@ impl ApplicationMetricFiles {
     }
 
     /// Returns the key and type of a field if it is a counter or the sum of a histogram.
-    fn cumulative_series(&self, index: usize) -> Option<(&SeriesKey, SampleKind)> {
+    fn cumulative_series(&self, index: usize) -> Option<(&TimeSeriesKey, SampleNumericType)> {
         let (key, _) = self.keys.get(index)?.as_ref()?;
         match self.fields.get(index)?.kind {
-            meta::MetricFieldKind::Counter => Some((key, SampleKind::Counter)),
+            meta::MetricFieldKind::Counter => Some((key, SampleNumericType::Counter)),
             meta::MetricFieldKind::Float if key.get(BUCKET_LABEL) == Some(SUM_LABEL_VALUE) => {
-                Some((key, SampleKind::Float))
+                Some((key, SampleNumericType::Float))
             }
             _ => None,
         }
@@ -234,8 +234,8 @@ fn counter_start_time(meta: &File, values: &File, is_first: bool) -> Option<Syst
 
 /// Returns a log message about the first field that cannot be recorded, if there is one.
 fn first_skip_warning(
-    fields: &[MetricField],
-    keys: &[Option<(SeriesKey, CachedSeriesIndex)>],
+    fields: &[MetricFileField],
+    keys: &[Option<(TimeSeriesKey, CachedSeriesIndex)>],
 ) -> Option<String> {
     let mut seen_keys = BTreeSet::new();
     fields.iter().zip(keys).find_map(|(field, key)| {
@@ -255,7 +255,7 @@ fn first_skip_warning(
 
 /// Builds the series key of a field from its JSON labels and the labels that identify the process. Returns
 /// `None` if `json` is not an object of strings or the key is too long.
-pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<SeriesKey> {
+pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<TimeSeriesKey> {
     let labels: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
     // Processes in the cgroups of user sessions and user services get no `cgroup` label. This keeps their
@@ -272,5 +272,5 @@ pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) 
     let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let labels = labels.filter(|(name, _)| !RESERVED_LABELS.contains(name));
     let pairs: Vec<_> = labels.chain(owner_label).chain([("pid", pid.as_str())]).collect();
-    Some(SeriesKey::new(&pairs)).filter(|key| key.as_bytes().len() <= MAX_KEY_BYTES)
+    Some(TimeSeriesKey::new(&pairs)).filter(|key| key.as_bytes().len() <= MAX_KEY_BYTES)
 }

@@ -19,8 +19,8 @@ use nix::sys::statfs::fstatfs;
 use super::{with_suffix, MAX_VALUES_BYTES};
 use crate::cantal::scan::helper::ScanHelperResponse;
 use crate::metrics::meta::MAX_METADATA_BYTES;
-use crate::sys::fs::{FileKind, FileStatus};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{FileKind, FileStatMetadata};
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::parse_number;
 use crate::sys::{at, handover};
 
@@ -113,7 +113,7 @@ impl OpenMetricFilesRequest {
 
     /// Opens the per-process files at `CANTAL_PATH.PID`, falling back to the shared files at `CANTAL_PATH`.
     pub fn open_files(&self) -> io::Result<OpenedMetricFiles> {
-        let root = ConfinedRoot::open(format!("/proc/{}/root", self.pid))?;
+        let root = ConfinedRootDir::open(format!("/proc/{}/root", self.pid))?;
         match open_both(
             &root,
             &with_suffix(&self.prefix, &format!(".{}", self.namespace_pid)),
@@ -125,7 +125,7 @@ impl OpenMetricFilesRequest {
     }
 }
 
-fn open_both(root: &ConfinedRoot, prefix: &Path, uid: u32) -> io::Result<OpenedMetricFiles> {
+fn open_both(root: &ConfinedRootDir, prefix: &Path, uid: u32) -> io::Result<OpenedMetricFiles> {
     let (meta, meta_stat) = open(root, &with_suffix(prefix, ".meta"), uid)?;
     let (values, stat) = open(root, &with_suffix(prefix, ".values"), uid)?;
     let identity = (stat.dev, stat.ino);
@@ -157,7 +157,7 @@ fn open_both(root: &ConfinedRoot, prefix: &Path, uid: u32) -> io::Result<OpenedM
 }
 
 /// Opens a regular file that is owned by `uid` or by root.
-fn open(root: &ConfinedRoot, path: &Path, uid: u32) -> io::Result<(OwnedFd, FileStatus)> {
+fn open(root: &ConfinedRootDir, path: &Path, uid: u32) -> io::Result<(OwnedFd, FileStatMetadata)> {
     // Use `O_PATH` first, because opening a device or FIFO can have side effects.
     let path_fd = root.open_with(path, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;
     let stat = at::fstat(path_fd.as_fd())?;

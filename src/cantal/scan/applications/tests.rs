@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::files::{series_key, MAX_KEY_BYTES};
 use super::*;
-use crate::cantal::history::SeriesKey;
-use crate::metrics::{MetricDefinition, MetricsWriter};
+use crate::cantal::history::TimeSeriesKey;
+use crate::metrics::{MetricsWriter, PublishedMetricSpec};
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::monotonic;
 
@@ -18,17 +18,17 @@ fn process() -> ProcessSnapshot {
     }
 }
 
-fn application(prefix: &Path) -> MetricPublisher {
-    MetricPublisher {
+fn application(prefix: &Path) -> MetricPublishingProcess {
+    MetricPublishingProcess {
         name: Some("shop".into()),
-        ..MetricPublisher::new(prefix, 1)
+        ..MetricPublishingProcess::new(prefix, 1)
     }
 }
 
 /// Reads the values, opening the files if necessary. Returns `true` if there are values that were not already
 /// read for another process.
 fn read(
-    application: &mut MetricPublisher,
+    application: &mut MetricPublishingProcess,
     seen: &mut BTreeSet<(u64, u64)>,
     buffer: &mut Vec<u8>,
 ) -> io::Result<bool> {
@@ -42,7 +42,7 @@ fn read(
 }
 
 /// Runs one scan. Returns `true` if the values were complete.
-fn scan_once(application: &mut MetricPublisher, history: &mut MetricHistory) -> io::Result<bool> {
+fn scan_once(application: &mut MetricPublishingProcess, history: &mut MetricHistory) -> io::Result<bool> {
     let mut buffer = Vec::new();
     history.begin_scan(1);
     Ok(read(application, &mut BTreeSet::new(), &mut buffer)? && {
@@ -71,7 +71,7 @@ fn agent_overrides_process_identity_labels() {
         ..ProcessSnapshot::default()
     };
     let json = r#"{"metric":"x","pid":"999","cgroup":"fake","appname":"other"}"#;
-    let pairs = |key: SeriesKey| serde_json::to_string(&key).unwrap();
+    let pairs = |key: TimeSeriesKey| serde_json::to_string(&key).unwrap();
     let found = pairs(series_key(json, &process, Some("shop")).unwrap());
     assert_eq!(found, r#"{"appname":"shop","metric":"x","pid":"7"}"#);
     process.cgroup = Some("system.shop".into());
@@ -87,7 +87,7 @@ fn agent_overrides_process_identity_labels() {
 fn records_values_from_files() {
     let dir = TestTempDir::new();
     let prefix = dir.0.join("app.1");
-    let writer = MetricsWriter::open(&prefix, &[MetricDefinition::counter("web", "requests")]).unwrap();
+    let writer = MetricsWriter::open(&prefix, &[PublishedMetricSpec::counter("web", "requests")]).unwrap();
     writer.add(0, 5);
     let mut shop = application(&prefix);
     let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
@@ -210,7 +210,7 @@ fn processes_sharing_a_path_can_have_separate_files() {
     write(&prefix, 5);
     let (mut first, mut second, mut buffer) = (application(&prefix), application(&prefix), Vec::new());
     second.namespace_pid = 2;
-    let mut pass = |first: &mut MetricPublisher, second: &mut MetricPublisher| {
+    let mut pass = |first: &mut MetricPublishingProcess, second: &mut MetricPublishingProcess| {
         let mut seen = BTreeSet::new();
         [first, second].map(|application| {
             read(application, &mut seen, &mut buffer)
@@ -386,8 +386,8 @@ fn counters_carried_over_by_lithos_restart_are_not_an_increase() {
     let dir = TestTempDir::new();
     let prefix = dir.0.join("app");
     let metrics = [
-        MetricDefinition::counter("web", "starts"),
-        MetricDefinition::counter("mail", "starts"),
+        PublishedMetricSpec::counter("web", "starts"),
+        PublishedMetricSpec::counter("mail", "starts"),
     ];
     MetricsWriter::open(&prefix, &metrics[..1]).unwrap().add(0, 500);
     let meta = File::options()
@@ -410,7 +410,7 @@ fn records_final_counts_of_old_worker_before_new_worker() {
     let dir = TestTempDir::new();
     let (prefix, process) = (dir.0.join("app"), process());
     let (mut collector, mut history) = (
-        ApplicationCollector::default(),
+        ApplicationMetricCollector::default(),
         MetricHistory::new(crate::cantal::history::tests::LIMITS),
     );
     collector.publishers.insert(process.pid, application(&prefix));

@@ -4,12 +4,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::AttributeConversion::{self, DivideBy, Unscaled};
+use super::SysfsValueConversion::{self, DivideBy, Unscaled};
 use super::{list_entries, read_trimmed, SysfsInventory};
 use crate::sys::proc::parse_numbers;
 
-const THOUSANDTHS: AttributeConversion = DivideBy(1e3);
-const MILLIONTHS: AttributeConversion = DivideBy(1e6);
+const THOUSANDTHS: SysfsValueConversion = DivideBy(1e3);
+const MILLIONTHS: SysfsValueConversion = DivideBy(1e6);
 
 /// Number of scans between two temperature reads of a disk. Each read interrupts the disk's work.
 const DISK_READ_INTERVAL_SCANS: u64 = 30;
@@ -20,7 +20,7 @@ const EXCLUDED_DISK_MODELS: [&str; 1] = ["Microsoft NVMe Direct Disk"];
 const GPU_DRIVERS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
 /// The hwmon sensor files: sensor type prefix, file name suffix, metric name and conversion.
-const SENSOR_ATTRIBUTES: [(&str, &str, &str, AttributeConversion); 11] = [
+const SENSOR_ATTRIBUTES: [(&str, &str, &str, SysfsValueConversion); 11] = [
     ("temp", "input", "sensor.temperature", THOUSANDTHS),
     ("temp", "max", "sensor.temperature_max", THOUSANDTHS),
     ("temp", "crit", "sensor.temperature_critical", THOUSANDTHS),

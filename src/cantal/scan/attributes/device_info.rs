@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{list_entries, read_trimmed, AttributeConversion, SysfsInventory};
+use super::{list_entries, read_trimmed, SysfsInventory, SysfsValueConversion};
 
 /// The udev properties of a disk, and the labels that they map to.
 const UDEV_DISK_LABELS: [(&str, &str); 5] = [
@@ -123,7 +123,7 @@ impl SysfsInventory {
         self.add(
             dir,
             "duplex",
-            AttributeConversion::Label,
+            SysfsValueConversion::Label,
             &non_empty_labels(&pairs),
         );
         if !dir.join("bonding").exists() {

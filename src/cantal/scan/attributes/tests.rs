@@ -213,7 +213,7 @@ fn slow_chip_is_polled_less_often() {
     create_chip(&root.0, 0, "ipmi", ("acpi", "ACPI000D:00"));
     let mut bench = SysfsTestHarness::new(&root.0);
     bench.run_scans(1);
-    let request = ReadAttributesRequest {
+    let request = ReadSysfsAttributesRequest {
         device_id: (root.0.join("sys/class/hwmon/hwmon0"), 0),
         files: vec!["temp1_input".into()],
     };

@@ -4,17 +4,23 @@
 //! Meanwhile, all but the newest kernels hold a lock that blocks readers of `/proc/PID/io`, and on some
 //! kernels of `stat` too. `statm` and `status` do not need that lock.
 
-use crate::sys::proc::{find_field, parse_numbers, OpenProcFile, ProcReader};
+use crate::sys::proc::{find_field, parse_numbers, OpenProcFile, ProcfsReader};
 
 /// Detects whether a process is inside execve(2) by reading its `statm` file. The file stays open while the
 /// process is active.
 #[derive(Debug, Default)]
-pub struct ExecDetector(Option<OpenProcFile>);
+pub struct ProcessExecDetector(Option<OpenProcFile>);
 
-impl ExecDetector {
+impl ProcessExecDetector {
     /// Returns `true` if the process is currently inside execve(2). The file is kept open only if `may_keep`
     /// is `true`.
-    pub fn is_in_exec(&mut self, proc: &ProcReader, pid: u32, may_keep: bool, buffer: &mut Vec<u8>) -> bool {
+    pub fn is_in_exec(
+        &mut self,
+        proc: &ProcfsReader,
+        pid: u32,
+        may_keep: bool,
+        buffer: &mut Vec<u8>,
+    ) -> bool {
         let file = self
             .0
             .take()
@@ -36,7 +42,7 @@ fn has_only_stack(statm: &[u8]) -> bool {
 }
 
 /// Returns the state letter of a process from `status`, because reading `stat` may block.
-pub fn state(proc: &mut ProcReader, pid: u32) -> Option<char> {
+pub fn state(proc: &mut ProcfsReader, pid: u32) -> Option<char> {
     let word = find_field(proc.read(pid, "status").ok()?, "State")?;
     word.trim_ascii().first().map(|letter| char::from(*letter))
 }

@@ -22,7 +22,7 @@ fn detects_hidepid_mount_option() {
 
 #[test]
 fn sleeping_process_is_skipped_until_it_runs() {
-    let proc = ProcReader::open(Path::new("/proc")).unwrap();
+    let proc = ProcfsReader::open(Path::new("/proc")).unwrap();
     let mut child = Command::new("cat")
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

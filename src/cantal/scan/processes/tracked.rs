@@ -1,12 +1,12 @@
 //! The per-process state of the collector: open `/proc/PID` files and the values read from them.
 
-use super::exec::ExecDetector;
-use super::{ProcessSnapshot, SystemUnits};
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SeriesKey};
+use super::exec::ProcessExecDetector;
+use super::{ProcStatUnitConstants, ProcessSnapshot};
+use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 use crate::cantal::scan::cgroups::{self, CgroupCollector};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{
-    find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcReader, ProcessStat,
+    find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcPidStatFields, ProcfsReader,
 };
 
 /// Limits how often a busy process is checked for being asleep. After the process was active in `.0`
@@ -22,7 +22,7 @@ pub struct TrackedProcess {
     last_schedstat: Vec<u8>,
     /// Number of scans since the process was last found sleeping.
     active_scans: u64,
-    pub(super) exec_detector: ExecDetector,
+    pub(super) exec_detector: ProcessExecDetector,
     /// Whether the process is inside execve(2), where reading its files may block.
     pub(super) is_in_exec: bool,
     stat: OpenProcFile,
@@ -51,7 +51,7 @@ pub struct TrackedProcess {
 }
 
 impl TrackedProcess {
-    pub(super) fn open(proc: &ProcReader, pid: u32) -> Option<TrackedProcess> {
+    pub(super) fn open(proc: &ProcfsReader, pid: u32) -> Option<TrackedProcess> {
         Some(TrackedProcess {
             process: ProcessSnapshot {
                 pid,
@@ -60,7 +60,7 @@ impl TrackedProcess {
             schedstat: proc.open_file(&format!("{pid}/schedstat")).ok(),
             last_schedstat: Vec::new(),
             active_scans: 0,
-            exec_detector: ExecDetector::default(),
+            exec_detector: ProcessExecDetector::default(),
             is_in_exec: false,
             stat: proc.open_file(&format!("{pid}/stat")).ok()?,
             io: None,
@@ -105,13 +105,13 @@ impl TrackedProcess {
     /// changed.
     pub(super) fn update_exec_state(
         &mut self,
-        proc: &ProcReader,
+        proc: &ProcfsReader,
         has_slept: bool,
         may_keep: bool,
         buffer: &mut Vec<u8>,
     ) {
         if has_slept || self.is_kernel_thread {
-            self.exec_detector = ExecDetector::default();
+            self.exec_detector = ProcessExecDetector::default();
         } else {
             self.is_in_exec = self
                 .exec_detector
@@ -120,8 +120,8 @@ impl TrackedProcess {
     }
 
     /// Reads the frequently changing values from `stat` and `io`. Returns `None` if the process has exited.
-    pub(super) fn read(&mut self, buffer: &mut Vec<u8>, units: SystemUnits) -> Option<()> {
-        let stat = ProcessStat::parse(self.stat.read_record(buffer).ok()?)?;
+    pub(super) fn read(&mut self, buffer: &mut Vec<u8>, units: ProcStatUnitConstants) -> Option<()> {
+        let stat = ProcPidStatFields::parse(self.stat.read_record(buffer).ok()?)?;
         let process = &mut self.process;
         self.refresh_details =
             stat.arg_start != self.arguments_address || stat.name != process.name.as_bytes();
@@ -175,7 +175,7 @@ impl TrackedProcess {
     /// skipped.
     pub(super) fn read_details(
         &mut self,
-        proc: &mut ProcReader,
+        proc: &mut ProcfsReader,
         groups: &mut CgroupCollector,
         scan_number: u64,
         swap_in_use: bool,
@@ -243,7 +243,7 @@ impl TrackedProcess {
                     .into_iter()
                     .chain(group)
                     .collect();
-                SeriesKey::new(&pairs)
+                TimeSeriesKey::new(&pairs)
             };
             history.record_cached(slot, key, value);
         }

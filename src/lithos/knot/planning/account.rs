@@ -5,9 +5,9 @@ use std::path::Path;
 use crate::lithos::config::LithosContainerConfig;
 use crate::lithos::image;
 use crate::lithos::knot::planning::spec::GeneratedContainerFile;
-use crate::lithos::policy::UserGroupIds;
+use crate::lithos::policy::ContainerUidAndGid;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 const PASSWD: &str = "/etc/passwd";
 
@@ -24,10 +24,10 @@ pub struct ContainerUserAccount {
 impl ContainerUserAccount {
     /// Looks up the user in `ids`. `etc` is the image's `/etc`, or `None` if that is not a real directory.
     pub fn look_up(
-        image: &ConfinedRoot,
-        etc: Option<&ConfinedRoot>,
+        image: &ConfinedRootDir,
+        etc: Option<&ConfinedRootDir>,
         container: &LithosContainerConfig,
-        ids: UserGroupIds,
+        ids: ContainerUidAndGid,
     ) -> ContainerUserAccount {
         let Ok((_, text)) = image::read(image, Path::new(PASSWD)) else {
             return ContainerUserAccount::default();
@@ -69,7 +69,7 @@ fn home_dir(line: &[u8]) -> Option<String> {
     (home.starts_with('/') && !home.contains('\0')).then(|| home.into())
 }
 
-fn append_user(mut text: Vec<u8>, UserGroupIds { uid, gid }: UserGroupIds) -> Vec<u8> {
+fn append_user(mut text: Vec<u8>, ContainerUidAndGid { uid, gid }: ContainerUidAndGid) -> Vec<u8> {
     if text.last().is_some_and(|last| *last != b'\n') {
         text.push(b'\n');
     }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn appends_user_on_separate_line() {
-        let with = |text: &str| append_user(text.into(), UserGroupIds { uid: 5, gid: 6 });
+        let with = |text: &str| append_user(text.into(), ContainerUidAndGid { uid: 5, gid: 6 });
         assert_eq!(with(""), b"user5:*:5:6::/:/bin/sh\n");
         assert_eq!(with("a:x:0:0::/:"), b"a:x:0:0::/:\nuser5:*:5:6::/:/bin/sh\n");
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::container::{MountOp, MountOpSource, MountPlan, RootfsBase};
-use crate::lithos::config::{self, LithosContainerConfig, MasterConfig, SandboxConfig};
+use crate::container::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::lithos::instance::TcpListenerSpec;
 use crate::lithos::knot::planning::hosts;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
@@ -16,7 +16,7 @@ use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
 use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, plan_volume, shared_memory};
 use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerKernelSettings};
 use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
-use crate::lithos::network::BridgeAttachment;
+use crate::lithos::network::BridgeAttachmentSettings;
 use crate::lithos::policy;
 use crate::sys::capability::CapabilitySet;
 use crate::sys::cgroup::{CgroupLimits, CPU_PERIOD_US};
@@ -97,7 +97,7 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
     Ok(ContainerSpec {
         name: s.name.to_string(),
         root: MountPlan {
-            base: RootfsBase::Bind {
+            base: RootfsBaseFilesystem::Bind {
                 source: MountOpSource::Beneath {
                     dir: s.sandbox.image_dir.clone(),
                     path: s.image.into(),
@@ -141,28 +141,32 @@ fn ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Result<Con
     })
 }
 
-fn kernel_mounts(master: &MasterConfig, ids: &ContainerCredentials, own_network: bool) -> Vec<MountOp> {
+fn kernel_mounts(
+    master: &LithosMasterConfig,
+    ids: &ContainerCredentials,
+    own_network: bool,
+) -> Vec<MountOperation> {
     let mut ops = vec![
-        MountOp::Volume {
+        MountOperation::Volume {
             source: MountOpSource::Host(master.devfs_dir.clone()),
             target: "/dev".into(),
             flags: MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NOEXEC,
         },
-        MountOp::Devpts {
+        MountOperation::Devpts {
             target: "/dev/pts".into(),
             tty: ids.outside_gid(TTY_GID).is_some(),
         },
-        MountOp::Sysfs {
+        MountOperation::Sysfs {
             target: "/sys".into(),
             own_network,
         },
-        MountOp::Proc {
+        MountOperation::Proc {
             target: "/proc".into(),
             guard: true,
         },
     ];
     // Mask these paths before mounting any volume, so that an image cannot redirect them first.
-    ops.extend(MASKED_PATHS.map(|path| MountOp::Mask { target: path.into() }));
+    ops.extend(MASKED_PATHS.map(|path| MountOperation::Mask { target: path.into() }));
     ops
 }
 
@@ -268,7 +272,7 @@ fn network(s: &ContainerSpecInputs<'_>) -> ContainerNetworkMode {
     let Some(ip) = s.address else {
         return ContainerNetworkMode::Loopback;
     };
-    let attachment = BridgeAttachment {
+    let attachment = BridgeAttachmentSettings {
         bridge: bridged.bridge.clone(),
         address: CidrAddress {
             ip,

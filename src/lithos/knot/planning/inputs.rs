@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::lithos::config::{LithosContainerConfig, MasterConfig, SandboxConfig};
+use crate::lithos::config::{LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::lithos::instance::SubstitutedContainerConfig;
 use crate::lithos::knot::planning::account::ContainerUserAccount;
 use crate::lithos::knot::planning::hosts;
@@ -35,7 +35,7 @@ pub struct ContainerSpecInputs<'a> {
     /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: &'a str,
     /// The host-wide settings.
-    pub master: &'a MasterConfig,
+    pub master: &'a LithosMasterConfig,
     /// The sandbox file.
     pub sandbox: &'a SandboxConfig,
     /// The container file from the image.

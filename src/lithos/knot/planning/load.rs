@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{self, LithosContainerConfig, MasterConfig, ProcessKind, SandboxConfig};
+use crate::lithos::config::{
+    self, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, SandboxConfig,
+};
 use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{InstanceConfig, InstanceName};
+use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::lithos::knot::planning::account::ContainerUserAccount;
 use crate::lithos::knot::planning::compose::compose;
 use crate::lithos::knot::planning::hosts;
@@ -24,7 +26,7 @@ use crate::lithos::{image, policy};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::fs::FileKind;
 use crate::sys::hostnames;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum size of the initial buffer for reading a file.
 const MAX_PREALLOCATED_BYTES: usize = 1 << 20;
@@ -33,15 +35,15 @@ const MAX_PREALLOCATED_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct LoadedContainerConfig {
     /// The container name.
-    pub name: InstanceName,
+    pub name: ContainerInstanceName,
     /// The host-wide settings.
-    pub master: MasterConfig,
+    pub master: LithosMasterConfig,
     /// The sandbox file.
     pub sandbox: SandboxConfig,
     /// The container file from the image.
     pub container: LithosContainerConfig,
     /// The instance configuration from the processes file.
-    pub instance: InstanceConfig,
+    pub instance: ContainerInstanceConfig,
     pub image: OpenedImage,
     /// Fingerprints of the loaded files and image.
     pub fingerprints: ContainerConfigFingerprints,
@@ -50,10 +52,10 @@ pub struct LoadedContainerConfig {
 /// Loads the configuration of the container `name`, whose instance configuration is `json`. Each error line
 /// names a file and a problem.
 pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContainerConfig, String> {
-    let name = InstanceName::parse(name)
+    let name = ContainerInstanceName::parse(name)
         .ok_or_else(|| format!("--name: invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"))?;
-    let instance = InstanceConfig::parse(json).map_err(|e| format!("--config: {e}"))?;
-    let (master, master_fingerprint): (MasterConfig, _) =
+    let instance = ContainerInstanceConfig::parse(json).map_err(|e| format!("--config: {e}"))?;
+    let (master, master_fingerprint): (LithosMasterConfig, _) =
         config::read_with_fingerprint(master_path).map_err(|e| e.to_string())?;
     let file = master
         .sandboxes_dir(master_path)
@@ -101,7 +103,7 @@ impl LoadedContainerConfig {
             values: &values,
             facts: &facts,
         })?;
-        if self.instance.kind == ProcessKind::Command {
+        if self.instance.kind == ProcessEntryKind::Command {
             // One-off commands have no liveness check, because their caller monitors them. If a container
             // file can run as either a command or a daemon, `health` applies only to the daemon.
             spec.supervision.health = None;
@@ -112,14 +114,14 @@ impl LoadedContainerConfig {
     /// Returns `true` for a daemon that `lithos_tree` started. Returns `false` for one-off commands and
     /// manually started containers, where a user is waiting for the result.
     pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
-        channel.is_some() && self.instance.kind == ProcessKind::Daemon
+        channel.is_some() && self.instance.kind == ProcessEntryKind::Daemon
     }
 
     fn gather_facts(&self, term: Option<String>) -> Result<HostAndImageFacts, String> {
         let image = &self.image.root;
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
         let etc = image.open_with("/etc", flags, 0);
-        let etc = etc.ok().map(|fd| ConfinedRoot::from_fd(fd, "/etc".into()));
+        let etc = etc.ok().map(|fd| ConfinedRootDir::from_fd(fd, "/etc".into()));
         let is_regular_file = |name: &str| {
             let found = etc.as_ref().map(|etc| etc.lstat(name));
             matches!(found, Some(Ok(metadata)) if metadata.kind() == FileKind::File)

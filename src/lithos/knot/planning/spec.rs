@@ -13,11 +13,11 @@ use crate::lithos::config::IoRateLimits;
 use crate::lithos::knot::message::RunningContainerState;
 use crate::lithos::knot::setup::sysctl::ContainerKernelSettings;
 use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
-use crate::lithos::network::BridgeAttachment;
+use crate::lithos::network::BridgeAttachmentSettings;
 use crate::sys::capability::CapabilitySet;
 use crate::sys::cgroup::CgroupLimits;
 use crate::sys::listen;
-use crate::sys::namespace::IdMap;
+use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::name_of_signal;
 
 /// The complete specification of a lithos container.
@@ -102,9 +102,9 @@ pub struct ContainerCredentials {
     /// Group ID inside the container.
     pub gid: u32,
     /// User ID mappings. Empty if the container has no user namespace.
-    pub uid_map: IdMap,
+    pub uid_map: UserNamespaceIdMap,
     /// Group ID mappings of the user namespace.
-    pub gid_map: IdMap,
+    pub gid_map: UserNamespaceIdMap,
 }
 
 impl ContainerCredentials {
@@ -124,7 +124,7 @@ impl ContainerCredentials {
     }
 }
 
-fn to_host_id(mapped: bool, map: &IdMap, id: u32) -> Option<u32> {
+fn to_host_id(mapped: bool, map: &UserNamespaceIdMap, id: u32) -> Option<u32> {
     match mapped {
         true => map.to_outside(id),
         false => Some(id),
@@ -198,7 +198,7 @@ pub enum ContainerNetworkMode {
     Loopback,
     /// A separate network namespace attached to a bridge. The second field is the `after-setup-command`, or
     /// empty if there is none.
-    Bridged(BridgeAttachment, Vec<String>),
+    Bridged(BridgeAttachmentSettings, Vec<String>),
 }
 
 /// The stop, restart and health check settings of a container's process.

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::lithos::knot::planning::spec::GeneratedContainerFile;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The time zone database, both on the host and in images.
 const ZONEINFO_DIR: &str = "/usr/share/zoneinfo";
@@ -46,7 +46,7 @@ pub fn zone_file_path(timezone: &str) -> PathBuf {
 impl ContainerTimeZone {
     /// Loads the zone named by the container file's `timezone` setting, which is untrusted. An error is a
     /// single line that names the zone file.
-    pub fn load(timezone: &str, image: &ConfinedRoot) -> Result<ContainerTimeZone, String> {
+    pub fn load(timezone: &str, image: &ConfinedRootDir) -> Result<ContainerTimeZone, String> {
         let content = read_zone_file(timezone)
             .map_err(|e| format!("timezone: {}: {e}", zone_file_path(timezone).display()))?;
         let name = match timezone {
@@ -97,7 +97,7 @@ fn read_zone_file(timezone: &str) -> io::Result<Vec<u8>> {
         name => (ZONEINFO_DIR, name),
     };
     let mut content = Vec::new();
-    let file = ConfinedRoot::open(dir)?.open_read(path)?;
+    let file = ConfinedRootDir::open(dir)?.open_read(path)?;
     file.take(MAX_ZONE_FILE_BYTES + 1).read_to_end(&mut content)?;
     match content.starts_with(b"TZif") && content.len() as u64 <= MAX_ZONE_FILE_BYTES {
         true => Ok(content),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation};
 use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig};
 use crate::lithos::config::LithosVolumeConfig;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
@@ -21,13 +21,13 @@ const STICKY_DIRS: [&str; 3] = ["/tmp", "/var/tmp", SHM];
 /// Returns the default `/dev/shm` mount for shm_open(3) and sem_open(3), unless a volume replaces it.
 ///
 /// Its size is half of the container's memory limit, like the default on a host. See tmpfs(5).
-pub fn shared_memory(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials) -> Option<MountOp> {
+pub fn shared_memory(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials) -> Option<MountOperation> {
     let needs_default = s.facts.has_shm && !s.container.volumes.contains_key(Path::new(SHM));
     let memory = policy::effective_limits(s.sandbox, s.container).memory;
     if !needs_default {
         return None;
     }
-    Some(MountOp::Tmpfs {
+    Some(MountOperation::Tmpfs {
         target: SHM.into(),
         // A size of 0 would mean unlimited.
         size: memory.map(|bytes| (bytes / 2).max(4096)),
@@ -52,7 +52,7 @@ pub fn plan_volume(
     point: &Path,
     volume: &LithosVolumeConfig,
     directories: &mut Vec<VolumeDirectorySpec>,
-) -> Result<MountOp, String> {
+) -> Result<MountOperation, String> {
     let exec = match s.sandbox.allow_exec_volumes {
         true => MountFlags::empty(),
         false => MountFlags::NOEXEC,
@@ -72,11 +72,11 @@ pub fn plan_volume(
             // files.
             let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
             let default_owner = tmpfs_owner(ids);
-            return Ok(MountOp::Tmpfs {
+            return Ok(MountOperation::Tmpfs {
                 target: point.into(),
                 size: Some(v.size),
                 mode: v.mode.unwrap_or(if is_sticky { 0o1777 } else { 0o777 }),
-                owner: OwnerOverride {
+                owner: FileOwnerOverride {
                     uid: v.user.or(default_owner.uid),
                     gid: v.group.or(default_owner.gid),
                 },
@@ -84,7 +84,7 @@ pub fn plan_volume(
         }
     };
     let location = location.map_err(|reason| format!("volume {}: {reason}", point.display()))?;
-    Ok(MountOp::Volume {
+    Ok(MountOperation::Volume {
         source: location.into_source(),
         target: point.into(),
         flags,
@@ -115,7 +115,7 @@ fn state_directory(
         beneath: s.master.state_dir().join(s.name),
         path: to_relative(&volume.path)?,
     };
-    let process = policy::UserGroupIds {
+    let process = policy::ContainerUidAndGid {
         uid: ids.uid,
         gid: ids.gid,
     };
@@ -140,9 +140,9 @@ fn host_owner(ids: &ContainerCredentials, uid: u32, gid: u32) -> Result<(u32, u3
 }
 
 /// Returns the default owner of a tmpfs: the container's root, or the process's user if root is not mapped.
-fn tmpfs_owner(ids: &ContainerCredentials) -> OwnerOverride {
+fn tmpfs_owner(ids: &ContainerCredentials) -> FileOwnerOverride {
     let root = |outside: Option<u32>, fallback: u32| if outside.is_some() { 0 } else { fallback };
-    OwnerOverride {
+    FileOwnerOverride {
         uid: Some(root(ids.outside_uid(0), ids.uid)),
         gid: Some(root(ids.outside_gid(0), ids.gid)),
     }

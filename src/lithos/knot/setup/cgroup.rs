@@ -8,9 +8,9 @@ use std::path::Path;
 use log::Level;
 
 use crate::container::enter::CGROUP_MOUNT_POINT;
-use crate::container::{MountOp, MountOpSource};
+use crate::container::{MountOpSource, MountOperation};
 use crate::daemon::pid_file;
-use crate::lithos::config::{MasterConfig, ProcessKind};
+use crate::lithos::config::{LithosMasterConfig, ProcessEntryKind};
 use crate::lithos::knot::planning::load::LoadedContainerConfig;
 use crate::lithos::knot::planning::spec::ContainerSpec;
 use crate::lithos::knot::setup::disks;
@@ -18,7 +18,7 @@ use crate::lithos::knot::supervision::logger::ContainerLogger;
 use crate::lithos::running::TREE_PROCESS_NAME;
 use crate::sys::cgroup::{CgroupLimits, CgroupManager, CgroupOptions, CgroupVersion, ContainerCgroup};
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Mount flags for the cgroup directories inside the container.
 const FLAGS: MountFlags = MountFlags::READ_ONLY
@@ -37,7 +37,7 @@ pub fn create(
     has_tree: bool,
 ) -> Result<Option<ContainerCgroup>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
-    let by_tree = has_tree && loaded.instance.kind == ProcessKind::Daemon;
+    let by_tree = has_tree && loaded.instance.kind == ProcessEntryKind::Daemon;
     // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
     // this process's own cgroup.
     let detected = match by_tree {
@@ -70,12 +70,12 @@ pub fn create(
 /// function is for processes that `lithos_tree` did not start. Returns `None` if cgroups are disabled.
 ///
 /// This function modifies nothing. See `CgroupManager::detect` for the possible errors.
-pub fn find_tree_cgroups(master: &MasterConfig) -> io::Result<Option<CgroupManager>> {
+pub fn find_tree_cgroups(master: &LithosMasterConfig) -> io::Result<Option<CgroupManager>> {
     let tree = running_tree(&master.runtime_dir);
     detect(master, tree)
 }
 
-fn detect(master: &MasterConfig, tree: Option<i32>) -> io::Result<Option<CgroupManager>> {
+fn detect(master: &LithosMasterConfig, tree: Option<i32>) -> io::Result<Option<CgroupManager>> {
     let options = |name| CgroupOptions {
         name,
         controllers: &master.cgroup_controllers,
@@ -94,8 +94,8 @@ fn running_tree(runtime: &Path) -> Option<i32> {
 /// descriptors that must stay open until the mounts are attached, and the mount operations.
 ///
 /// With cgroup v1, each hierarchy that enforces a limit gets its own directory, as on a host.
-pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<MountOp>)> {
-    let mount_op = |tree: &OwnedFd, target: &Path| MountOp::Volume {
+pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<MountOperation>)> {
+    let mount_op = |tree: &OwnedFd, target: &Path| MountOperation::Volume {
         source: MountOpSource::Detached(tree.as_raw_fd()),
         target: target.into(),
         flags: FLAGS,
@@ -108,7 +108,7 @@ pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<
         return Ok((vec![tree], vec![op]));
     }
     let tree = mount::detached_filesystem("tmpfs", MountFlags::NOSUID, OsStr::new("mode=755,size=4096"))?;
-    let mount_root = ConfinedRoot::from_fd(tree.try_clone()?, top.into());
+    let mount_root = ConfinedRootDir::from_fd(tree.try_clone()?, top.into());
     let mut ops = vec![mount_op(&tree, top)];
     let mut trees = Vec::new();
     for (_, name, dir) in hierarchies {

@@ -7,12 +7,12 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::container::{MountOp, MountOpSource};
+use crate::container::{MountOpSource, MountOperation};
 use crate::lithos::knot::planning::spec::ContainerCredentials;
 use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
 use crate::lithos::policy::SECRETS_DIR;
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The allocation unit of tmpfs.
 const PAGE_BYTES: usize = 4096;
@@ -24,7 +24,7 @@ const PAGE_BYTES: usize = 4096;
 pub fn create(
     secrets: &[NamedPlaintextSecret],
     ids: &ContainerCredentials,
-) -> io::Result<(OwnedFd, MountOp)> {
+) -> io::Result<(OwnedFd, MountOperation)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
         return Err(io::Error::other(
             "the container's user is not mapped in uid-map, or its group in gid-map, so it cannot own \
@@ -34,7 +34,7 @@ pub fn create(
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let options = format!("mode=500,size={},uid={uid},gid={gid}", tmpfs_size(secrets));
     let tree = mount::detached_filesystem("tmpfs", flags, OsStr::new(&options))?;
-    let top = ConfinedRoot::from_fd(tree.try_clone()?, SECRETS_DIR.into());
+    let top = ConfinedRootDir::from_fd(tree.try_clone()?, SECRETS_DIR.into());
     for (name, value) in secrets {
         let mut file = top.create_new(name, 0o400)?;
         nix::unistd::fchown(&file, Some(uid.into()), Some(gid.into()))?;
@@ -42,7 +42,7 @@ pub fn create(
     }
     let flags = flags | MountFlags::READ_ONLY;
     mount::set_flags(tree.as_fd(), false, flags)?;
-    let op = MountOp::Volume {
+    let op = MountOperation::Volume {
         source: MountOpSource::Detached(tree.as_raw_fd()),
         target: SECRETS_DIR.into(),
         flags,

@@ -18,8 +18,8 @@ use crate::lithos::knot::setup::rlimits;
 use crate::sys::capability;
 use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use crate::sys::handover::inheritable;
-use crate::sys::path::ConfinedRoot;
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, PreparedExec};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, PreparedExecveArgs};
 
 /// Maximum length of the error message that a failed child sends.
 const MAX_ERROR_BYTES: u64 = 4096;
@@ -28,7 +28,7 @@ const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The file descriptors to pass to a container's service process.
 #[derive(Debug)]
-pub struct ServiceDescriptors<'a> {
+pub struct ServiceFileDescriptors<'a> {
     /// The descriptors for stdout and stderr. `None` keeps the stream inherited from `lithos_knot`.
     pub output: [Option<BorrowedFd<'a>>; 2],
     /// Sockets and their descriptor numbers in the process. Number 0 is stdin.
@@ -43,7 +43,7 @@ pub struct ServiceDescriptors<'a> {
 pub fn start(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
-    descriptors: &ServiceDescriptors<'_>,
+    descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
     // The child shares our memory, so it stores its `execve` arguments here for the parent to free.
     let mut program = None;
@@ -63,7 +63,7 @@ fn describe_failure(step: &str, error: &io::Error) -> String {
 }
 
 fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
-    let _ = process::wait(Some(child.pid), process::WaitOptions::default());
+    let _ = process::wait(Some(child.pid), process::ChildWaitOptions::default());
     io::Error::other(reason)
 }
 
@@ -73,7 +73,7 @@ fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
 pub fn start_with_timeout(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
-    descriptors: &ServiceDescriptors<'_>,
+    descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
     let (parent_end, child_end) = UnixStream::pair()?;
     match process::fork(NamespaceFlags::empty())? {
@@ -129,9 +129,9 @@ fn step(description: impl Into<String>) -> impl FnOnce(io::Error) -> ServiceStar
 fn exec_service(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
-    descriptors: &ServiceDescriptors<'_>,
+    descriptors: &ServiceFileDescriptors<'_>,
     error_fd: Option<BorrowedFd<'_>>,
-    program: &mut Option<PreparedExec>,
+    program: &mut Option<PreparedExecveArgs>,
 ) -> ServiceStartFailure {
     match prepare(process, ids, descriptors, error_fd).and_then(|()| build_program(process)) {
         Err(failed) => failed,
@@ -166,17 +166,17 @@ fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<Owned
         .transpose()
 }
 
-fn build_program(process: &ContainerProcessSpec) -> Result<PreparedExec, ServiceStartFailure> {
+fn build_program(process: &ContainerProcessSpec) -> Result<PreparedExecveArgs, ServiceStartFailure> {
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
-    PreparedExec::new(Path::new(&process.program), &argv, &environment(process))
+    PreparedExecveArgs::new(Path::new(&process.program), &argv, &environment(process))
         .map_err(step(format!("cannot execute {:?}", process.program)))
 }
 
 fn prepare(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
-    descriptors: &ServiceDescriptors<'_>,
+    descriptors: &ServiceFileDescriptors<'_>,
     error_fd: Option<BorrowedFd<'_>>,
 ) -> Result<(), ServiceStartFailure> {
     if !descriptors.terminal {
@@ -236,7 +236,7 @@ fn prepare(
 /// are rejected.
 fn open_output(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
-    let fd = ConfinedRoot::open("/")?.open_with(path, flags, 0o644)?;
+    let fd = ConfinedRootDir::open("/")?.open_with(path, flags, 0o644)?;
     fcntl(&fd, FcntlArg::F_SETFL(OFlag::O_APPEND))?;
     Ok(fd)
 }

@@ -11,21 +11,21 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use crate::lithos::config::MasterConfig;
+use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::knot::planning::spec::{GeneratedContainerFile, VolumeDirectorySpec};
 use crate::lithos::log::umask;
 use crate::sys::at;
 use crate::sys::fs::{acl, force_remove_at};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Creates an empty state directory for the container `name` below `base`, writable only by root.
 ///
 /// `lithos_tree` removes a sandbox's directory together with its last state directory, which can happen
 /// concurrently. In that case, creation is retried.
-pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRoot> {
+pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRootDir> {
     const MAX_RETRIES: u32 = 1000;
     let (sandbox, instance) = split(name)?;
-    let top = ConfinedRoot::open(base)?;
+    let top = ConfinedRootDir::open(base)?;
     let mut tries = 0;
     let dir = loop {
         match create_instance_dir(&top, sandbox, instance.as_ref()) {
@@ -36,12 +36,12 @@ pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRoot> {
     at::chmod(dir.as_fd(), instance.as_ref(), 0o755)?;
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
     let fd = at::open(dir.as_fd(), instance.as_ref(), flags, 0)?;
-    Ok(ConfinedRoot::from_fd(fd, base.join(name)))
+    Ok(ConfinedRootDir::from_fd(fd, base.join(name)))
 }
 
 /// Creates an empty directory for `instance` and returns the enclosing sandbox directory. Fails with
 /// `NotFound` if that directory was removed concurrently.
-fn create_instance_dir(top: &ConfinedRoot, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
+fn create_instance_dir(top: &ConfinedRootDir, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
     match top.mkdir(sandbox, 0o755) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
         result => result?,
@@ -60,7 +60,7 @@ pub fn remove(base: &Path, name: &str) -> io::Result<()> {
         io::ErrorKind::NotFound => Ok(()),
         _ => Err(e),
     };
-    let top = match ConfinedRoot::open(base) {
+    let top = match ConfinedRootDir::open(base) {
         Err(e) => return ignore_not_found(e),
         Ok(top) => top,
     };
@@ -76,7 +76,7 @@ pub fn remove(base: &Path, name: &str) -> io::Result<()> {
 /// Creates the host's missing runtime and log directories, but not their parents.
 ///
 /// An error is a single line that names the directory. A non-directory at the same path is an error.
-pub fn create_base_dirs(master: &MasterConfig) -> Result<(), String> {
+pub fn create_base_dirs(master: &LithosMasterConfig) -> Result<(), String> {
     for dir in master.directories() {
         match std::fs::create_dir(&dir) {
             Err(_) if dir.is_dir() => {}
@@ -103,7 +103,7 @@ fn split(name: &str) -> io::Result<(&str, &str)> {
     }
 }
 
-fn open_sandbox_dir(top: &ConfinedRoot, sandbox: &str) -> io::Result<OwnedFd> {
+fn open_sandbox_dir(top: &ConfinedRootDir, sandbox: &str) -> io::Result<OwnedFd> {
     at::open(
         top.as_fd(),
         sandbox.as_ref(),
@@ -114,7 +114,7 @@ fn open_sandbox_dir(top: &ConfinedRoot, sandbox: &str) -> io::Result<OwnedFd> {
 
 /// Creates the host directory of a volume and sets its owner and mode.
 pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
-    let root = ConfinedRoot::open(&directory.beneath)?;
+    let root = ConfinedRootDir::open(&directory.beneath)?;
     let path = directory.path.as_path();
     if !directory.reset_if_exists && root.stat(path).is_ok() {
         return Ok(());
@@ -152,7 +152,7 @@ pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
 ///
 /// Root owns the file. A container that has the directory mounted can unlink the file, but cannot change the
 /// mounted contents. The next start recreates it.
-pub fn write_file(state: &ConfinedRoot, file: &GeneratedContainerFile) -> io::Result<OwnedFd> {
+pub fn write_file(state: &ConfinedRootDir, file: &GeneratedContainerFile) -> io::Result<OwnedFd> {
     let mut created = state.create_new(file.name, file.mode)?;
     created.write_all(&file.content)?;
     // The umask is 022 (see `inherited`), so group and other write permissions must be set explicitly.

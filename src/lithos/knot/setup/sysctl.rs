@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use crate::sys::monotonic;
-use crate::sys::process::{self, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions};
 
 /// Maximum length of a hostname label (RFC 1123, section 2.1).
 const MAX_LABEL_BYTES: usize = 63;
@@ -50,7 +50,7 @@ impl ContainerKernelSettings {
         // Write the sysctls in a child process, because that may require switching users.
         let (child, result) =
             process::vfork(|| self.sysctls.iter().try_for_each(|(name, value)| set(name, value)))?;
-        process::wait(Some(child.pid), WaitOptions::default())?;
+        process::wait(Some(child.pid), ChildWaitOptions::default())?;
         result.unwrap_or_else(|| {
             Err(io::Error::other(
                 "sysctls: the helper process that sets them was killed; check the kernel log for \

@@ -13,16 +13,16 @@ use super::logger::ContainerLogger;
 use super::oom::OomKillMonitor;
 use super::record::ExitRecordWriter;
 use super::relay::ServiceOutputRelay;
-use super::supervise::{MainProcessLifecycle, ProcessLifecycleAction};
-use crate::lithos::knot::message::{self, StartChannelMessage};
+use super::supervise::{MainProcessAction, MainProcessStateMachine};
+use crate::lithos::knot::message::{self, KnotStartChannelMessage};
 use crate::lithos::knot::planning::spec::{
     ContainerCredentials, ContainerProcessSpec, ProcessSupervisionSpec,
 };
-use crate::lithos::knot::setup::service::{self, ServiceDescriptors};
+use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
 use crate::lithos::log::reopen::LogFileReceiver;
 use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::poll::{self, PollCondition, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, WaitOptions};
+use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
 use crate::sys::{memory, proc, tty};
 
 /// Maximum number of processes to reap per event loop iteration.
@@ -70,16 +70,16 @@ const MEMORY_TRIM_DELAY: Duration = Duration::from_secs(1);
 
 /// A function that starts the service process.
 type SpawnServiceFn =
-    fn(&ContainerProcessSpec, &ContainerCredentials, &ServiceDescriptors<'_>) -> io::Result<ChildProcess>;
+    fn(&ContainerProcessSpec, &ContainerCredentials, &ServiceFileDescriptors<'_>) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
     /// Logs that container setup failed, and reports `reason` on the start channel.
     pub fn report_failure(&self, reason: &str) {
         self.report.log(Level::Error, &format!("{}: {reason}", self.name));
-        self.send_message(&StartChannelMessage::Failed(reason.to_string()));
+        self.send_message(&KnotStartChannelMessage::Failed(reason.to_string()));
     }
 
-    fn send_message(&self, message: &StartChannelMessage) {
+    fn send_message(&self, message: &KnotStartChannelMessage) {
         if let Some(channel) = &self.channel {
             // The container keeps running even if `lithos_tree` has exited or is not reading.
             let _ = message::send(channel, message, None);
@@ -95,7 +95,7 @@ impl ContainerInitProcess {
     /// the exit status.
     fn report_readiness(&mut self, is_ready: bool) {
         self.record.set_ready(is_ready);
-        self.send_message(&StartChannelMessage::Ready(is_ready));
+        self.send_message(&KnotStartChannelMessage::Ready(is_ready));
         if self.daemon && !self.supervision.restart_in_place {
             self.channel = None;
         }
@@ -131,7 +131,7 @@ impl ContainerInitProcess {
                 .filter(|_| !self.inherits_output[n])
                 .map(|outputs| outputs[n])
         };
-        let descriptors = ServiceDescriptors {
+        let descriptors = ServiceFileDescriptors {
             output: [output_fd(0), output_fd(1)],
             sockets: &self.sockets,
             terminal: self.has_terminal(),
@@ -161,7 +161,7 @@ impl ContainerInitProcess {
         mut child: ChildProcess,
         mut health: ServiceHealthMonitor,
     ) -> io::Result<u8> {
-        let mut main = MainProcessLifecycle::new(self.supervision.clone(), self.daemon, Instant::now());
+        let mut main = MainProcessStateMachine::new(self.supervision.clone(), self.daemon, Instant::now());
         self.start_health_checks(&mut health);
         let mut trim_at = Some(Instant::now() + MEMORY_TRIM_DELAY);
         let mut has_unreaped = false;
@@ -184,7 +184,7 @@ impl ContainerInitProcess {
             let polls_oom = oom_event.is_some();
             let extra_events = health
                 .connecting()
-                .map(PollCondition::Connected)
+                .map(FdPollCondition::Connected)
                 .into_iter()
                 .chain(oom_event);
             let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
@@ -304,13 +304,13 @@ impl ContainerInitProcess {
     /// be waiting.
     fn reap(
         &mut self,
-        main: &mut MainProcessLifecycle,
+        main: &mut MainProcessStateMachine,
         child: &ChildProcess,
         has_unreaped: &mut bool,
-    ) -> io::Result<Vec<ProcessLifecycleAction>> {
-        let nonblocking = WaitOptions {
+    ) -> io::Result<Vec<MainProcessAction>> {
+        let nonblocking = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         let mut main_status = None;
         (*has_unreaped, self.has_other_processes) = (true, true);
@@ -346,40 +346,40 @@ impl ContainerInitProcess {
     /// Performs `actions` in order. Returns the exit code if `lithos_knot` must exit.
     fn perform(
         &mut self,
-        actions: Vec<ProcessLifecycleAction>,
-        main: &mut MainProcessLifecycle,
+        actions: Vec<MainProcessAction>,
+        main: &mut MainProcessStateMachine,
         child: &mut ChildProcess,
         health: &mut ServiceHealthMonitor,
     ) -> io::Result<Option<u8>> {
         for action in actions {
             match action {
-                ProcessLifecycleAction::Signal(signal) => {
+                MainProcessAction::Signal(signal) => {
                     // This fails only if the process has just exited, which the next SIGCHLD reports.
                     let _ = child.signal(signal);
                     health.mark_stopping();
                 }
-                ProcessLifecycleAction::SignalRemaining(signal) => {
+                MainProcessAction::SignalRemaining(signal) => {
                     // This fails only if the last process has just exited, which the next SIGCHLD reports.
                     let _ = process::kill_namespace(signal);
                 }
-                ProcessLifecycleAction::Record(outcome) => {
+                MainProcessAction::Record(outcome) => {
                     self.flush_output();
                     self.report.log_exit(&outcome);
                     self.warn_if_daemonized(&outcome);
                     self.record.record_exit(&outcome);
                     health.cancel();
-                    self.send_message(&StartChannelMessage::Exit(outcome));
+                    self.send_message(&KnotStartChannelMessage::Exit(outcome));
                 }
-                ProcessLifecycleAction::ReportStopTimeout { after, uptime } => {
+                MainProcessAction::ReportStopTimeout { after, uptime } => {
                     self.report_stop_timeout(after, uptime)
                 }
-                ProcessLifecycleAction::Start => {
+                MainProcessAction::Start => {
                     *health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
                     *child = self.restart(health)?;
                     main.on_restart(Instant::now());
                     self.start_health_checks(health);
                 }
-                ProcessLifecycleAction::Exit(code) => return Ok(Some(code)),
+                MainProcessAction::Exit(code) => return Ok(Some(code)),
             }
         }
         Ok(None)
@@ -421,6 +421,6 @@ impl ContainerInitProcess {
             unhealthy: false,
         };
         self.record.record_exit(&outcome);
-        self.send_message(&StartChannelMessage::Exit(outcome));
+        self.send_message(&KnotStartChannelMessage::Exit(outcome));
     }
 }

@@ -4,8 +4,8 @@
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use crate::sys::cgroup::OomCounter;
-use crate::sys::poll::PollCondition;
+use crate::sys::cgroup::CgroupOomKillCounter;
+use crate::sys::poll::FdPollCondition;
 
 /// Delay between an OOM notification and reading the cgroup's OOM kill counter. If the victim was the main
 /// process, the delay lets init handle that exit first.
@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Counts and reports the OOM kills in a container's cgroup.
 #[derive(Debug)]
 pub struct OomKillMonitor {
-    counter: OomCounter,
+    counter: CgroupOomKillCounter,
     /// The kill count when the current main process started.
     kills_at_start: u64,
     /// The value of the cgroup's OOM kill counter when kills were last reported.
@@ -30,7 +30,7 @@ pub struct OomKillMonitor {
 
 impl OomKillMonitor {
     /// Creates a monitor that ignores all earlier kills.
-    pub fn new(counter: OomCounter) -> OomKillMonitor {
+    pub fn new(counter: CgroupOomKillCounter) -> OomKillMonitor {
         let kills = counter.read();
         OomKillMonitor {
             counter,
@@ -52,7 +52,7 @@ impl OomKillMonitor {
     }
 
     /// Returns the OOM notification to poll for, or `None` if a check is already scheduled.
-    pub fn poll_event(&self) -> Option<PollCondition<'_>> {
+    pub fn poll_event(&self) -> Option<FdPollCondition<'_>> {
         self.due.is_none().then(|| self.counter.poll_condition())
     }
 

@@ -4,7 +4,7 @@ use std::os::fd::BorrowedFd;
 
 use crate::lithos::knot::message::exit;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, WaitOptions};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions};
 
 /// Forwards signals to `child` until it exits, and returns its exit code.
 ///
@@ -16,9 +16,9 @@ pub fn wait_for(child: &ChildProcess, before_wait: impl FnOnce(BorrowedFd<'_>)) 
     };
     before_wait(signals.fd());
     loop {
-        let options = WaitOptions {
+        let options = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         match process::wait(Some(child.pid), options) {
             Ok(Some((_, process::ChildWaitStatus::Exited(code)))) => return code,

@@ -22,7 +22,7 @@ use crate::sys::process::ChildWaitStatus;
 
 /// An action that the lifecycle state machine requests from the init process. Actions are performed in order.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ProcessLifecycleAction {
+pub enum MainProcessAction {
     /// Send the signal to the main process.
     Signal(i32),
     /// Send the signal to all processes that remain in the container.
@@ -44,7 +44,7 @@ pub enum ProcessLifecycleAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ProcessLifecycleState {
+enum MainProcessState {
     Running,
     /// A stop was requested. The process is killed at this deadline.
     Stopping(Instant),
@@ -60,10 +60,10 @@ enum ProcessLifecycleState {
 
 /// The lifecycle state machine of a container's main process. It starts in the `Running` state.
 #[derive(Debug, Clone)]
-pub struct MainProcessLifecycle {
+pub struct MainProcessStateMachine {
     config: ProcessSupervisionSpec,
     daemon: bool,
-    state: ProcessLifecycleState,
+    state: MainProcessState,
     started: Instant,
     /// The time at which the stop signal was sent.
     stop_requested_at: Instant,
@@ -74,14 +74,14 @@ pub struct MainProcessLifecycle {
     deferred_exit: Option<(ChildWaitStatus, bool)>,
 }
 
-impl MainProcessLifecycle {
+impl MainProcessStateMachine {
     /// Creates the state machine for a process that started at `now`. `daemon` is `false` for a one-off
     /// command.
-    pub fn new(config: ProcessSupervisionSpec, daemon: bool, now: Instant) -> MainProcessLifecycle {
-        MainProcessLifecycle {
+    pub fn new(config: ProcessSupervisionSpec, daemon: bool, now: Instant) -> MainProcessStateMachine {
+        MainProcessStateMachine {
             config,
             daemon,
-            state: ProcessLifecycleState::Running,
+            state: MainProcessState::Running,
             started: now,
             stop_requested_at: now,
             is_last_run: false,
@@ -92,17 +92,17 @@ impl MainProcessLifecycle {
     /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            ProcessLifecycleState::Running => None,
-            ProcessLifecycleState::Stopping(at)
-            | ProcessLifecycleState::Interrupted(at)
-            | ProcessLifecycleState::AwaitingRestart(at) => Some(at),
-            ProcessLifecycleState::Unhealthy(at) => at,
+            MainProcessState::Running => None,
+            MainProcessState::Stopping(at)
+            | MainProcessState::Interrupted(at)
+            | MainProcessState::AwaitingRestart(at) => Some(at),
+            MainProcessState::Unhealthy(at) => at,
         }
     }
 
     /// Returns `true` while the main process exists.
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, ProcessLifecycleState::AwaitingRestart(_)) && self.deferred_exit.is_none()
+        !matches!(self.state, MainProcessState::AwaitingRestart(_)) && self.deferred_exit.is_none()
     }
 
     /// Gives a stopping process at least `extension` more time to exit, counted from `now`. The deadline is
@@ -111,7 +111,7 @@ impl MainProcessLifecycle {
     /// Returns the new deadline, or `None` if the process is not stopping.
     pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
         match &mut self.state {
-            ProcessLifecycleState::Stopping(at) | ProcessLifecycleState::Unhealthy(Some(at)) => {
+            MainProcessState::Stopping(at) | MainProcessState::Unhealthy(Some(at)) => {
                 *at = (*at).max((now + extension).min(self.stop_requested_at + MAX_REQUESTED_TIMEOUT));
                 Some(*at)
             }
@@ -120,45 +120,45 @@ impl MainProcessLifecycle {
     }
 
     /// Handles a request to stop the container.
-    pub fn stop(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+    pub fn stop(&mut self, now: Instant) -> Vec<MainProcessAction> {
         self.is_last_run = true;
         match self.state {
-            ProcessLifecycleState::Running => {
+            MainProcessState::Running => {
                 self.stop_requested_at = now;
-                self.state = ProcessLifecycleState::Stopping(now + self.config.kill_timeout);
-                vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
+                self.state = MainProcessState::Stopping(now + self.config.kill_timeout);
+                vec![MainProcessAction::Signal(self.config.stop_signal)]
             }
-            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Interrupted(_) => Vec::new(),
-            ProcessLifecycleState::Unhealthy(at) => {
-                self.state = ProcessLifecycleState::Stopping(at.unwrap_or(now + self.config.kill_timeout));
+            MainProcessState::Stopping(_) | MainProcessState::Interrupted(_) => Vec::new(),
+            MainProcessState::Unhealthy(at) => {
+                self.state = MainProcessState::Stopping(at.unwrap_or(now + self.config.kill_timeout));
                 Vec::new()
             }
-            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
+            MainProcessState::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
         }
     }
 
     /// Handles a failed liveness check.
-    pub fn on_unhealthy(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
-        if self.state != ProcessLifecycleState::Running {
+    pub fn on_unhealthy(&mut self, now: Instant) -> Vec<MainProcessAction> {
+        if self.state != MainProcessState::Running {
             return Vec::new();
         }
         self.stop_requested_at = now;
-        self.state = ProcessLifecycleState::Unhealthy(Some(now + self.config.kill_timeout));
-        vec![ProcessLifecycleAction::Signal(self.config.stop_signal)]
+        self.state = MainProcessState::Unhealthy(Some(now + self.config.kill_timeout));
+        vec![MainProcessAction::Signal(self.config.stop_signal)]
     }
 
     /// Prevents any further restart of the process.
-    pub fn disable_restart(&mut self) -> Vec<ProcessLifecycleAction> {
+    pub fn disable_restart(&mut self) -> Vec<MainProcessAction> {
         self.is_last_run = true;
         match self.state {
-            ProcessLifecycleState::AwaitingRestart(_) => vec![ProcessLifecycleAction::Exit(0)],
+            MainProcessState::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
             _ => Vec::new(),
         }
     }
 
     /// Records that the process was restarted.
     pub fn on_restart(&mut self, now: Instant) {
-        self.state = ProcessLifecycleState::Running;
+        self.state = MainProcessState::Running;
         self.started = now;
     }
 
@@ -168,17 +168,17 @@ impl MainProcessLifecycle {
         status: ChildWaitStatus,
         oom: bool,
         now: Instant,
-    ) -> Vec<ProcessLifecycleAction> {
+    ) -> Vec<MainProcessAction> {
         let signals = match self.state {
-            ProcessLifecycleState::Unhealthy(None) => vec![libc::SIGKILL],
+            MainProcessState::Unhealthy(None) => vec![libc::SIGKILL],
             // A suspended process handles the stop signal only after SIGCONT.
-            ProcessLifecycleState::Stopping(_) | ProcessLifecycleState::Unhealthy(_) => {
+            MainProcessState::Stopping(_) | MainProcessState::Unhealthy(_) => {
                 vec![self.config.stop_signal, libc::SIGCONT]
             }
-            ProcessLifecycleState::Running
+            MainProcessState::Running
                 if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) =>
             {
-                self.state = ProcessLifecycleState::Interrupted(now + self.config.kill_timeout);
+                self.state = MainProcessState::Interrupted(now + self.config.kill_timeout);
                 Vec::new()
             }
             _ => return self.on_exit(status, oom, now),
@@ -186,13 +186,13 @@ impl MainProcessLifecycle {
         self.deferred_exit = Some((status, oom));
         signals
             .into_iter()
-            .map(ProcessLifecycleAction::SignalRemaining)
+            .map(MainProcessAction::SignalRemaining)
             .collect()
     }
 
     /// Handles the exit of the container's last remaining process. If the main process exited earlier and its
     /// exit was deferred, that exit is handled now.
-    pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+    pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<MainProcessAction> {
         match self.deferred_exit.take() {
             Some((status, oom)) => self.on_exit(status, oom, now),
             None => Vec::new(),
@@ -201,14 +201,9 @@ impl MainProcessLifecycle {
 
     /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
     /// container.
-    pub fn on_exit(
-        &mut self,
-        status: ChildWaitStatus,
-        oom: bool,
-        now: Instant,
-    ) -> Vec<ProcessLifecycleAction> {
-        let stop = matches!(self.state, ProcessLifecycleState::Stopping(_));
-        let unhealthy = matches!(self.state, ProcessLifecycleState::Unhealthy(_));
+    pub fn on_exit(&mut self, status: ChildWaitStatus, oom: bool, now: Instant) -> Vec<MainProcessAction> {
+        let stop = matches!(self.state, MainProcessState::Stopping(_));
+        let unhealthy = matches!(self.state, MainProcessState::Unhealthy(_));
         let mut outcome = ContainerExitStatus {
             code: None,
             signal: None,
@@ -230,35 +225,32 @@ impl MainProcessLifecycle {
         let code = outcome.knot_exit_code();
         if outcome.restarts {
             self.state =
-                ProcessLifecycleState::AwaitingRestart((self.started + self.config.restart_timeout).max(now));
-            return vec![ProcessLifecycleAction::Record(outcome)];
+                MainProcessState::AwaitingRestart((self.started + self.config.restart_timeout).max(now));
+            return vec![MainProcessAction::Record(outcome)];
         }
-        vec![
-            ProcessLifecycleAction::Record(outcome),
-            ProcessLifecycleAction::Exit(code),
-        ]
+        vec![MainProcessAction::Record(outcome), MainProcessAction::Exit(code)]
     }
 
     /// Returns the actions that are due if the current deadline has passed.
-    pub fn deadline_passed(&mut self, now: Instant) -> Vec<ProcessLifecycleAction> {
+    pub fn deadline_passed(&mut self, now: Instant) -> Vec<MainProcessAction> {
         match self.state {
-            ProcessLifecycleState::Stopping(at) if now >= at => {
+            MainProcessState::Stopping(at) if now >= at => {
                 let uptime = now.saturating_duration_since(self.started);
                 let after = self.config.kill_timeout;
                 vec![
-                    ProcessLifecycleAction::ReportStopTimeout { after, uptime },
-                    ProcessLifecycleAction::Exit(3),
+                    MainProcessAction::ReportStopTimeout { after, uptime },
+                    MainProcessAction::Exit(3),
                 ]
             }
-            ProcessLifecycleState::Unhealthy(Some(at)) if now >= at => {
-                self.state = ProcessLifecycleState::Unhealthy(None);
+            MainProcessState::Unhealthy(Some(at)) if now >= at => {
+                self.state = MainProcessState::Unhealthy(None);
                 match self.deferred_exit {
-                    Some(_) => vec![ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)],
-                    None => vec![ProcessLifecycleAction::Signal(libc::SIGKILL)],
+                    Some(_) => vec![MainProcessAction::SignalRemaining(libc::SIGKILL)],
+                    None => vec![MainProcessAction::Signal(libc::SIGKILL)],
                 }
             }
-            ProcessLifecycleState::Interrupted(at) if now >= at => self.on_remaining_exited(now),
-            ProcessLifecycleState::AwaitingRestart(at) if now >= at => vec![ProcessLifecycleAction::Start],
+            MainProcessState::Interrupted(at) if now >= at => self.on_remaining_exited(now),
+            MainProcessState::AwaitingRestart(at) if now >= at => vec![MainProcessAction::Start],
             _ => Vec::new(),
         }
     }
@@ -288,9 +280,9 @@ mod tests {
         }
     }
 
-    fn exit_code(actions: &[ProcessLifecycleAction]) -> Option<u8> {
+    fn exit_code(actions: &[MainProcessAction]) -> Option<u8> {
         actions.iter().find_map(|action| match action {
-            ProcessLifecycleAction::Exit(code) => Some(*code),
+            MainProcessAction::Exit(code) => Some(*code),
             _ => None,
         })
     }
@@ -303,7 +295,7 @@ mod tests {
                 normal_exit_codes: normal.iter().copied().collect(),
                 ..default_spec()
             };
-            exit_code(&MainProcessLifecycle::new(rules, daemon, now).on_exit(status, false, now)).unwrap()
+            exit_code(&MainProcessStateMachine::new(rules, daemon, now).on_exit(status, false, now)).unwrap()
         };
         assert_eq!(
             end(true, &[], ChildWaitStatus::Exited(0)),
@@ -326,25 +318,25 @@ mod tests {
     #[test]
     fn stop_is_forwarded_once_and_then_enforced() {
         let now = Instant::now();
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
         assert_eq!(main.deadline(), None);
-        assert_eq!(main.stop(now), [ProcessLifecycleAction::Signal(libc::SIGTERM)]);
+        assert_eq!(main.stop(now), [MainProcessAction::Signal(libc::SIGTERM)]);
         let at = main.deadline().unwrap();
         assert_eq!(main.stop(now + Duration::from_secs(1)), []);
         assert_eq!(main.deadline(), Some(at), "later requests give no more time");
         assert_eq!(main.deadline_passed(now), []);
         assert_eq!(exit_code(&main.deadline_passed(at)), Some(3));
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
         main.stop(now);
         let actions = main.on_exit(ChildWaitStatus::Exited(9), false, now);
         assert_eq!(exit_code(&actions), Some(0), "whatever the code");
-        assert!(matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.stop && o.normal));
+        assert!(matches!(&actions[0], MainProcessAction::Record(o) if o.stop && o.normal));
     }
 
     #[test]
     fn stop_deadline_can_be_extended_up_to_limit() {
         let now = Instant::now();
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
         let seconds = Duration::from_secs;
         assert_eq!(
             main.extend_stop_deadline(seconds(9), now),
@@ -373,22 +365,18 @@ mod tests {
             restart_in_place: true,
             ..default_spec()
         };
-        let mut main = MainProcessLifecycle::new(rules.clone(), true, now);
+        let mut main = MainProcessStateMachine::new(rules.clone(), true, now);
         let actions = main.on_exit(ChildWaitStatus::Exited(5), false, now);
-        assert!(matches!(&actions[..], [ProcessLifecycleAction::Record(o)] if o.restarts));
+        assert!(matches!(&actions[..], [MainProcessAction::Record(o)] if o.restarts));
         assert_eq!(main.deadline(), Some(now + Duration::from_secs(1)));
         let later = now + Duration::from_secs(1);
-        assert_eq!(main.deadline_passed(later), [ProcessLifecycleAction::Start]);
+        assert_eq!(main.deadline_passed(later), [MainProcessAction::Start]);
         main.on_restart(later);
         let long = later + Duration::from_secs(3);
         main.on_exit(ChildWaitStatus::Exited(5), false, long);
-        assert_eq!(
-            main.deadline_passed(long),
-            [ProcessLifecycleAction::Start],
-            "at once"
-        );
-        assert_eq!(main.stop(long), [ProcessLifecycleAction::Exit(0)]);
-        let mut command = MainProcessLifecycle::new(rules, false, now);
+        assert_eq!(main.deadline_passed(long), [MainProcessAction::Start], "at once");
+        assert_eq!(main.stop(long), [MainProcessAction::Exit(0)]);
+        let mut command = MainProcessStateMachine::new(rules, false, now);
         assert_eq!(
             exit_code(&command.on_exit(ChildWaitStatus::Exited(5), false, now)),
             Some(2)
@@ -398,20 +386,17 @@ mod tests {
     #[test]
     fn unhealthy_process_is_signaled_then_killed_and_counts_as_failed() {
         let now = Instant::now();
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
-        assert_eq!(
-            main.on_unhealthy(now),
-            [ProcessLifecycleAction::Signal(libc::SIGTERM)]
-        );
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
+        assert_eq!(main.on_unhealthy(now), [MainProcessAction::Signal(libc::SIGTERM)]);
         assert_eq!(main.on_unhealthy(now), [], "once");
-        let failed = |actions: &[ProcessLifecycleAction]| matches!(&actions[0], ProcessLifecycleAction::Record(o) if o.unhealthy && !o.normal && !o.stop);
+        let failed = |actions: &[MainProcessAction]| matches!(&actions[0], MainProcessAction::Record(o) if o.unhealthy && !o.normal && !o.stop);
         let mut signaled = main.clone();
         let end = signaled.on_exit(ChildWaitStatus::Signaled(libc::SIGTERM), false, now);
         assert!(failed(&end) && exit_code(&end) == Some(2), "SIGTERM was ours");
         let at = main.deadline().unwrap();
         assert_eq!(
             main.deadline_passed(at),
-            [ProcessLifecycleAction::Signal(libc::SIGKILL)]
+            [MainProcessAction::Signal(libc::SIGKILL)]
         );
         assert_eq!((main.deadline(), main.deadline_passed(at)), (None, vec![]));
         let end = main.on_exit(ChildWaitStatus::Signaled(libc::SIGKILL), false, at);
@@ -425,13 +410,11 @@ mod tests {
             restart_in_place: true,
             ..default_spec()
         };
-        let mut main = MainProcessLifecycle::new(rules, true, now);
+        let mut main = MainProcessStateMachine::new(rules, true, now);
         main.on_unhealthy(now);
         let mut stopped = main.clone();
         let end = main.on_exit(ChildWaitStatus::Exited(0), false, now);
-        assert!(
-            matches!(&end[..], [ProcessLifecycleAction::Record(o)] if o.unhealthy && o.restarts && !o.normal)
-        );
+        assert!(matches!(&end[..], [MainProcessAction::Record(o)] if o.unhealthy && o.restarts && !o.normal));
         assert_eq!(main.on_unhealthy(now), [], "there is no process");
         let at = stopped.deadline();
         assert_eq!(stopped.stop(now + Duration::from_secs(1)), [], "it was asked");
@@ -449,7 +432,7 @@ mod tests {
             restart_in_place: true,
             ..default_spec()
         };
-        let mut main = MainProcessLifecycle::new(rules, true, now);
+        let mut main = MainProcessStateMachine::new(rules, true, now);
         assert_eq!(main.disable_restart(), []);
         assert_eq!(
             exit_code(&main.on_exit(ChildWaitStatus::Exited(1), false, now)),
@@ -461,10 +444,10 @@ mod tests {
     fn remaining_processes_get_the_stop_signal_and_the_rest_of_the_timeout() {
         let now = Instant::now();
         let terminated = ChildWaitStatus::Signaled(libc::SIGTERM);
-        let signals = [libc::SIGTERM, libc::SIGCONT].map(ProcessLifecycleAction::SignalRemaining);
+        let signals = [libc::SIGTERM, libc::SIGCONT].map(MainProcessAction::SignalRemaining);
         let (later, deadline) = (now + Duration::from_secs(1), now + Duration::from_secs(2));
 
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
         assert_eq!(main.on_remaining_exited(now), []);
         let unrequested = main.clone().on_exit_with_remaining(terminated, false, now);
         assert_eq!(exit_code(&unrequested), Some(0), "only a stop waits");
@@ -474,22 +457,22 @@ mod tests {
         assert_eq!(exit_code(&main.clone().deadline_passed(deadline)), Some(3));
         assert_eq!(exit_code(&main.on_remaining_exited(later)), Some(0));
 
-        let mut main = MainProcessLifecycle::new(default_spec(), true, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), true, now);
         main.on_unhealthy(now);
         assert_eq!(main.on_exit_with_remaining(terminated, false, later), signals);
         assert_eq!(
             main.deadline_passed(deadline),
-            [ProcessLifecycleAction::SignalRemaining(libc::SIGKILL)]
+            [MainProcessAction::SignalRemaining(libc::SIGKILL)]
         );
         assert!(
-            matches!(&main.on_remaining_exited(deadline)[0], ProcessLifecycleAction::Record(outcome) if outcome.unhealthy)
+            matches!(&main.on_remaining_exited(deadline)[0], MainProcessAction::Record(outcome) if outcome.unhealthy)
         );
     }
 
     #[test]
     fn remaining_processes_may_clean_up_after_ctrl_c() {
         let now = Instant::now();
-        let mut main = MainProcessLifecycle::new(default_spec(), false, now);
+        let mut main = MainProcessStateMachine::new(default_spec(), false, now);
         main.disable_restart();
         assert_eq!(
             main.on_exit_with_remaining(ChildWaitStatus::Signaled(libc::SIGINT), false, now),
@@ -497,7 +480,7 @@ mod tests {
         );
         let actions = main.deadline_passed(now + Duration::from_secs(2));
         assert!(
-            matches!(&actions[0], ProcessLifecycleAction::Record(outcome) if outcome.signal == Some(libc::SIGINT))
+            matches!(&actions[0], MainProcessAction::Record(outcome) if outcome.signal == Some(libc::SIGINT))
         );
         assert_eq!(exit_code(&actions), Some(2));
     }

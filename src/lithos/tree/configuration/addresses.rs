@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::ProcessKind;
+use crate::lithos::config::ProcessEntryKind;
 use crate::lithos::policy::{BridgeAddress, BridgeAddressRegistry};
 use crate::lithos::tree::lifecycle::{
-    look_up_entry, ConfigEntryLookup, ConfigReadResult, DesiredInstance, DesiredProcessEntry,
+    look_up_entry, ConfigEntryLookup, ConfigReadResult, DesiredContainerInstance, DesiredProcessEntry,
     SandboxReadResults,
 };
 
@@ -50,7 +50,7 @@ fn find_conflicts(
         .iter()
         .filter(|(_, old)| old.all_instances().any(|i| i.address.is_some()))
     {
-        let unchanged: Vec<&DesiredInstance> = match look_up_entry(readings, key) {
+        let unchanged: Vec<&DesiredContainerInstance> = match look_up_entry(readings, key) {
             ConfigEntryLookup::Removed => continue,
             ConfigEntryLookup::Unreadable => old.all_instances().collect(),
             ConfigEntryLookup::Configured(new) => {
@@ -64,7 +64,7 @@ fn find_conflicts(
         for instance in unchanged {
             // Ignore duplicates in the active configuration, which an older version of lithos may have
             // accepted.
-            let _ = addresses.reserve(ProcessKind::Daemon, address_request(instance).into_iter());
+            let _ = addresses.reserve(ProcessEntryKind::Daemon, address_request(instance).into_iter());
         }
     }
     let mut conflicts = Vec::new();
@@ -80,7 +80,7 @@ fn find_conflicts(
                 continue;
             };
             if let Err(reason) = addresses.reserve(
-                ProcessKind::Daemon,
+                ProcessEntryKind::Daemon,
                 entry.all_instances().filter_map(address_request),
             ) {
                 conflicts.push((sandbox.clone(), process.clone(), reason.to_string()));
@@ -90,7 +90,7 @@ fn find_conflicts(
     conflicts
 }
 
-fn address_request(instance: &DesiredInstance) -> Option<(&BridgeAddress, &str)> {
+fn address_request(instance: &DesiredContainerInstance) -> Option<(&BridgeAddress, &str)> {
     Some((instance.address.as_ref()?, &instance.name))
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     /// Builds an entry with one instance for each address `10.0.0.N` in `last_octets`.
     fn entry_with_addresses(key: &str, last_octets: &[u8]) -> DesiredProcessEntry {
-        let instance = |(index, end): (usize, &u8)| DesiredInstance {
+        let instance = |(index, end): (usize, &u8)| DesiredContainerInstance {
             name: format!("{key}.{index}"),
             json: String::new(),
             image: None,

@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessEntry, SandboxConfig};
-use crate::lithos::instance::{self, InstanceName, SubstitutedContainerConfig, TcpListenerSpec};
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig};
+use crate::lithos::instance::{self, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec};
 use crate::lithos::policy::{self, BridgeAddress};
 use crate::lithos::tree::lifecycle::{
-    DesiredInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
+    DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
 };
 
 /// Builds the description of instance `index` of `entry`. Fails with a message that lists the violated policy
@@ -16,17 +16,17 @@ use crate::lithos::tree::lifecycle::{
 pub fn describe_instance(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    entry: &ProcessEntry,
+    entry: &ProcessesFileEntry,
     index: u32,
-    name: InstanceName,
-) -> Result<DesiredInstance, String> {
-    let instance = instance::InstanceConfig::from_entry(entry, index);
+    name: ContainerInstanceName,
+) -> Result<DesiredContainerInstance, String> {
+    let instance = instance::ContainerInstanceConfig::from_entry(entry, index);
     let effective = policy::check(sandbox, container, &instance, &name)
         .map_err(|violations| format!("{name}: {}", policy::join_violations(&violations)))?;
     let backoff = &container.restart_backoff;
     let port = effective.ready_port;
     let is_lithos_port = port.is_some_and(|port| policy::is_lithos_owned_port(&effective, port));
-    Ok(DesiredInstance {
+    Ok(DesiredContainerInstance {
         name: name.to_string(),
         json: instance.to_json(),
         image: None,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::daemon::last_good;
 use crate::lithos::log::rotation::RotationRulesBySandbox;
 use crate::lithos::tree::lifecycle::{
-    ConfigReadResult, DesiredProcessEntry, LifecycleStateMachine, SandboxReadResults,
+    ConfigReadResult, ContainerSupervisionStateMachine, DesiredProcessEntry, SandboxReadResults,
 };
 use crate::sys::fs::replace;
 
@@ -20,7 +20,7 @@ fn path(runtime: &Path) -> PathBuf {
 ///
 /// The next `lithos_tree` uses the saved copy for configuration files that it cannot read. Without the copy,
 /// it leaves the affected containers untouched.
-pub fn write(runtime: &Path, lifecycle: &LifecycleStateMachine) -> io::Result<()> {
+pub fn write(runtime: &Path, lifecycle: &ContainerSupervisionStateMachine) -> io::Result<()> {
     last_good::write(&path(runtime), &lifecycle.last_good())
 }
 
@@ -67,14 +67,14 @@ pub fn merge_rotation_rules(
 mod tests {
     use super::*;
     use crate::lithos::log::rotation::LogRotationRule;
-    use crate::lithos::tree::lifecycle::EntryReadResults;
+    use crate::lithos::tree::lifecycle::ProcessEntryReadResults;
 
     #[test]
     fn saves_and_reads_last_good_configuration() {
         let t = crate::sys::fs::tests::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
         assert!(read(&t.0).unwrap().is_empty());
-        let mut lifecycle = LifecycleStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         let entries = [(
             "web".to_string(),
             ConfigReadResult::Good(DesiredProcessEntry::default()),
@@ -100,10 +100,10 @@ mod tests {
             keep: 1,
         };
         let rules: RotationRulesBySandbox = [("app".into(), [("/log".into(), rule)].into())].into();
-        let sandbox = |sandbox: ConfigReadResult<EntryReadResults>| {
+        let sandbox = |sandbox: ConfigReadResult<ProcessEntryReadResults>| {
             ConfigReadResult::Good([("app".to_string(), sandbox)].into())
         };
-        let good = sandbox(ConfigReadResult::Good(EntryReadResults::new()));
+        let good = sandbox(ConfigReadResult::Good(ProcessEntryReadResults::new()));
         let none = || RotationRulesBySandbox::new();
         assert_eq!(merge_rotation_rules(&t.0, rules.clone(), &good).0, rules);
         for broken in [

@@ -17,8 +17,8 @@ use std::path::Path;
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
 use super::lifecycle::DesiredProcessEntry;
 use super::HELPER_PROCESS_NAME;
-use crate::daemon::worker::{self, ForkedWorker};
-use crate::lithos::config::MasterConfig;
+use crate::daemon::worker::{self, ForkedWorkerProcess};
+use crate::lithos::config::LithosMasterConfig;
 use crate::sys::monotonic;
 
 /// The maximum time that the configuration-loading helper process may go without reporting progress.
@@ -29,7 +29,7 @@ const READ_STALL_TIMEOUT_MS: u64 = 5000;
 #[derive(Debug, Clone)]
 pub struct ConfigLoadInputs<'a> {
     /// The parsed master file.
-    pub master: &'a MasterConfig,
+    pub master: &'a LithosMasterConfig,
     /// The absolute path of the master file.
     pub path: &'a Path,
     /// The currently active entries, which keep their IP addresses in case of a conflict.
@@ -37,7 +37,7 @@ pub struct ConfigLoadInputs<'a> {
 }
 
 /// A loaded configuration and the monotonic time in milliseconds at which loading started.
-pub type TimestampedConfig = (LoadedNodeConfig, u64);
+pub type TimestampedNodeConfig = (LoadedNodeConfig, u64);
 
 /// Loads the supervisor's configuration in a helper process without blocking the main loop.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ pub struct BackgroundConfigLoader(Option<ConfigLoadJob>);
 /// configuration.
 #[derive(Debug)]
 struct ConfigLoadJob {
-    process: ForkedWorker,
+    process: ForkedWorkerProcess,
     started_at: u64,
     /// The monotonic time in milliseconds at which the helper is considered hung.
     deadline: u64,
@@ -77,7 +77,7 @@ impl ConfigLoadJob {
 impl BackgroundConfigLoader {
     /// Starts loading the configuration and cancels any load in progress. Returns the result immediately if
     /// no helper process could be started.
-    pub fn start(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+    pub fn start(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
         self.start_excluding(source, BTreeSet::new())
     }
 
@@ -85,7 +85,7 @@ impl BackgroundConfigLoader {
         &mut self,
         source: &ConfigLoadInputs<'_>,
         hung_sandboxes: BTreeSet<String>,
-    ) -> Option<TimestampedConfig> {
+    ) -> Option<TimestampedNodeConfig> {
         self.cancel();
         let started_at = monotonic::millis();
         let read = |on_progress: &mut dyn FnMut(&str)| {
@@ -99,7 +99,7 @@ impl BackgroundConfigLoader {
                 on_progress,
             )
         };
-        let process = ForkedWorker::start(HELPER_PROCESS_NAME, |output| {
+        let process = ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |output| {
             let read = read(&mut |name| drop(worker::write_json_line(output, &name)));
             worker::write_json_line(output, &read)
         });
@@ -141,7 +141,7 @@ impl BackgroundConfigLoader {
     }
 
     /// Reads the helper's available output. Returns the configuration once loading is complete.
-    pub fn read_output(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+    pub fn read_output(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
         let job = self.0.as_mut()?;
         let before = job.process.received.len();
         if !job.process.read_output() {
@@ -161,7 +161,7 @@ impl BackgroundConfigLoader {
     }
 
     /// Kills the helper and restarts loading without the sandbox on which the helper hung or crashed.
-    pub fn skip_hung_sandbox(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedConfig> {
+    pub fn skip_hung_sandbox(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
         let failed_job = self.0.take()?;
         let (name, started_at) = (failed_job.last_sandbox_name(), failed_job.started_at);
         let mut hung_sandboxes = failed_job.hung_sandboxes;

@@ -14,17 +14,18 @@ use super::describe::describe_instance;
 use super::volume_paths::VolumePathResolver;
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{
-    self, sandboxes, LithosContainerConfig, MasterConfig, ProcessEntry, ProcessKind, ProcessesConfig,
-    SandboxConfig,
+    self, sandboxes, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig,
+    ProcessesFileEntry, SandboxConfig,
 };
 use crate::lithos::image::trust::ImageVerificationMode;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{self, InstanceName};
+use crate::lithos::instance::{self, ContainerInstanceName};
 use crate::lithos::log::rotation::{LogRotationRule, RotationRulesBySandbox};
-use crate::lithos::once::SingletonStateFiles;
+use crate::lithos::once::SingletonDaemonStateFiles;
 use crate::lithos::policy::OutputLogOwners;
 use crate::lithos::tree::lifecycle::{
-    split_name, ConfigReadResult, DesiredInstance, DesiredProcessEntry, EntryReadResults, SandboxReadResults,
+    split_name, ConfigReadResult, DesiredContainerInstance, DesiredProcessEntry, ProcessEntryReadResults,
+    SandboxReadResults,
 };
 use crate::lithos::{history, image, policy};
 use crate::sys::calendar::UtcDateTime;
@@ -93,7 +94,7 @@ pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 /// Reads all sandboxes of a master file. If two entries request the same IP address, an entry that already
 /// has it in `active_entries` keeps it.
 pub fn read(
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     master_path: &Path,
     active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
     alternates: &ProcessesFileOverrides,
@@ -111,7 +112,7 @@ pub fn read(
 /// Reads the configuration like `read`, but skips `hung_sandboxes`. Calls `on_progress` with a sandbox's name
 /// before reading the sandbox and before reading each of its entries.
 pub fn read_with_progress(
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     master_path: &Path,
     active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
     alternates: &ProcessesFileOverrides,
@@ -142,7 +143,7 @@ pub fn read_with_progress(
         ))),
         Ok(files) => {
             count = files.len();
-            let read = |file: &sandboxes::SandboxFile| {
+            let read = |file: &sandboxes::SandboxConfigFileRef| {
                 (file.name.clone(), reader.read_sandbox(&file.name, &file.path))
             };
             ConfigReadResult::Good(files.iter().map(read).collect())
@@ -171,7 +172,7 @@ type LoadedContainerFile = (LithosContainerConfig, u64, Option<FileIdentity>);
 type ContainerFileCacheKey = (PathBuf, String, Vec<PathBuf>, bool);
 
 struct ConfigFilesReader<'a> {
-    master: &'a MasterConfig,
+    master: &'a LithosMasterConfig,
     master_path: &'a Path,
     alternates: &'a ProcessesFileOverrides,
     hung_sandboxes: &'a BTreeSet<String>,
@@ -193,7 +194,7 @@ impl ConfigFilesReader<'_> {
         text
     }
 
-    fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<EntryReadResults> {
+    fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<ProcessEntryReadResults> {
         if self.hung_sandboxes.contains(name) {
             return ConfigReadResult::Broken(self.record_problem(format!(
                 "sandbox {name}: a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold \
@@ -211,13 +212,14 @@ impl ConfigFilesReader<'_> {
             Some(file) => file.clone(),
             None => sandbox.processes_file(name, self.master, self.master_path),
         };
-        let processes: ProcessesConfig = match config::read(&file) {
+        let processes: ProcessesFileConfig = match config::read(&file) {
             Err(problems) => {
                 return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
             }
             Ok(processes) => processes,
         };
-        let held = match SingletonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries() {
+        let held = match SingletonDaemonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries()
+        {
             Err(error) => {
                 return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")))
             }
@@ -225,7 +227,7 @@ impl ConfigFilesReader<'_> {
         };
         let daemons = processes
             .iter()
-            .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
+            .filter(|(_, entry)| entry.kind == ProcessEntryKind::Daemon);
         let entries = daemons.map(|(process, entry)| {
             if held.contains(process) {
                 self.warnings.push(format!(
@@ -253,7 +255,7 @@ impl ConfigFilesReader<'_> {
         ConfigReadResult::Good(entries)
     }
 
-    fn add_rotation_rules(&mut self, name: &str, sandbox: &SandboxConfig, processes: &ProcessesConfig) {
+    fn add_rotation_rules(&mut self, name: &str, sandbox: &SandboxConfig, processes: &ProcessesFileConfig) {
         let rule = match (sandbox.output_rotate_size, sandbox.output_rotate_age) {
             (None, None) => LogRotationRule::NONE,
             (size, age) => LogRotationRule {
@@ -279,7 +281,7 @@ impl ConfigFilesReader<'_> {
         sandbox_name: &str,
         sandbox: (&SandboxConfig, u64),
         process: &str,
-        entry: &ProcessEntry,
+        entry: &ProcessesFileEntry,
     ) -> ConfigReadResult<DesiredProcessEntry> {
         // An entry without instances does not need its image to exist.
         if entry.instances == 0 {
@@ -299,21 +301,21 @@ impl ConfigFilesReader<'_> {
         sandbox_name: &str,
         (sandbox, sandbox_fingerprint): (&SandboxConfig, u64),
         process: &str,
-        entry: &ProcessEntry,
+        entry: &ProcessesFileEntry,
     ) -> Result<DesiredProcessEntry, String> {
         policy::ensure_no_violations(policy::check_instance_count(entry).into_iter().collect())?;
         policy::ensure_no_violations(policy::check_image(
             sandbox,
-            &instance::InstanceConfig::from_entry(entry, 0),
+            &instance::ContainerInstanceConfig::from_entry(entry, 0),
         ))?;
         let (container, container_fingerprint, image) = self.read_container_file(sandbox, entry)?;
         policy::ensure_no_violations(policy::check_entry(sandbox, entry, &container))?;
-        let build_instance = |index: u32| -> Result<DesiredInstance, String> {
-            let name = InstanceName::daemon(sandbox_name, process, index);
+        let build_instance = |index: u32| -> Result<DesiredContainerInstance, String> {
+            let name = ContainerInstanceName::daemon(sandbox_name, process, index);
             let described = describe_instance(sandbox, &container, entry, index, name)?;
-            Ok(DesiredInstance { image, ..described })
+            Ok(DesiredContainerInstance { image, ..described })
         };
-        let instances: Vec<DesiredInstance> = (0..entry.instances)
+        let instances: Vec<DesiredContainerInstance> = (0..entry.instances)
             .map(build_instance)
             .collect::<Result<_, String>>()?;
         let rolling = entry.max_surge > 0 || entry.max_unavailable > 0;
@@ -335,7 +337,7 @@ impl ConfigFilesReader<'_> {
     fn read_container_file(
         &mut self,
         sandbox: &SandboxConfig,
-        entry: &ProcessEntry,
+        entry: &ProcessesFileEntry,
     ) -> Result<LoadedContainerFile, String> {
         let image = sandbox.image_dir.join(&entry.image);
         let trust_settings = (sandbox.image_keys.clone(), sandbox.image_files);
@@ -392,7 +394,7 @@ mod tests {
 
         fn read(&self) -> LoadedNodeConfig {
             let path = self.0 .0.join("master.yaml");
-            let master: MasterConfig = config::parse("m", b"").unwrap();
+            let master: LithosMasterConfig = config::parse("m", b"").unwrap();
             super::read(&master, &path, &BTreeMap::new(), &ProcessesFileOverrides::new())
         }
 
@@ -467,7 +469,7 @@ mod tests {
         };
         assert_eq!(
             all.get("app"),
-            Some(&ConfigReadResult::Good(EntryReadResults::new()))
+            Some(&ConfigReadResult::Good(ProcessEntryReadResults::new()))
         );
         fs::remove_dir_all(host.0 .0.join("sandboxes")).unwrap();
         assert!(matches!(host.read().readings, ConfigReadResult::Broken(_)));
@@ -477,7 +479,7 @@ mod tests {
     fn reports_progress_and_skips_hung_sandboxes() {
         let host = TestConfigDir::new();
         let path = host.0 .0.join("master.yaml");
-        let master: MasterConfig = config::parse("m", b"").unwrap();
+        let master: LithosMasterConfig = config::parse("m", b"").unwrap();
         let mut names = Vec::new();
         let (none, same) = (BTreeMap::new(), ProcessesFileOverrides::new());
         let read = read_with_progress(&master, &path, &none, &same, &BTreeSet::new(), &mut |name| {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::tree::lifecycle::{ConfigReadResult, EntryReadResults, SandboxReadResults};
+use crate::lithos::tree::lifecycle::{ConfigReadResult, ProcessEntryReadResults, SandboxReadResults};
 use crate::sys::fs::replace;
 use crate::sys::poll;
 
@@ -20,7 +20,7 @@ const MAX_REPORT_BYTES: u64 = 1 << 20;
 
 /// The result of one configuration reload of `lithos_tree`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReloadReport {
+pub struct ConfigReloadReport {
     /// The time at which reading started, in milliseconds of the monotonic clock, which all processes on the
     /// host share.
     #[serde(rename = "begun")]
@@ -30,7 +30,7 @@ pub struct ReloadReport {
     pub problems: BTreeMap<String, Vec<String>>,
 }
 
-impl ReloadReport {
+impl ConfigReloadReport {
     /// Returns the errors that affect `sandbox`, including the global errors.
     pub fn problems_for(&self, sandbox: &str) -> Vec<String> {
         let both = [self.problems.get(""), self.problems.get(sandbox)];
@@ -43,14 +43,14 @@ fn path(runtime: &Path) -> PathBuf {
 }
 
 /// Atomically replaces the report file.
-pub fn write(runtime: &Path, report: &ReloadReport) -> io::Result<()> {
+pub fn write(runtime: &Path, report: &ConfigReloadReport) -> io::Result<()> {
     // Use mode 0600, because an error message may quote the value of a template variable.
     replace(&path(runtime), &serde_json::to_vec(report)?, 0o600)
 }
 
 /// Reads the report file. Returns `None` if it is missing or invalid, which callers treat as an unconfirmed
 /// reload.
-pub fn read(runtime: &Path) -> Option<ReloadReport> {
+pub fn read(runtime: &Path) -> Option<ConfigReloadReport> {
     let path = path(runtime);
     let metadata = std::fs::symlink_metadata(&path).ok()?;
     if !metadata.is_file() || metadata.len() > MAX_REPORT_BYTES {
@@ -65,9 +65,9 @@ pub fn wait_for_next(
     runtime: &Path,
     tree: &OwnedFd,
     since: u64,
-    previous: Option<&ReloadReport>,
+    previous: Option<&ConfigReloadReport>,
     timeout: Duration,
-) -> Result<ReloadReport, String> {
+) -> Result<ConfigReloadReport, String> {
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         if let Some(report) =
@@ -98,7 +98,7 @@ pub fn wait_for_next(
 }
 
 /// Builds the reload report from the errors in `readings`.
-pub fn from_read_results(readings: &SandboxReadResults, started_at: u64) -> ReloadReport {
+pub fn from_read_results(readings: &SandboxReadResults, started_at: u64) -> ConfigReloadReport {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut add_problem = |sandbox: &str, text: &String| {
         problems.entry(sandbox.into()).or_default().push(text.clone());
@@ -111,10 +111,12 @@ pub fn from_read_results(readings: &SandboxReadResults, started_at: u64) -> Relo
             }
         }
     }
-    ReloadReport { started_at, problems }
+    ConfigReloadReport { started_at, problems }
 }
 
-fn sandbox_errors(sandbox: &ConfigReadResult<EntryReadResults>) -> Box<dyn Iterator<Item = &String> + '_> {
+fn sandbox_errors(
+    sandbox: &ConfigReadResult<ProcessEntryReadResults>,
+) -> Box<dyn Iterator<Item = &String> + '_> {
     match sandbox {
         ConfigReadResult::Broken(text) => Box::new(std::iter::once(text)),
         ConfigReadResult::Good(entries) => Box::new(entries.values().filter_map(|entry| match entry {
@@ -132,7 +134,7 @@ mod tests {
     fn sandbox_problems_include_global_problems() {
         let problems = [("", "x"), ("app", "y"), ("other", "z")];
         let problems = problems.map(|(name, text)| (name.to_string(), vec![text.to_string()]));
-        let report = ReloadReport {
+        let report = ConfigReloadReport {
             started_at: 1,
             problems: problems.into(),
         };

@@ -9,12 +9,12 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::daemon::worker::{self, ForkedWorker};
+use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 use crate::lithos::policy;
 use crate::lithos::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxReadResults};
 use crate::lithos::tree::HELPER_PROCESS_NAME;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll;
 
 /// The time allowed for resolving each path.
@@ -92,7 +92,7 @@ fn resolve_with_timeout(
     if all.is_empty() {
         return resolved;
     }
-    let helper = ForkedWorker::start(HELPER_PROCESS_NAME, |output| {
+    let helper = ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |output| {
         all.iter().try_for_each(|volume_path| {
             worker::write_json_line(
                 output,
@@ -118,7 +118,7 @@ fn resolve_with_timeout(
 
 /// Resolves `path` beneath `base`. The trailing components of `path` need not exist yet.
 fn resolve(base: &Path, path: &Path) -> io::Result<PersistentDirectory> {
-    let root = ConfinedRoot::open(base)?;
+    let root = ConfinedRootDir::open(base)?;
     let mut existing_prefix = path;
     loop {
         match root.open_dir(existing_prefix) {
@@ -126,7 +126,8 @@ fn resolve(base: &Path, path: &Path) -> io::Result<PersistentDirectory> {
                 let real = std::fs::read_link(format!("/proc/self/fd/{}", dir.as_raw_fd()))?;
                 let rest = path.strip_prefix(existing_prefix).unwrap_or(Path::new(""));
                 let fully_exists = rest.as_os_str().is_empty();
-                let stat = ConfinedRoot::from_fd(dir.as_fd().try_clone_to_owned()?, real.clone()).stat("")?;
+                let stat =
+                    ConfinedRootDir::from_fd(dir.as_fd().try_clone_to_owned()?, real.clone()).stat("")?;
                 return Ok(PersistentDirectory {
                     path: if fully_exists { real } else { real.join(rest) },
                     id: fully_exists.then_some((stat.dev, stat.ino)),

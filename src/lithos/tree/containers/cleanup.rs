@@ -10,14 +10,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::daemon::worker::ForkedWorker;
+use crate::daemon::worker::ForkedWorkerProcess;
 use crate::lithos::tree::takeover::adoption::command_pid;
 use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::at;
 use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
 use crate::sys::fs::force_remove_at;
 use crate::sys::monotonic;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::{is_alive, running_name};
 
 /// The time allowed for a cgroup to become empty after its container exits.
@@ -34,7 +34,7 @@ pub struct ContainerCleaner {
     /// remains. `None` means no limit.
     pub removal_time_limit: Option<Duration>,
     /// The helper processes that are still removing state directories.
-    pub removers: Vec<ForkedWorker>,
+    pub removers: Vec<ForkedWorkerProcess>,
 }
 
 impl ContainerCleaner {
@@ -92,11 +92,12 @@ impl ContainerCleaner {
         at::rename(top.as_fd(), OsStr::new(instance), top.as_fd(), &name)?;
         drop(top);
         let (state, sandbox) = (self.state.clone(), sandbox.to_string());
-        self.removers.push(ForkedWorker::start(HELPER_PROCESS_NAME, |_| {
-            force_remove_at(open_directory(&state, &sandbox)?.as_fd(), &name, None)?;
-            let _ = std::fs::remove_dir(state.join(&sandbox));
-            Ok(())
-        })?);
+        self.removers
+            .push(ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |_| {
+                force_remove_at(open_directory(&state, &sandbox)?.as_fd(), &name, None)?;
+                let _ = std::fs::remove_dir(state.join(&sandbox));
+                Ok(())
+            })?);
         Ok(())
     }
 
@@ -241,11 +242,11 @@ impl ContainerCleaner {
 }
 
 fn open_directory(base: &Path, name: &str) -> io::Result<std::os::fd::OwnedFd> {
-    at::open_dir(ConfinedRoot::open(base)?.as_fd(), OsStr::new(name))
+    at::open_dir(ConfinedRootDir::open(base)?.as_fd(), OsStr::new(name))
 }
 
 fn list_directory(base: &Path, name: &OsStr) -> Vec<String> {
-    let entries = ConfinedRoot::open(base)
+    let entries = ConfinedRootDir::open(base)
         .and_then(|root| at::open_dir(root.as_fd(), name))
         .and_then(|dir| at::list(dir.as_fd()));
     let entries = entries.unwrap_or_default().into_iter();

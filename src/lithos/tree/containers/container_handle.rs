@@ -6,9 +6,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use crate::daemon::handover::{claim, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::{self, ContainerExitStatus, StartChannelMessage};
-use crate::lithos::tree::lifecycle::{ContainerEvent, ContainerExit};
-use crate::lithos::tree::takeover::handover::HandoverContainer;
+use crate::lithos::knot::message::{self, ContainerExitStatus, KnotStartChannelMessage};
+use crate::lithos::tree::lifecycle::{ContainerExitDetails, ContainerStateEvent};
+use crate::lithos::tree::takeover::handover::ContainerHandoverState;
 use crate::metrics::instance::InstanceExitCause;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::pidfd;
@@ -61,7 +61,7 @@ impl ContainerHandle {
     }
 
     /// Restores a handle that `lithos_tree` saved before it re-executed itself.
-    pub fn inherited(handover: HandoverContainer) -> ContainerHandle {
+    pub fn inherited(handover: ContainerHandoverState) -> ContainerHandle {
         ContainerHandle {
             setup_process: handover.outer.map(|pid| ChildProcess {
                 pid,
@@ -78,9 +78,9 @@ impl ContainerHandle {
 
     /// Sets whether the handle's descriptors stay open when `lithos_tree` re-executes itself. Returns the
     /// data from which the new program restores the handle.
-    pub fn prepare_handover(&self, inheritable: bool) -> HandoverContainer {
+    pub fn prepare_handover(&self, inheritable: bool) -> ContainerHandoverState {
         let channel = self.channel.as_ref();
-        HandoverContainer {
+        ContainerHandoverState {
             outer: self.setup_process.as_ref().map(|child| child.pid),
             inner: self.init_pid,
             is_child: self.is_child,
@@ -115,7 +115,7 @@ impl ContainerHandle {
     }
 
     /// Reads all pending messages from `lithos_knot` and returns the resulting events.
-    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerEvent> {
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerStateEvent> {
         let mut events = Vec::new();
         while let Some(channel) = &self.channel {
             match channel.receive() {
@@ -137,27 +137,29 @@ impl ContainerHandle {
     fn handle_message(
         &mut self,
         name: &str,
-        message: StartChannelMessage,
+        message: KnotStartChannelMessage,
         journal: &DaemonLogger,
-    ) -> Option<ContainerEvent> {
+    ) -> Option<ContainerStateEvent> {
         match message {
-            StartChannelMessage::Started(pid) if pid > 1 && self.init_pid.is_none() => {
+            KnotStartChannelMessage::Started(pid) if pid > 1 && self.init_pid.is_none() => {
                 (self.init_pid, self.is_child) = (Some(pid), true);
-                return Some(ContainerEvent::Started(pid));
+                return Some(ContainerStateEvent::Started(pid));
             }
-            StartChannelMessage::Started(_) => {}
-            StartChannelMessage::Origin(origin) => self.origin = Some(origin),
-            StartChannelMessage::Failed(reason) => self.failure = Some(reason),
-            StartChannelMessage::Ready(is_ready) => return Some(readiness_event(name, is_ready, journal)),
-            StartChannelMessage::Exit(outcome) if outcome.restarts => {
+            KnotStartChannelMessage::Started(_) => {}
+            KnotStartChannelMessage::Origin(origin) => self.origin = Some(origin),
+            KnotStartChannelMessage::Failed(reason) => self.failure = Some(reason),
+            KnotStartChannelMessage::Ready(is_ready) => {
+                return Some(readiness_event(name, is_ready, journal))
+            }
+            KnotStartChannelMessage::Exit(outcome) if outcome.restarts => {
                 journal.info(&format!("{name}: process {outcome}, restarting"));
-                return Some(ContainerEvent::Restarted(container_exit(
+                return Some(ContainerStateEvent::Restarted(container_exit(
                     outcome.normal,
                     Some(&outcome),
                     None,
                 )));
             }
-            StartChannelMessage::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
+            KnotStartChannelMessage::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
         }
         None
     }
@@ -176,14 +178,14 @@ impl ContainerHandle {
 }
 
 /// Converts a readiness report into an event, and logs a warning if the readiness check timed out.
-pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerEvent {
+pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerStateEvent {
     if !is_ready {
         journal.warn(&format!(
             "{name} did not become ready within its readiness timeout; check the container's log and \
              its `ready` settings"
         ));
     }
-    ContainerEvent::Ready(is_ready)
+    ContainerStateEvent::Ready(is_ready)
 }
 
 /// Converts a container's outcome and wait status into the exit description that the lifecycle state machine
@@ -192,8 +194,8 @@ pub fn container_exit(
     normal: bool,
     outcome: Option<&ContainerExitStatus>,
     status: Option<ChildWaitStatus>,
-) -> ContainerExit {
-    ContainerExit {
+) -> ContainerExitDetails {
+    ContainerExitDetails {
         cause: exit_cause(outcome, status),
         normal,
         oom: outcome.is_some_and(|outcome| outcome.oom),

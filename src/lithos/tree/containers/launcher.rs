@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use crate::lithos::instance;
 use crate::lithos::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
 use crate::lithos::log::umask::LOG_UMASK_VAR;
-use crate::lithos::tree::lifecycle::DesiredInstance;
+use crate::lithos::tree::lifecycle::DesiredContainerInstance;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::process::{self, ChildProcess};
 
@@ -18,7 +18,7 @@ const INHERITED_ENV_VARS: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", LOG
 
 /// Spawns `lithos_knot` processes with the settings that all containers share.
 #[derive(Debug)]
-pub struct KnotLauncher {
+pub struct LithosKnotLauncher {
     /// The path of the `lithos_knot` executable.
     pub knot: PathBuf,
     /// The absolute path of the master file.
@@ -32,20 +32,20 @@ pub struct KnotLauncher {
     pub ignored_signals: u64,
 }
 
-impl KnotLauncher {
+impl LithosKnotLauncher {
     /// Builds the `lithos_knot` command line for `instance`. The leading arguments are a stable interface and
     /// must not change.
-    fn arguments(&self, instance: &DesiredInstance) -> Vec<OsString> {
+    fn arguments(&self, instance: &DesiredContainerInstance) -> Vec<OsString> {
         let mut argv: Vec<OsString> = vec![self.knot.clone().into()];
         argv.extend(["--name", &instance.name, "--master"].map(OsString::from));
         argv.push(self.master.clone().into());
-        let visible_json = instance::InstanceConfig::redact_variables(&instance.json);
+        let visible_json = instance::ContainerInstanceConfig::redact_variables(&instance.json);
         argv.extend(["--config", visible_json.as_ref().unwrap_or(&instance.json)].map(OsString::from));
         argv.extend(self.options.iter().map(OsString::from));
         argv
     }
 
-    fn environment(&self, instance: &DesiredInstance, channel: i32) -> Vec<(OsString, OsString)> {
+    fn environment(&self, instance: &DesiredContainerInstance, channel: i32) -> Vec<(OsString, OsString)> {
         let inherited = INHERITED_ENV_VARS
             .iter()
             .filter_map(|name| Some((OsString::from(name), std::env::var_os(name)?)));
@@ -64,14 +64,14 @@ impl KnotLauncher {
     /// Fails if file descriptors or processes are exhausted, or if the program cannot be executed.
     pub fn start(
         &self,
-        instance: &DesiredInstance,
+        instance: &DesiredContainerInstance,
         sockets: &[(BorrowedFd<'_>, i32)],
     ) -> io::Result<(ChildProcess, FdPassingSocket)> {
         let (ours, theirs) = FdPassingSocket::pair()?;
         let channel = sockets.iter().map(|(_, number)| number + 1).fold(3, i32::max);
         let first = [(theirs.as_fd(), channel)];
         let descriptors: Vec<_> = first.iter().chain(sockets).copied().collect();
-        let child = process::spawn(&process::SpawnOptions {
+        let child = process::spawn(&process::ProcessSpawnOptions {
             program: &self.knot,
             argv: &self.arguments(instance),
             env: &self.environment(instance, channel),
@@ -90,14 +90,14 @@ mod tests {
 
     #[test]
     fn command_line_has_stable_prefix_and_environment_is_minimal() {
-        let launcher = KnotLauncher {
+        let launcher = LithosKnotLauncher {
             knot: "/usr/bin/lithos_knot".into(),
             master: "/etc/lithos/master.yaml".into(),
             options: vec!["--log-stderr".into()],
             die_with_tree: false,
             ignored_signals: 0,
         };
-        let instance = DesiredInstance {
+        let instance = DesiredContainerInstance {
             name: "app/web.0".into(),
             json: "{}".into(),
             image: None,

@@ -15,11 +15,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use self::cleanup::ContainerCleaner;
 use self::container_handle::{container_exit, ContainerHandle};
-use self::launcher::KnotLauncher;
+use self::launcher::LithosKnotLauncher;
 use self::records::ContainerRecordStore;
 use self::sockets::{ListenSocketKey, ListenSocketPool};
-use super::lifecycle::{BlockingContainer, ContainerEvent, DesiredInstance, LiveContainerInfo};
-use super::takeover::handover::HandoverContainer;
+use super::lifecycle::{
+    ContainerStateEvent, DesiredContainerInstance, LiveContainerInfo, StartBlockingContainer,
+};
+use super::takeover::handover::ContainerHandoverState;
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerState};
@@ -46,7 +48,7 @@ pub enum ContainerPollEvent {
 #[derive(Debug)]
 pub struct ContainerManager {
     handles: BTreeMap<String, ContainerHandle>,
-    launcher: KnotLauncher,
+    launcher: LithosKnotLauncher,
     sockets: ListenSocketPool,
     records: ContainerRecordStore,
     cleaner: ContainerCleaner,
@@ -60,7 +62,7 @@ pub struct ContainerManager {
 impl ContainerManager {
     /// Creates a manager without any containers.
     pub fn new(
-        launcher: KnotLauncher,
+        launcher: LithosKnotLauncher,
         records: ContainerRecordStore,
         cleaner: ContainerCleaner,
     ) -> ContainerManager {
@@ -124,10 +126,10 @@ impl ContainerManager {
     /// the start fails.
     pub fn start(
         &mut self,
-        instance: &DesiredInstance,
-        in_use: &[&DesiredInstance],
+        instance: &DesiredContainerInstance,
+        in_use: &[&DesiredContainerInstance],
         journal: &DaemonLogger,
-    ) -> Option<ContainerEvent> {
+    ) -> Option<ContainerStateEvent> {
         let name = &instance.name;
         self.sockets.reset_blocking_mode(instance, in_use.iter().copied());
         let opened = self.sockets.open_for(instance);
@@ -136,7 +138,7 @@ impl ContainerManager {
             Err(reason) => {
                 journal.error(&format!("{name}: {reason}"));
                 self.start_failures.push((name.clone(), reason.to_string()));
-                return Some(ContainerEvent::Failed { counted: false });
+                return Some(ContainerStateEvent::Failed { counted: false });
             }
         };
         let mut sockets = self.sockets.fds_for(instance);
@@ -160,11 +162,11 @@ impl ContainerManager {
     /// supervisor may have opened them.
     pub fn defer_start(
         &mut self,
-        instance: &DesiredInstance,
-        blocker: &BlockingContainer,
+        instance: &DesiredContainerInstance,
+        blocker: &StartBlockingContainer,
         journal: &DaemonLogger,
     ) {
-        let BlockingContainer { name, resource: what } = blocker;
+        let StartBlockingContainer { name, resource: what } = blocker;
         journal.info(&format!(
             "Container {:?} will start after {name:?} exits, because both use {what}",
             instance.name
@@ -177,19 +179,18 @@ impl ContainerManager {
     }
 
     /// Closes the listening sockets that no instance in `in_use` needs.
-    pub fn keep_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredInstance>) {
+    pub fn keep_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredContainerInstance>) {
         self.sockets.keep_only(in_use);
     }
 
     /// Reads pending messages from a container's `lithos_knot` and returns the resulting events.
-    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerEvent> {
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerStateEvent> {
         let Some(live) = self.handles.get_mut(name) else {
             return Vec::new();
         };
         let mut events = live.read_messages(name, journal);
         // The init process may have been killed and reaped before `lithos_knot` reported its PID.
-        let is_gone =
-            |event: &ContainerEvent| matches!(event, ContainerEvent::Started(pid) if is_reaped(*pid));
+        let is_gone = |event: &ContainerStateEvent| matches!(event, ContainerStateEvent::Started(pid) if is_reaped(*pid));
         if events.iter().any(is_gone) {
             events.extend(self.remove_exited(name, None, journal));
         } else if live.is_lost() {
@@ -210,7 +211,7 @@ impl ContainerManager {
         name: &str,
         status: Option<ChildWaitStatus>,
         journal: &DaemonLogger,
-    ) -> Vec<ContainerEvent> {
+    ) -> Vec<ContainerStateEvent> {
         let live = self.handles.get_mut(name);
         let mut events = live
             .map(|live| live.read_messages(name, journal))
@@ -224,7 +225,7 @@ impl ContainerManager {
         name: &str,
         status: Option<ChildWaitStatus>,
         journal: &DaemonLogger,
-    ) -> Option<ContainerEvent> {
+    ) -> Option<ContainerStateEvent> {
         let live = self.handles.remove(name)?;
         if let Some(reason) = &live.failure {
             return Some(self.report_start_failure(name, reason, journal));
@@ -264,7 +265,7 @@ impl ContainerManager {
             true => journal.info(&line),
             false => journal.error(&line),
         }
-        Some(ContainerEvent::Exited(container_exit(
+        Some(ContainerStateEvent::Exited(container_exit(
             normal,
             outcome.as_deref(),
             status,
@@ -286,7 +287,7 @@ impl ContainerManager {
         pid: i32,
         status: ChildWaitStatus,
         journal: &DaemonLogger,
-    ) -> Option<(String, Vec<ContainerEvent>)> {
+    ) -> Option<(String, Vec<ContainerStateEvent>)> {
         let is_setup_process =
             |live: &ContainerHandle| live.setup_process.as_ref().is_some_and(|child| child.pid == pid);
         let mut handles = self.handles.iter();
@@ -306,7 +307,7 @@ impl ContainerManager {
         name: &str,
         status: ChildWaitStatus,
         journal: &DaemonLogger,
-    ) -> Vec<ContainerEvent> {
+    ) -> Vec<ContainerStateEvent> {
         let mut events = self.read_messages(name, journal);
         if let Some(live) = self.handles.get_mut(name) {
             live.setup_process = None;
@@ -330,7 +331,7 @@ impl ContainerManager {
         &mut self,
         now: u64,
         journal: &DaemonLogger,
-    ) -> Vec<(String, ContainerEvent)> {
+    ) -> Vec<(String, ContainerStateEvent)> {
         if self.next_readiness_poll.is_none_or(|at| at > now) {
             return Vec::new();
         }
@@ -455,7 +456,10 @@ impl ContainerManager {
     pub fn prepare_handover(
         &self,
         inheritable: bool,
-    ) -> (BTreeMap<String, HandoverContainer>, Vec<(ListenSocketKey, i32)>) {
+    ) -> (
+        BTreeMap<String, ContainerHandoverState>,
+        Vec<(ListenSocketKey, i32)>,
+    ) {
         let handles = self.handles.iter();
         let handles = handles.map(|(name, live)| (name.clone(), live.prepare_handover(inheritable)));
         (handles.collect(), self.sockets.prepare_handover(inheritable))
@@ -467,7 +471,7 @@ impl ContainerManager {
     /// were deleted or because `runtime-dir` has changed.
     pub fn inherit(
         &mut self,
-        handles: BTreeMap<String, HandoverContainer>,
+        handles: BTreeMap<String, ContainerHandoverState>,
         sockets: Vec<(ListenSocketKey, i32)>,
         journal: &DaemonLogger,
     ) -> Vec<(String, i32)> {
@@ -499,7 +503,7 @@ impl ContainerManager {
     }
 
     /// Copies the listening sockets of adopted containers into this process.
-    pub fn recover_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredInstance>) {
+    pub fn recover_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredContainerInstance>) {
         for instance in in_use {
             if let Some(pid) = self.handles.get(&instance.name).and_then(|live| live.init_pid) {
                 self.sockets.recover(instance, pid);
@@ -513,10 +517,15 @@ impl ContainerManager {
     }
 
     /// Logs a failed start, queues the reason for the container's output log, and returns the failure event.
-    fn report_start_failure(&mut self, name: &str, reason: &str, journal: &DaemonLogger) -> ContainerEvent {
+    fn report_start_failure(
+        &mut self,
+        name: &str,
+        reason: &str,
+        journal: &DaemonLogger,
+    ) -> ContainerStateEvent {
         journal.error(&format!("Container {name:?} could not be started: {reason}"));
         self.start_failures.push((name.to_string(), reason.to_string()));
-        ContainerEvent::Failed { counted: true }
+        ContainerStateEvent::Failed { counted: true }
     }
 
     /// Returns the name and reason of each start that has failed since the last call.

@@ -10,7 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::knot::message::RunningContainerState;
-use crate::lithos::tree::lifecycle::{split_name, LiveContainerInfo, ResourceClaims};
+use crate::lithos::tree::lifecycle::{split_name, ContainerResourceClaims, LiveContainerInfo};
 use crate::sys::cgroup::scope_name;
 use crate::sys::fs::replace;
 use crate::sys::proc;
@@ -42,7 +42,7 @@ pub struct ContainerRecord {
     /// The persistent directories and IP address that the container uses. `None` in records written by older
     /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<ResourceClaims>,
+    pub claims: Option<ContainerResourceClaims>,
 }
 
 /// The persisted state that determines a container's restart backoff.

@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::daemon::handover::{claim, set_inheritable};
-use crate::lithos::tree::lifecycle::{DesiredInstance, HostListenSocketSpec};
+use crate::lithos::tree::lifecycle::{DesiredContainerInstance, HostListenSocketSpec};
 use crate::sys::{listen, pidfd, proc};
 
 /// Identifies a shared listening socket. The key includes the sandbox, because sandboxes never share sockets.
@@ -32,7 +32,9 @@ pub struct ListenSocketPool {
     open: BTreeMap<ListenSocketKey, OwnedFd>,
 }
 
-fn keys(instance: &DesiredInstance) -> impl Iterator<Item = (ListenSocketKey, &HostListenSocketSpec)> {
+fn keys(
+    instance: &DesiredContainerInstance,
+) -> impl Iterator<Item = (ListenSocketKey, &HostListenSocketSpec)> {
     let sandbox = instance.name.split('/').next().unwrap_or_default();
     instance
         .ports
@@ -50,7 +52,7 @@ fn keys(instance: &DesiredInstance) -> impl Iterator<Item = (ListenSocketKey, &H
 
 impl ListenSocketPool {
     /// Opens the shared sockets of `instance` that are not open yet. The error message includes the address.
-    pub fn open_for(&mut self, instance: &DesiredInstance) -> Result<(), String> {
+    pub fn open_for(&mut self, instance: &DesiredContainerInstance) -> Result<(), String> {
         for (key, port) in keys(instance) {
             if self.open.contains_key(&key) {
                 continue;
@@ -67,11 +69,11 @@ impl ListenSocketPool {
     /// A socket that is also used by one of the running containers in `others` is left unchanged.
     pub fn reset_blocking_mode<'a>(
         &self,
-        instance: &DesiredInstance,
-        others: impl Iterator<Item = &'a DesiredInstance> + Clone,
+        instance: &DesiredContainerInstance,
+        others: impl Iterator<Item = &'a DesiredContainerInstance> + Clone,
     ) {
         for (key, port) in keys(instance) {
-            let uses_socket = |other: &DesiredInstance| {
+            let uses_socket = |other: &DesiredContainerInstance| {
                 other.name != instance.name && keys(other).any(|(theirs, _)| theirs == key)
             };
             if let Some(fd) = self.open.get(&key).filter(|_| !others.clone().any(uses_socket)) {
@@ -83,19 +85,19 @@ impl ListenSocketPool {
 
     /// Opens the `reuse-port` sockets of `instance`, which are not shared. Returns each socket with its
     /// descriptor number in the container. The error message includes the address.
-    pub fn open_private(instance: &DesiredInstance) -> Result<Vec<(OwnedFd, i32)>, String> {
+    pub fn open_private(instance: &DesiredContainerInstance) -> Result<Vec<(OwnedFd, i32)>, String> {
         let private = instance.ports.iter().filter(|port| port.reuse_port);
         private.map(|port| Ok((listen(port)?, port.fd))).collect()
     }
 
     /// Returns the shared sockets of `instance`, each with its descriptor number in the container.
-    pub fn fds_for(&self, instance: &DesiredInstance) -> Vec<(BorrowedFd<'_>, i32)> {
+    pub fn fds_for(&self, instance: &DesiredContainerInstance) -> Vec<(BorrowedFd<'_>, i32)> {
         let found = keys(instance).filter_map(|(key, port)| Some((self.open.get(&key)?.as_fd(), port.fd)));
         found.collect()
     }
 
     /// Closes the sockets that no instance in `in_use` needs.
-    pub fn keep_only<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredInstance>) {
+    pub fn keep_only<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredContainerInstance>) {
         if self.open.is_empty() {
             return;
         }
@@ -121,7 +123,7 @@ impl ListenSocketPool {
     /// Recovers the listening sockets of `instance` that this pool does not have, by duplicating them from
     /// the `lithos_knot` process `pid` and its children. Sockets that cannot be duplicated are opened later,
     /// when needed.
-    pub fn recover(&mut self, instance: &DesiredInstance, pid: i32) {
+    pub fn recover(&mut self, instance: &DesiredContainerInstance, pid: i32) {
         let missing: Vec<ListenSocketKey> = keys(instance)
             .map(|(key, _)| key)
             .filter(|key| !self.open.contains_key(key))
@@ -167,8 +169,8 @@ fn copy_listening_sockets(pid: i32) -> Vec<(SocketAddr, OwnedFd)> {
 mod tests {
     use super::*;
 
-    fn instance(name: &str, port: u16) -> DesiredInstance {
-        DesiredInstance {
+    fn instance(name: &str, port: u16) -> DesiredContainerInstance {
+        DesiredContainerInstance {
             name: name.into(),
             json: "{}".into(),
             image: None,
@@ -217,7 +219,7 @@ mod tests {
 
     #[test]
     fn resets_blocking_mode_unless_socket_is_in_use() {
-        let is_blocking = |sockets: &ListenSocketPool, instance: &DesiredInstance| {
+        let is_blocking = |sockets: &ListenSocketPool, instance: &DesiredContainerInstance| {
             let flags =
                 nix::fcntl::fcntl(sockets.fds_for(instance)[0].0, nix::fcntl::FcntlArg::F_GETFL).unwrap();
             flags & libc::O_NONBLOCK == 0

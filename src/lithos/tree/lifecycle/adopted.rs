@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::claims::ResourceClaims;
+use super::claims::ContainerResourceClaims;
 use super::desired::{split_name, DesiredProcessEntry};
-use super::exit_history::ExitHistory;
-use super::group::{DesiredEntryState, InstanceGroup};
-use super::slot::{InstanceSlot, InstanceSlotState};
-use super::LifecycleStateMachine;
+use super::exit_history::ContainerExitHistory;
+use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
+use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::ContainerSupervisionStateMachine;
 use crate::sys::fs::FileIdentity;
 
 /// A container that was already running when the supervisor started.
@@ -31,17 +31,20 @@ pub struct DiscoveredContainer {
     pub ready: Option<bool>,
     /// The directories and IP address listed in the container's record. `None` if an older version started
     /// the container.
-    pub claims: Option<ResourceClaims>,
+    pub claims: Option<ContainerResourceClaims>,
 }
 
-impl LifecycleStateMachine {
+impl ContainerSupervisionStateMachine {
     /// Applies the saved configuration `last_good` to each entry whose configuration has not been read
     /// successfully yet.
     pub fn restore(&mut self, last_good: BTreeMap<String, DesiredProcessEntry>) {
         for (key, entry) in last_good {
-            let group = self.groups.entry(key).or_insert_with(InstanceGroup::unknown);
-            if group.desired == DesiredEntryState::Unknown {
-                group.desired = DesiredEntryState::Is(entry);
+            let group = self
+                .groups
+                .entry(key)
+                .or_insert_with(ProcessEntryInstances::unknown);
+            if group.desired == DesiredProcessEntryState::Unknown {
+                group.desired = DesiredProcessEntryState::Is(entry);
             }
         }
     }
@@ -56,17 +59,17 @@ impl LifecycleStateMachine {
         let group = self
             .groups
             .entry(key.to_string())
-            .or_insert_with(InstanceGroup::unknown);
+            .or_insert_with(ProcessEntryInstances::unknown);
         if group.slots.get(&index).is_some_and(|slot| slot.json().is_some()) {
             return false;
         }
-        let state = InstanceSlotState::Running {
+        let state = ContainerInstanceSlotState::Running {
             pid: found.pid,
             json: found.json,
             ready: found.ready == Some(true),
             stop: false,
         };
-        let slot = InstanceSlot {
+        let slot = ContainerInstanceSlot {
             state,
             started: Some(found.started.unwrap_or(now).min(now)),
             rapid_exits: found.rapid_exits,
@@ -75,7 +78,7 @@ impl LifecycleStateMachine {
             image: group.entry().and_then(|entry| entry.instance(index)?.image),
             claims: found.claims,
             blocked_by: None,
-            history: ExitHistory::default(),
+            history: ContainerExitHistory::default(),
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);

@@ -1,10 +1,10 @@
 //! Computes the restart delay of an exited container, with exponential backoff and jitter.
 
-use super::desired::DesiredInstance;
+use super::desired::DesiredContainerInstance;
 
 /// Returns the delay from a container's last start to its next start, in milliseconds. `rapid_exits` is the
 /// number of consecutive times that the container exited soon after starting, and is at least 1.
-pub fn delay(instance: &DesiredInstance, rapid_exits: u32, random: &mut u64) -> u64 {
+pub fn delay(instance: &DesiredContainerInstance, rapid_exits: u32, random: &mut u64) -> u64 {
     let base = instance.restart_timeout;
     let Some(backoff) = &instance.backoff else {
         return base;
@@ -15,7 +15,7 @@ pub fn delay(instance: &DesiredInstance, rapid_exits: u32, random: &mut u64) -> 
 }
 
 /// Returns whether `uptime` is long enough to reset the backoff.
-pub fn resets_backoff(instance: &DesiredInstance, uptime: u64) -> bool {
+pub fn resets_backoff(instance: &DesiredContainerInstance, uptime: u64) -> bool {
     let max_backoff = instance.backoff.as_ref().map_or(0, |backoff| backoff.max);
     uptime > max_backoff.max(instance.restart_timeout)
 }
@@ -44,8 +44,8 @@ mod tests {
     use super::super::desired::RestartBackoffPolicy;
     use super::*;
 
-    fn instance(backoff: Option<(u64, u32)>) -> DesiredInstance {
-        DesiredInstance {
+    fn instance(backoff: Option<(u64, u32)>) -> DesiredContainerInstance {
+        DesiredContainerInstance {
             name: "a/b.0".into(),
             json: "{}".into(),
             image: None,

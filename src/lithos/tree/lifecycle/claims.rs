@@ -20,10 +20,10 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::desired::{split_name, DesiredInstance};
-use super::group::{DesiredEntryState, InstanceGroup};
-use super::slot::InstanceSlot;
-use super::{LifecycleStateMachine, SupervisorAction};
+use super::desired::{split_name, DesiredContainerInstance};
+use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
+use super::slot::ContainerInstanceSlot;
+use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::lithos::policy::BridgeAddress;
 
 /// A host directory that a container writes to and that outlives the container.
@@ -46,7 +46,7 @@ impl PersistentDirectory {
 /// The persistent directories and the bridge IP address that a container uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ResourceClaims {
+pub struct ContainerResourceClaims {
     /// The host directories of the container's persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "places")]
@@ -56,8 +56,8 @@ pub struct ResourceClaims {
     pub address: Option<BridgeAddress>,
 }
 
-impl ResourceClaims {
-    fn without(mut self, other: &ResourceClaims) -> ResourceClaims {
+impl ContainerResourceClaims {
+    fn without(mut self, other: &ContainerResourceClaims) -> ContainerResourceClaims {
         self.directories.retain(|directory| {
             !other
                 .directories
@@ -72,7 +72,7 @@ impl ResourceClaims {
 
     /// Returns a description of a resource that both sets of claims contain. Nested directories count as the
     /// same resource.
-    fn describe_conflict(&self, other: &ResourceClaims) -> Option<String> {
+    fn describe_conflict(&self, other: &ContainerResourceClaims) -> Option<String> {
         let overlaps = |directory: &&PersistentDirectory| {
             let mut others = other.directories.iter();
             others.any(|other_dir| directory.is_within(other_dir) || other_dir.is_within(directory))
@@ -92,7 +92,7 @@ impl ResourceClaims {
 
 /// A container that must exit before another container can start, and the resource that both use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BlockingContainer {
+pub struct StartBlockingContainer {
     /// The name of the blocking container, `SANDBOX/PROCESS.N`.
     pub name: String,
     /// A human-readable description of the shared resource.
@@ -106,16 +106,16 @@ pub struct BlockingContainer {
 /// Returns `None` if the container cannot block another container's start, for example because it keeps
 /// running. Returns `Some(Err(()))` if its resources are unknown.
 fn claims_to_be_released(
-    group: &InstanceGroup,
+    group: &ProcessEntryInstances,
     index: u32,
-    slot: &InstanceSlot,
-) -> Option<Result<ResourceClaims, ()>> {
+    slot: &ContainerInstanceSlot,
+) -> Option<Result<ContainerResourceClaims, ()>> {
     // Return early in the common case that the container uses no persistent directory or IP address. This
     // function runs for all other containers on every start.
     let has_any = slot
         .claims
         .as_ref()
-        .is_none_or(|claims| *claims != ResourceClaims::default());
+        .is_none_or(|claims| *claims != ContainerResourceClaims::default());
     if slot.json().is_none() || !has_any {
         return None;
     }
@@ -123,8 +123,8 @@ fn claims_to_be_released(
     let will_exit = match group.desired {
         // Assume that a container with an unknown configuration will exit too. A previous supervisor may have
         // asked it to stop and then died.
-        DesiredEntryState::Unknown | DesiredEntryState::Removed => true,
-        DesiredEntryState::Is(_) => next.is_none_or(|next| !slot.matches(next)),
+        DesiredProcessEntryState::Unknown | DesiredProcessEntryState::Removed => true,
+        DesiredProcessEntryState::Is(_) => next.is_none_or(|next| !slot.matches(next)),
     };
     if !will_exit && !slot.is_stopping() {
         return None;
@@ -140,16 +140,16 @@ fn claims_to_be_released(
 /// Returns a container that must exit before `instance` of the entry `key` can start. `slot` is the
 /// instance's current state, if it has any.
 pub fn find_blocker(
-    groups: &BTreeMap<String, InstanceGroup>,
+    groups: &BTreeMap<String, ProcessEntryInstances>,
     key: &str,
-    instance: &DesiredInstance,
-    slot: Option<&InstanceSlot>,
-) -> Option<BlockingContainer> {
+    instance: &DesiredContainerInstance,
+    slot: Option<&ContainerInstanceSlot>,
+) -> Option<StartBlockingContainer> {
     let mut needed = instance.claims()?;
     if let Some(slot) = slot.filter(|slot| slot.started.is_some()) {
         needed = needed.without(slot.claims.as_ref()?);
     }
-    if needed == ResourceClaims::default() {
+    if needed == ContainerResourceClaims::default() {
         return None;
     }
     let sandbox = |key: &str| key.split('/').next().unwrap_or_default().to_string();
@@ -167,14 +167,14 @@ pub fn find_blocker(
             Err(()) => return None,
         };
         let name = format!("{other}.{index}");
-        Some(BlockingContainer { name, resource })
+        Some(StartBlockingContainer { name, resource })
     })
 }
 
-impl LifecycleStateMachine {
+impl ContainerSupervisionStateMachine {
     /// Returns the blocking container of each configured instance that cannot start yet, keyed by instance
     /// name.
-    pub fn blocked_instances(&self) -> BTreeMap<String, BlockingContainer> {
+    pub fn blocked_instances(&self) -> BTreeMap<String, StartBlockingContainer> {
         let entries = self
             .groups
             .iter()
@@ -198,7 +198,7 @@ impl LifecycleStateMachine {
     /// In a rolling update, an old instance keeps its directories and IP address until its replacement is
     /// ready. Two entries deadlock if the new instance of each one needs a resource that the old instance of
     /// the other still holds.
-    pub(super) fn break_deadlocks(&mut self) -> Vec<SupervisorAction> {
+    pub(super) fn break_deadlocks(&mut self) -> Vec<ContainerSupervisorAction> {
         let waits = self.slots().filter_map(|(key, _, slot)| {
             let (other, index) = split_name(&slot.blocked_by.as_ref()?.name)?;
             let stays = !self.slot(other, index)?.is_stopping();
@@ -212,8 +212,8 @@ impl LifecycleStateMachine {
                 .groups
                 .get_mut(other)
                 .and_then(|group| group.slots.get_mut(index));
-            if slot.is_some_and(InstanceSlot::mark_stopping) {
-                actions.push(SupervisorAction::Stop(format!("{other}.{index}")));
+            if slot.is_some_and(ContainerInstanceSlot::mark_stopping) {
+                actions.push(ContainerSupervisorAction::Stop(format!("{other}.{index}")));
             }
         }
         actions
@@ -224,16 +224,16 @@ impl LifecycleStateMachine {
 mod tests {
     use super::super::tests::{action_strings, discovered_container, entry};
     use super::super::{
-        ConfigReadResult, ContainerEvent, DesiredProcessEntry, DiscoveredContainer, SandboxReadResults,
+        ConfigReadResult, ContainerStateEvent, DesiredProcessEntry, DiscoveredContainer, SandboxReadResults,
     };
     use super::*;
 
-    const FAILED_EXIT: super::super::ContainerExit = super::super::ContainerExit::FAILURE;
+    const FAILED_EXIT: super::super::ContainerExitDetails = super::super::ContainerExitDetails::FAILURE;
 
     /// Builds a configuration from pairs of `SANDBOX/PROCESS` and directory. A key that ends in `+` uses a
     /// rolling update with one surge instance.
     fn config_with_directories(entries: &[(&str, &str)]) -> SandboxReadResults {
-        let mut sandboxes: BTreeMap<String, ConfigReadResult<super::super::EntryReadResults>> =
+        let mut sandboxes: BTreeMap<String, ConfigReadResult<super::super::ProcessEntryReadResults>> =
             BTreeMap::new();
         for (key, path) in entries {
             let (key, rolling) = (key.trim_end_matches('+'), key.ends_with('+'));
@@ -264,13 +264,13 @@ mod tests {
     }
 
     /// Builds a state machine in which the given entries are running and ready.
-    fn running_lifecycle(entries: &[(&str, &str)]) -> LifecycleStateMachine {
-        let mut lifecycle = LifecycleStateMachine::new(1);
+    fn running_lifecycle(entries: &[(&str, &str)]) -> ContainerSupervisionStateMachine {
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with_directories(entries), 0);
         for (key, _) in entries {
             let name = format!("{}.0", key.trim_end_matches('+'));
-            assert_eq!(lifecycle.handle(&name, ContainerEvent::Started(5), 0), []);
-            lifecycle.handle(&name, ContainerEvent::Ready(true), 0);
+            assert_eq!(lifecycle.handle(&name, ContainerStateEvent::Started(5), 0), []);
+            lifecycle.handle(&name, ContainerStateEvent::Ready(true), 0);
         }
         lifecycle
     }
@@ -298,9 +298,9 @@ mod tests {
             );
             assert_eq!(lifecycle.socket_users().count(), 1, "its sockets stay open");
             let text = serde_json::to_string(&lifecycle).unwrap();
-            let mut lifecycle: LifecycleStateMachine = serde_json::from_str(&text).unwrap();
+            let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
             assert_eq!(
-                action_strings(&lifecycle.handle("a/old.0", ContainerEvent::Exited(FAILED_EXIT), 3)),
+                action_strings(&lifecycle.handle("a/old.0", ContainerStateEvent::Exited(FAILED_EXIT), 3)),
                 ["clean a/old.0 for good"]
             );
             assert_eq!(
@@ -316,7 +316,7 @@ mod tests {
         let mut lifecycle = running_lifecycle(&both);
         // One container crashes while the other is being stopped.
         lifecycle.configure(&config_with_directories(&both[..1]), 5000);
-        let actions = lifecycle.handle("a/one.0", ContainerEvent::Exited(FAILED_EXIT), 6000);
+        let actions = lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), 6000);
         assert_eq!(action_strings(&actions), ["clean a/one.0", "start a/one.0 /srv"]);
         let mut lifecycle = running_lifecycle(&[("a/old", "/srv")]);
         let actions = lifecycle.configure(
@@ -342,9 +342,9 @@ mod tests {
                 2,
                 "{actions:?}"
             );
-            lifecycle.handle("a/one.0", ContainerEvent::Exited(FAILED_EXIT), 2);
+            lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), 2);
             lifecycle.tick(2);
-            let mut actions = lifecycle.handle("a/two.0", ContainerEvent::Exited(FAILED_EXIT), 3);
+            let mut actions = lifecycle.handle("a/two.0", ContainerStateEvent::Exited(FAILED_EXIT), 3);
             actions.extend(lifecycle.tick(3));
             let started = action_strings(&actions);
             assert!(started.contains(&"start a/one.0 /2".to_string()), "{started:?}");
@@ -358,13 +358,13 @@ mod tests {
             ..discovered_container(0, json)
         };
         for (key, waits) in [("a/new", true), ("b/new", false)] {
-            let mut lifecycle = LifecycleStateMachine::new(1);
+            let mut lifecycle = ContainerSupervisionStateMachine::new(1);
             lifecycle.adopt(old("x"), 0);
             lifecycle.configure(&config_with_directories(&[(key, "/srv")]), 1);
             assert_eq!(lifecycle.blocked_instances().len(), usize::from(waits), "{key}");
         }
         // The container's claims become known as soon as its current configuration is read.
-        let mut lifecycle = LifecycleStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.adopt(old("/srv"), 0);
         lifecycle.configure(&config_with_directories(&[("a/old", "/srv")]), 1);
         lifecycle.configure(

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::claims::{PersistentDirectory, ResourceClaims};
+use super::claims::{ContainerResourceClaims, PersistentDirectory};
 use crate::lithos::config::sandbox::OutputLogFormat;
 use crate::lithos::policy::BridgeAddress;
 use crate::sys::fs::FileIdentity;
 
 /// The desired configuration of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DesiredInstance {
+pub struct DesiredContainerInstance {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
     /// The instance's JSON description. A running container is up to date only if its description is
@@ -65,7 +65,7 @@ pub struct OutputLogFile {
 /// update counts it as available. The period is normally `restart-timeout`.
 const MIN_PROBATION_MS: u64 = 1000;
 
-impl DesiredInstance {
+impl DesiredContainerInstance {
     /// Returns whether a container with the given JSON description and image is up to date. An unknown image
     /// matches any image.
     pub fn matches(&self, json: &str, image: Option<FileIdentity>) -> bool {
@@ -78,8 +78,8 @@ impl DesiredInstance {
 
     /// Returns the persistent directories and IP address that the instance uses, or `None` if they are
     /// unknown.
-    pub fn claims(&self) -> Option<ResourceClaims> {
-        Some(ResourceClaims {
+    pub fn claims(&self) -> Option<ContainerResourceClaims> {
+        Some(ContainerResourceClaims {
             directories: self.directories.clone()?,
             address: self.address.clone(),
         })
@@ -132,12 +132,12 @@ pub struct HostListenSocketSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredProcessEntry {
     /// The regular instances, ordered by index from 0.
-    pub instances: Vec<DesiredInstance>,
+    pub instances: Vec<DesiredContainerInstance>,
     /// The additional instances that run only during a rolling update (`max-surge`). Their indexes follow the
     /// regular instances.
     #[serde(default)]
     #[serde(rename = "spares")]
-    pub surge_instances: Vec<DesiredInstance>,
+    pub surge_instances: Vec<DesiredContainerInstance>,
     /// The number of instances that may be unavailable during a rolling update. `None` replaces all instances
     /// at once.
     #[serde(default)]
@@ -156,18 +156,18 @@ pub enum ConfigReadResult<T> {
 }
 
 /// The read results of one sandbox's daemon entries, keyed by process name.
-pub type EntryReadResults = BTreeMap<String, ConfigReadResult<DesiredProcessEntry>>;
+pub type ProcessEntryReadResults = BTreeMap<String, ConfigReadResult<DesiredProcessEntry>>;
 /// The read results of all sandboxes, keyed by sandbox name.
-pub type SandboxReadResults = ConfigReadResult<BTreeMap<String, ConfigReadResult<EntryReadResults>>>;
+pub type SandboxReadResults = ConfigReadResult<BTreeMap<String, ConfigReadResult<ProcessEntryReadResults>>>;
 
 impl DesiredProcessEntry {
     /// Returns the regular or surge instance with the given index.
-    pub fn instance(&self, index: u32) -> Option<&DesiredInstance> {
+    pub fn instance(&self, index: u32) -> Option<&DesiredContainerInstance> {
         self.all_instances().nth(usize::try_from(index).ok()?)
     }
 
     /// Returns the regular instances followed by the surge instances, in index order.
-    pub fn all_instances(&self) -> impl Iterator<Item = &DesiredInstance> {
+    pub fn all_instances(&self) -> impl Iterator<Item = &DesiredContainerInstance> {
         self.instances.iter().chain(&self.surge_instances)
     }
 }

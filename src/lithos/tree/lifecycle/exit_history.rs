@@ -4,10 +4,10 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::slot::{InstanceSlot, InstanceSlotState};
-use super::ContainerExit;
+use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::ContainerExitDetails;
 use crate::metrics::instance::{
-    InstanceExitCause, InstancePhase, InstanceStateMetric, MAX_REPORTED_EXIT_INTERVAL_SECS,
+    InstanceExitCause, InstanceStateMetric, ServiceInstancePhase, MAX_REPORTED_EXIT_INTERVAL_SECS,
     MAX_REPORTED_RESTARTS,
 };
 
@@ -21,7 +21,7 @@ const MIN_UNDECLARED_RUN_TIME_MS: u64 = 1000;
 /// exits normally, its next start does not count as a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ExitHistory {
+pub struct ContainerExitHistory {
     restarts: u32,
     cause: Option<InstanceExitCause>,
     /// The time of the last exit, in milliseconds of the monotonic clock.
@@ -40,7 +40,7 @@ pub struct ExitHistory {
     worker_ready_since: Option<u64>,
 }
 
-impl ExitHistory {
+impl ContainerExitHistory {
     /// Records an unrequested exit that is followed by a restart.
     pub fn record_restart(&mut self, cause: InstanceExitCause, now: u64) {
         let interval_secs = now.saturating_sub(self.last_exit_at).div_ceil(1000).max(1);
@@ -49,7 +49,7 @@ impl ExitHistory {
                 .unwrap_or(MAX_REPORTED_EXIT_INTERVAL_SECS)
                 .min(MAX_REPORTED_EXIT_INTERVAL_SECS);
         }
-        *self = ExitHistory {
+        *self = ContainerExitHistory {
             restarts: (self.restarts + 1).min(MAX_REPORTED_RESTARTS),
             cause: Some(cause),
             last_exit_at: now,
@@ -66,14 +66,14 @@ impl ExitHistory {
 
     /// Returns whether nothing has been recorded.
     pub fn is_empty(&self) -> bool {
-        *self == ExitHistory::default()
+        *self == ContainerExitHistory::default()
     }
 }
 
-impl InstanceSlot {
+impl ContainerInstanceSlot {
     /// Returns whether the exit completes a batch of work, meaning that the process became ready and then
     /// exited normally.
-    pub fn completes_run(&self, end: &ContainerExit) -> bool {
+    pub fn completes_run(&self, end: &ContainerExitDetails) -> bool {
         let is_normal = match end.cause {
             InstanceExitCause::Code(_) if end.normal => true,
             InstanceExitCause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME_MS,
@@ -107,7 +107,7 @@ impl InstanceSlot {
     /// Returns the instance's status and the time of its last start or exit, in milliseconds of the monotonic
     /// clock.
     pub fn status(&self) -> (InstanceStateMetric, u64) {
-        let ExitHistory {
+        let ContainerExitHistory {
             restarts,
             cause,
             last_exit_at: ended,
@@ -116,13 +116,13 @@ impl InstanceSlot {
             worker_ready_since,
         } = self.history;
         let phase = match self.state {
-            _ if self.is_stopping() => InstancePhase::Stopping,
-            _ if self.is_healthy_worker() => InstancePhase::Ready,
-            InstanceSlotState::Waiting { .. } if restarts > 0 => InstancePhase::Restarting,
-            InstanceSlotState::Waiting { .. } => InstancePhase::Waiting,
-            InstanceSlotState::Running { ready: true, .. } => InstancePhase::Ready,
-            _ if late => InstancePhase::Unready,
-            _ => InstancePhase::Starting,
+            _ if self.is_stopping() => ServiceInstancePhase::Stopping,
+            _ if self.is_healthy_worker() => ServiceInstancePhase::Ready,
+            ContainerInstanceSlotState::Waiting { .. } if restarts > 0 => ServiceInstancePhase::Restarting,
+            ContainerInstanceSlotState::Waiting { .. } => ServiceInstancePhase::Waiting,
+            ContainerInstanceSlotState::Running { ready: true, .. } => ServiceInstancePhase::Ready,
+            _ if late => ServiceInstancePhase::Unready,
+            _ => ServiceInstancePhase::Starting,
         };
         let instance = InstanceStateMetric {
             phase,
@@ -139,11 +139,12 @@ impl InstanceSlot {
 mod tests {
     use super::super::tests::{config_with, entry, running_lifecycle};
     use super::super::{
-        ConfigReadResult, ContainerEvent, ContainerExit, LifecycleStateMachine, RestartBackoffPolicy,
+        ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
+        RestartBackoffPolicy,
     };
     use crate::metrics::instance::InstanceExitCause;
 
-    fn status_text(lifecycle: &LifecycleStateMachine) -> (String, u64) {
+    fn status_text(lifecycle: &ContainerSupervisionStateMachine) -> (String, u64) {
         let (_, _, (instance, since)) = lifecycle.instance_statuses().next().unwrap();
         (instance.to_string(), since)
     }
@@ -152,9 +153,9 @@ mod tests {
     fn counts_exits_until_the_configuration_changes() {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         let end = |cause| {
-            ContainerEvent::Exited(ContainerExit {
+            ContainerStateEvent::Exited(ContainerExitDetails {
                 cause,
-                ..ContainerExit::FAILURE
+                ..ContainerExitDetails::FAILURE
             })
         };
         assert_eq!(status_text(&lifecycle), ("ready".into(), 0));
@@ -165,7 +166,7 @@ mod tests {
         );
         lifecycle.tick(2000);
         assert!(status_text(&lifecycle).0.starts_with("starting, "));
-        lifecycle.handle("app/web.0", ContainerEvent::Started(7), 2100);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 2100);
         lifecycle.handle("app/web.0", end(InstanceExitCause::Memory), 3500);
         assert_eq!(
             status_text(&lifecycle).0,
@@ -173,13 +174,13 @@ mod tests {
         );
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 3600);
         assert_eq!(status_text(&lifecycle).0, "starting");
-        lifecycle.handle("app/web.0", ContainerEvent::Started(8), 3700);
-        lifecycle.handle("app/web.0", ContainerEvent::Ready(false), 9000);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(8), 3700);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), 9000);
         assert_eq!(status_text(&lifecycle).0, "not ready");
     }
 
     /// Builds a state machine with one ready instance that has a readiness check and a restart backoff.
-    fn worker() -> LifecycleStateMachine {
+    fn worker() -> ContainerSupervisionStateMachine {
         let mut entry = entry("a", 1);
         for instance in &mut entry.instances {
             instance.reports_readiness = true;
@@ -190,22 +191,22 @@ mod tests {
             });
         }
         let mut lifecycle = running_lifecycle(entry);
-        lifecycle.handle("app/web.0", ContainerEvent::Ready(true), 0);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 0);
         lifecycle
     }
 
-    fn exit(code: u8, normal: bool, uptime: u64) -> ContainerExit {
-        ContainerExit {
+    fn exit(code: u8, normal: bool, uptime: u64) -> ContainerExitDetails {
+        ContainerExitDetails {
             cause: InstanceExitCause::Code(code),
             normal,
             uptime,
-            ..ContainerExit::FAILURE
+            ..ContainerExitDetails::FAILURE
         }
     }
 
-    fn restart_at(lifecycle: &mut LifecycleStateMachine, now: u64) {
+    fn restart_at(lifecycle: &mut ContainerSupervisionStateMachine, now: u64) {
         assert_eq!(lifecycle.tick(now).len(), 1, "no start is due at {now}");
-        lifecycle.handle("app/web.0", ContainerEvent::Started(7), now);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), now);
     }
 
     #[test]
@@ -214,17 +215,21 @@ mod tests {
             let mut lifecycle = worker();
             let ready = (format!("ready, exit code {code}"), 0);
             for now in (2000..20_000).step_by(2000) {
-                lifecycle.handle("app/web.0", ContainerEvent::Exited(end), now - 1500);
+                lifecycle.handle("app/web.0", ContainerStateEvent::Exited(end), now - 1500);
                 assert_eq!(status_text(&lifecycle), ready);
                 restart_at(&mut lifecycle, now);
                 assert_eq!(status_text(&lifecycle), ready);
-                lifecycle.handle("app/web.0", ContainerEvent::Ready(true), now);
+                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), now);
             }
-            lifecycle.handle("app/web.0", ContainerEvent::Restarted(end), 20_000);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Restarted(end), 20_000);
             assert_eq!(status_text(&lifecycle), ready);
-            lifecycle.handle("app/web.0", ContainerEvent::Ready(false), 21_000);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), 21_000);
             assert!(status_text(&lifecycle).0.starts_with("not ready"));
-            lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(1, false, 1500)), 22_000);
+            lifecycle.handle(
+                "app/web.0",
+                ContainerStateEvent::Exited(exit(1, false, 1500)),
+                22_000,
+            );
             assert_eq!(status_text(&lifecycle).0, "starting, exit code 1, 1 restart");
         }
     }
@@ -232,10 +237,10 @@ mod tests {
     #[test]
     fn exit_code_0_is_a_failure_before_readiness_or_immediately_after_the_start() {
         let mut lifecycle = worker();
-        lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(0, false, 10)), 10);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(exit(0, false, 10)), 10);
         assert_eq!(status_text(&lifecycle).0, "restarting, exit code 0, 1 restart");
         restart_at(&mut lifecycle, 1000);
-        lifecycle.handle("app/web.0", ContainerEvent::Exited(exit(0, true, 500)), 1500);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(exit(0, true, 500)), 1500);
         assert_eq!(
             status_text(&lifecycle).0,
             "restarting, exit code 0, 2 restarts, every 2 s"

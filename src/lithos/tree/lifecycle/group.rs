@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 
 use super::claims;
-use super::desired::{DesiredInstance, DesiredProcessEntry};
+use super::desired::{DesiredContainerInstance, DesiredProcessEntry};
 use super::rollout;
-use super::slot::{InstanceSlot, InstanceSlotState};
-use super::SupervisorAction;
+use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::ContainerSupervisorAction;
 use crate::sys::fs::FileIdentity;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DesiredEntryState {
+pub enum DesiredProcessEntryState {
     /// The entry has never been read successfully. Its running containers are left alone.
     Unknown,
     /// The entry's last good configuration.
@@ -25,19 +25,19 @@ pub enum DesiredEntryState {
 
 /// A processes file entry together with the state of each of its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InstanceGroup {
+pub struct ProcessEntryInstances {
     /// The entry's desired state.
     #[serde(rename = "wanted")]
-    pub desired: DesiredEntryState,
+    pub desired: DesiredProcessEntryState,
     /// The state of each instance, keyed by index.
-    pub slots: BTreeMap<u32, InstanceSlot>,
+    pub slots: BTreeMap<u32, ContainerInstanceSlot>,
 }
 
-impl InstanceGroup {
+impl ProcessEntryInstances {
     /// Creates a group with an unknown configuration and no containers.
-    pub fn unknown() -> InstanceGroup {
-        InstanceGroup {
-            desired: DesiredEntryState::Unknown,
+    pub fn unknown() -> ProcessEntryInstances {
+        ProcessEntryInstances {
+            desired: DesiredProcessEntryState::Unknown,
             slots: BTreeMap::new(),
         }
     }
@@ -45,8 +45,8 @@ impl InstanceGroup {
     /// Returns the entry's last good configuration, if it has one.
     pub fn entry(&self) -> Option<&DesiredProcessEntry> {
         match &self.desired {
-            DesiredEntryState::Is(entry) => Some(entry),
-            DesiredEntryState::Unknown | DesiredEntryState::Removed => None,
+            DesiredProcessEntryState::Is(entry) => Some(entry),
+            DesiredProcessEntryState::Unknown | DesiredProcessEntryState::Removed => None,
         }
     }
 
@@ -67,7 +67,7 @@ impl InstanceGroup {
     pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: u64) {
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
-                DesiredEntryState::Is(old) => old.instance(*index),
+                DesiredProcessEntryState::Is(old) => old.instance(*index),
                 _ => None,
             };
             let same = match (old, entry.instance(*index)) {
@@ -77,14 +77,14 @@ impl InstanceGroup {
             if !same {
                 slot.history.forget_completed_runs();
             }
-            if matches!(slot.state, InstanceSlotState::Waiting { .. }) && !same {
-                slot.state = InstanceSlotState::Waiting { until: now };
+            if matches!(slot.state, ContainerInstanceSlotState::Waiting { .. }) && !same {
+                slot.state = ContainerInstanceSlotState::Waiting { until: now };
                 slot.reset_history();
             } else if let Some(instance) = entry.instance(*index) {
                 slot.skip_backoff(instance);
             }
         }
-        self.desired = DesiredEntryState::Is(entry);
+        self.desired = DesiredProcessEntryState::Is(entry);
         self.infer_missing_claims();
     }
 
@@ -92,12 +92,12 @@ impl InstanceGroup {
     /// without recording them. The values are copied from the current configuration, if the container matches
     /// it.
     pub fn infer_missing_claims(&mut self) {
-        let DesiredEntryState::Is(entry) = &self.desired else {
+        let DesiredProcessEntryState::Is(entry) = &self.desired else {
             return;
         };
         for (index, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.claims.is_none()) {
             let desired = entry.instance(*index).filter(|desired| slot.matches(desired));
-            slot.claims = desired.and_then(DesiredInstance::claims);
+            slot.claims = desired.and_then(DesiredContainerInstance::claims);
         }
     }
 
@@ -110,7 +110,7 @@ impl InstanceGroup {
             return;
         };
         let expected = std::mem::replace(&mut slot.image, image);
-        let DesiredEntryState::Is(entry) = &mut self.desired else {
+        let DesiredProcessEntryState::Is(entry) = &mut self.desired else {
             return;
         };
         let mut all = entry.instances.iter_mut().chain(&mut entry.surge_instances);
@@ -125,14 +125,14 @@ impl InstanceGroup {
     pub fn reconcile(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, InstanceGroup>,
+        others: &BTreeMap<String, ProcessEntryInstances>,
         now: u64,
-        actions: &mut Vec<SupervisorAction>,
+        actions: &mut Vec<ContainerSupervisorAction>,
     ) {
         let plan = match &self.desired {
-            DesiredEntryState::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
-            DesiredEntryState::Removed => rollout::RolloutPlan::default(),
-            DesiredEntryState::Is(entry) => rollout::plan(entry, &self.slots),
+            DesiredProcessEntryState::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
+            DesiredProcessEntryState::Removed => rollout::RollingUpdateStep::default(),
+            DesiredProcessEntryState::Is(entry) => rollout::plan(entry, &self.slots),
         };
         // Use cheap range checks, because this code runs for every event of possibly thousands of containers.
         if self.slots.range(plan.target_count..).next().is_some() {
@@ -142,16 +142,16 @@ impl InstanceGroup {
             if self
                 .slots
                 .get_mut(&index)
-                .is_some_and(InstanceSlot::mark_stopping)
+                .is_some_and(ContainerInstanceSlot::mark_stopping)
             {
-                actions.push(SupervisorAction::Stop(format!("{key}.{index}")));
+                actions.push(ContainerSupervisorAction::Stop(format!("{key}.{index}")));
             }
         }
         if self.slots.range(..plan.target_count).count() < plan.target_count as usize {
             for index in 0..plan.target_count {
                 self.slots
                     .entry(index)
-                    .or_insert_with(|| InstanceSlot::waiting(now));
+                    .or_insert_with(|| ContainerInstanceSlot::waiting(now));
             }
         }
         self.start_due(key, others, now, actions);
@@ -163,13 +163,13 @@ impl InstanceGroup {
         &mut self,
         should_retire: impl Fn(u32) -> bool,
         key: &str,
-        actions: &mut Vec<SupervisorAction>,
+        actions: &mut Vec<ContainerSupervisorAction>,
     ) {
-        let needs_cleanup = |(index, slot): &(&u32, &InstanceSlot)| {
+        let needs_cleanup = |(index, slot): &(&u32, &ContainerInstanceSlot)| {
             should_retire(**index) && slot.json().is_none() && slot.started.is_some()
         };
         let waiting = self.slots.iter().filter(needs_cleanup);
-        actions.extend(waiting.map(|(index, _)| SupervisorAction::Clean {
+        actions.extend(waiting.map(|(index, _)| ContainerSupervisorAction::Clean {
             name: format!("{key}.{index}"),
             permanently: true,
         }));
@@ -177,7 +177,7 @@ impl InstanceGroup {
             .retain(|index, slot| !should_retire(*index) || slot.json().is_some());
         for (index, slot) in &mut self.slots {
             if should_retire(*index) && slot.mark_stopping() {
-                actions.push(SupervisorAction::Stop(format!("{key}.{index}")));
+                actions.push(ContainerSupervisorAction::Stop(format!("{key}.{index}")));
             }
         }
     }
@@ -185,15 +185,15 @@ impl InstanceGroup {
     fn start_due(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, InstanceGroup>,
+        others: &BTreeMap<String, ProcessEntryInstances>,
         now: u64,
-        actions: &mut Vec<SupervisorAction>,
+        actions: &mut Vec<ContainerSupervisorAction>,
     ) {
-        let DesiredEntryState::Is(entry) = &self.desired else {
+        let DesiredProcessEntryState::Is(entry) = &self.desired else {
             return;
         };
         for (index, slot) in &mut self.slots {
-            let due = matches!(slot.state, InstanceSlotState::Waiting { until } if until <= now);
+            let due = matches!(slot.state, ContainerInstanceSlotState::Waiting { until } if until <= now);
             let Some(instance) = entry.instance(*index).filter(|_| due) else {
                 continue;
             };
@@ -202,18 +202,19 @@ impl InstanceGroup {
             slot.blocked_by.clone_from(&blocker);
             if let Some(blocker) = blocker {
                 let instance = instance.clone();
-                actions.extend(blocker_changed.then_some(SupervisorAction::Wait { instance, blocker }));
+                actions
+                    .extend(blocker_changed.then_some(ContainerSupervisorAction::Wait { instance, blocker }));
                 continue;
             }
             slot.started = Some(now);
             slot.history.readiness_timed_out = false;
             slot.claims = instance.claims();
             slot.image = instance.image;
-            slot.state = InstanceSlotState::Starting {
+            slot.state = ContainerInstanceSlotState::Starting {
                 json: instance.json.clone(),
                 stop: false,
             };
-            actions.push(SupervisorAction::Start(instance.clone()));
+            actions.push(ContainerSupervisorAction::Start(instance.clone()));
         }
     }
 }

@@ -36,15 +36,16 @@ use serde_derive::{Deserialize, Serialize};
 use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric as Fares};
 use crate::sys::fs::FileIdentity;
 pub use adopted::DiscoveredContainer;
-pub use claims::{BlockingContainer, PersistentDirectory, ResourceClaims};
+pub use claims::{ContainerResourceClaims, PersistentDirectory, StartBlockingContainer};
 use counters::{ContainerCounters, SupervisorCounters};
 pub use desired::{
-    look_up_entry, split_name, ConfigEntryLookup, ConfigReadResult, DesiredInstance, DesiredProcessEntry,
-    EntryReadResults, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy, SandboxReadResults,
+    look_up_entry, split_name, ConfigEntryLookup, ConfigReadResult, DesiredContainerInstance,
+    DesiredProcessEntry, HostListenSocketSpec, OutputLogFile, ProcessEntryReadResults, RestartBackoffPolicy,
+    SandboxReadResults,
 };
-use group::{DesiredEntryState, InstanceGroup};
-pub use preview::ReloadAction;
-use slot::{InstanceSlot, InstanceSlotState};
+use group::{DesiredProcessEntryState, ProcessEntryInstances};
+pub use preview::ContainerReloadAction;
+use slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
 
 /// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
 /// Without it, such attempts could repeat in a tight loop.
@@ -52,7 +53,7 @@ const MIN_START_RETRY_DELAY_MS: u64 = 1000;
 
 /// A change in a container's state, reported to the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ContainerEvent {
+pub enum ContainerStateEvent {
     /// The container was created. The value is the PID of its init process.
     Started(i32),
     /// The container's setup failed.
@@ -64,14 +65,14 @@ pub enum ContainerEvent {
     /// The result of the container's readiness check.
     Ready(bool),
     /// The container has exited.
-    Exited(ContainerExit),
+    Exited(ContainerExitDetails),
     /// The main process exited and was restarted inside the same container.
-    Restarted(ContainerExit),
+    Restarted(ContainerExitDetails),
 }
 
 /// Details of the exit of a container or its main process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ContainerExit {
+pub struct ContainerExitDetails {
     /// Whether the exit is normal and so does not count as a failure.
     pub normal: bool,
     /// Whether the OOM killer killed a process.
@@ -86,9 +87,9 @@ pub struct ContainerExit {
     pub uptime: u64,
 }
 
-impl ContainerExit {
+impl ContainerExitDetails {
     /// The exit of a container whose process never ran.
-    const FAILURE: ContainerExit = ContainerExit {
+    const FAILURE: ContainerExitDetails = ContainerExitDetails {
         normal: false,
         oom: false,
         unhealthy: false,
@@ -108,20 +109,20 @@ pub struct LiveContainerInfo<'a> {
     /// The number of consecutive times that the container exited soon after starting, before its last start.
     pub rapid_exits: u32,
     /// The persistent directories and IP address that the container uses, if known.
-    pub claims: Option<&'a ResourceClaims>,
+    pub claims: Option<&'a ContainerResourceClaims>,
 }
 
 /// An action that the state machine asks the supervisor to execute. Actions must be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SupervisorAction {
+pub enum ContainerSupervisorAction {
     /// Start a container with its listening sockets.
-    Start(DesiredInstance),
+    Start(DesiredContainerInstance),
     /// Log that a container cannot start until another one exits, and keep its sockets open.
     Wait {
         /// The instance whose start is deferred.
-        instance: DesiredInstance,
+        instance: DesiredContainerInstance,
         /// The container that must exit first.
-        blocker: BlockingContainer,
+        blocker: StartBlockingContainer,
     },
     /// Send a stop signal to the container's `lithos_knot`, then call `record_stop_request`.
     Stop(String),
@@ -141,9 +142,9 @@ pub enum SupervisorAction {
 /// The state machine that decides when to start and stop each container. Its state is passed across `exec` as
 /// JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct LifecycleStateMachine {
+pub struct ContainerSupervisionStateMachine {
     /// The instance groups, keyed by `SANDBOX/PROCESS`.
-    groups: BTreeMap<String, InstanceGroup>,
+    groups: BTreeMap<String, ProcessEntryInstances>,
     stopping: bool,
     random: u64,
     /// The counters that are published as metrics.
@@ -152,11 +153,11 @@ pub struct LifecycleStateMachine {
     pub counters: SupervisorCounters,
 }
 
-impl LifecycleStateMachine {
+impl ContainerSupervisionStateMachine {
     /// Creates a state machine without configuration or containers. `seed` initializes the random jitter of
     /// restart delays.
-    pub fn new(seed: u64) -> LifecycleStateMachine {
-        LifecycleStateMachine {
+    pub fn new(seed: u64) -> ContainerSupervisionStateMachine {
+        ContainerSupervisionStateMachine {
             groups: BTreeMap::new(),
             stopping: false,
             random: seed,
@@ -168,7 +169,7 @@ impl LifecycleStateMachine {
     ///
     /// Valid entries replace their previous version, absent entries are stopped, and invalid entries keep
     /// their last good version.
-    pub fn configure(&mut self, readings: &SandboxReadResults, now: u64) -> Vec<SupervisorAction> {
+    pub fn configure(&mut self, readings: &SandboxReadResults, now: u64) -> Vec<ContainerSupervisorAction> {
         if self.stopping {
             return Vec::new();
         }
@@ -181,16 +182,18 @@ impl LifecycleStateMachine {
     /// Updates the desired state from `readings` without starting or stopping anything.
     pub fn update_desired_state(&mut self, readings: &SandboxReadResults, now: u64) {
         for key in desired::valid_entry_keys(readings) {
-            self.groups.entry(key).or_insert_with(InstanceGroup::unknown);
+            self.groups
+                .entry(key)
+                .or_insert_with(ProcessEntryInstances::unknown);
         }
         for (key, group) in &mut self.groups {
             match look_up_entry(readings, key) {
                 ConfigEntryLookup::Unreadable => {}
-                ConfigEntryLookup::Removed => group.desired = DesiredEntryState::Removed,
+                ConfigEntryLookup::Removed => group.desired = DesiredProcessEntryState::Removed,
                 ConfigEntryLookup::Configured(entry) => group.set_desired(entry, now),
             }
         }
-        let entries = self.groups.values().filter_map(InstanceGroup::entry);
+        let entries = self.groups.values().filter_map(ProcessEntryInstances::entry);
         self.counters.containers = entries.map(|entry| entry.instances.len() as u64).sum();
         self.init_entry_counters();
     }
@@ -209,23 +212,32 @@ impl LifecycleStateMachine {
 
     /// Handles an event of the container `name` and returns the resulting actions. Stale events and events
     /// for unknown containers are ignored.
-    pub fn handle(&mut self, name: &str, event: ContainerEvent, now: u64) -> Vec<SupervisorAction> {
+    pub fn handle(
+        &mut self,
+        name: &str,
+        event: ContainerStateEvent,
+        now: u64,
+    ) -> Vec<ContainerSupervisorAction> {
         let Some((key, index)) = split_name(name) else {
             return Vec::new();
         };
-        let started = matches!(event, ContainerEvent::Started(_));
+        let started = matches!(event, ContainerStateEvent::Started(_));
         let exited = self.apply_event(key, index, event, now);
         let mut actions = self.reconcile(key, now);
-        if started && self.slot(key, index).is_some_and(InstanceSlot::is_stopping) {
+        if started
+            && self
+                .slot(key, index)
+                .is_some_and(ContainerInstanceSlot::is_stopping)
+        {
             // Repeat the stop request now that the container has started. The first request went to the setup
             // process, so the container itself may not have received it.
-            actions.push(SupervisorAction::Stop(name.to_string()));
+            actions.push(ContainerSupervisorAction::Stop(name.to_string()));
         }
         if exited {
             let slots = self.groups.get(key).map(|group| &group.slots);
             let permanently = slots.is_none_or(|slots| !slots.contains_key(&index));
             let name = name.to_string();
-            let clean = SupervisorAction::Clean { name, permanently };
+            let clean = ContainerSupervisorAction::Clean { name, permanently };
             // The cleanup must run first, and only once.
             actions.retain(|action| *action != clean);
             actions.insert(0, clean);
@@ -234,13 +246,13 @@ impl LifecycleStateMachine {
     }
 
     /// Processes expired timers. Returns the actions that start due containers and kill overdue ones.
-    pub fn tick(&mut self, now: u64) -> Vec<SupervisorAction> {
+    pub fn tick(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
         let mut actions = self.kill_overdue(now);
         let mut due = Vec::new();
         for (key, group) in &mut self.groups {
             let mut is_due = false;
             for slot in group.slots.values_mut() {
-                is_due |= matches!(slot.state, InstanceSlotState::Waiting { until } if until <= now);
+                is_due |= matches!(slot.state, ContainerInstanceSlotState::Waiting { until } if until <= now);
                 is_due |= slot.probation_end.take_if(|at| *at <= now).is_some();
             }
             due.extend(is_due.then(|| key.clone()));
@@ -254,11 +266,11 @@ impl LifecycleStateMachine {
 
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
     /// stop request to the remaining containers.
-    pub fn terminate(&mut self, now: u64) -> Vec<SupervisorAction> {
+    pub fn terminate(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
         let mut actions = match std::mem::replace(&mut self.stopping, true) {
             true => self
                 .alive()
-                .map(|(name, _)| SupervisorAction::Stop(name))
+                .map(|(name, _)| ContainerSupervisorAction::Stop(name))
                 .collect(),
             false => self.repeat_stop_requests(),
         };
@@ -276,14 +288,16 @@ impl LifecycleStateMachine {
         self.slots().all(|(_, _, slot)| {
             !matches!(
                 slot.state,
-                InstanceSlotState::Starting { .. } | InstanceSlotState::Running { ready: false, .. }
+                ContainerInstanceSlotState::Starting { .. }
+                    | ContainerInstanceSlotState::Running { ready: false, .. }
             )
         })
     }
 
     /// Returns the time at which to call `tick`, or `None` if no timer is pending.
     pub fn deadline(&self) -> Option<u64> {
-        let timers = |(_, _, slot): (_, _, &InstanceSlot)| slot.kill_at.into_iter().chain(slot.probation_end);
+        let timers =
+            |(_, _, slot): (_, _, &ContainerInstanceSlot)| slot.kill_at.into_iter().chain(slot.probation_end);
         self.delayed_start_times()
             .chain(self.slots().flat_map(timers))
             .min()
@@ -297,7 +311,7 @@ impl LifecycleStateMachine {
     /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
     fn delayed_start_times(&self) -> impl Iterator<Item = u64> + '_ {
         self.slots().filter_map(|(_, _, slot)| match slot.state {
-            InstanceSlotState::Waiting { until } if slot.blocked_by.is_none() => Some(until),
+            ContainerInstanceSlotState::Waiting { until } if slot.blocked_by.is_none() => Some(until),
             _ => None,
         })
     }
@@ -305,14 +319,14 @@ impl LifecycleStateMachine {
     /// Returns the name of each starting or running container, with its init PID if known.
     pub fn alive(&self) -> impl Iterator<Item = (String, Option<i32>)> + '_ {
         self.slots().filter_map(|(key, index, slot)| match slot.state {
-            InstanceSlotState::Waiting { .. } => None,
-            InstanceSlotState::Starting { .. } => Some((format!("{key}.{index}"), None)),
-            InstanceSlotState::Running { pid, .. } => Some((format!("{key}.{index}"), Some(pid))),
+            ContainerInstanceSlotState::Waiting { .. } => None,
+            ContainerInstanceSlotState::Starting { .. } => Some((format!("{key}.{index}"), None)),
+            ContainerInstanceSlotState::Running { pid, .. } => Some((format!("{key}.{index}"), Some(pid))),
         })
     }
 
     /// Returns every slot with its `SANDBOX/PROCESS` key and instance index.
-    fn slots(&self) -> impl Iterator<Item = (&str, u32, &InstanceSlot)> + Clone {
+    fn slots(&self) -> impl Iterator<Item = (&str, u32, &ContainerInstanceSlot)> + Clone {
         let groups = self.groups.iter();
         groups.flat_map(|(key, group)| {
             group
@@ -328,12 +342,12 @@ impl LifecycleStateMachine {
         self.slots().map(|(key, index, slot)| (key, index, slot.status()))
     }
 
-    fn slot(&self, key: &str, index: u32) -> Option<&InstanceSlot> {
+    fn slot(&self, key: &str, index: u32) -> Option<&ContainerInstanceSlot> {
         self.groups.get(key)?.slots.get(&index)
     }
 
     /// Returns the desired configuration of the container `name`.
-    pub fn desired_instance(&self, name: &str) -> Option<&DesiredInstance> {
+    pub fn desired_instance(&self, name: &str) -> Option<&DesiredContainerInstance> {
         let (key, index) = split_name(name)?;
         self.groups.get(key)?.entry()?.instance(index)
     }
@@ -354,9 +368,9 @@ impl LifecycleStateMachine {
     ///
     /// These are the configured instances that are starting or running, and the instances that wait for
     /// another container to exit. That other container may be using the same sockets.
-    pub fn socket_users(&self) -> impl Iterator<Item = &DesiredInstance> {
+    pub fn socket_users(&self) -> impl Iterator<Item = &DesiredContainerInstance> {
         self.groups.values().filter(|_| !self.stopping).flat_map(|group| {
-            let is_used = |slot: &InstanceSlot| slot.json().is_some() || slot.blocked_by.is_some();
+            let is_used = |slot: &ContainerInstanceSlot| slot.json().is_some() || slot.blocked_by.is_some();
             let used = group.slots.iter().filter(move |(_, slot)| is_used(slot));
             used.filter_map(|(index, _)| group.entry()?.instance(*index))
         })
@@ -380,7 +394,7 @@ impl LifecycleStateMachine {
     }
 
     /// Applies `event` to one container's state. Returns `true` if the container has ceased to exist.
-    fn apply_event(&mut self, key: &str, index: u32, event: ContainerEvent, now: u64) -> bool {
+    fn apply_event(&mut self, key: &str, index: u32, event: ContainerStateEvent, now: u64) -> bool {
         let Some(group) = self.groups.get_mut(key) else {
             return false;
         };
@@ -389,10 +403,10 @@ impl LifecycleStateMachine {
         let Some(slot) = group.slots.get_mut(&index) else {
             return false;
         };
-        let running = matches!(slot.state, InstanceSlotState::Running { .. });
-        let starting = matches!(slot.state, InstanceSlotState::Starting { .. });
+        let running = matches!(slot.state, ContainerInstanceSlotState::Running { .. });
+        let starting = matches!(slot.state, ContainerInstanceSlotState::Starting { .. });
         match event {
-            ContainerEvent::Started(pid) if starting => {
+            ContainerStateEvent::Started(pid) if starting => {
                 slot.mark_running(pid, desired.is_some_and(|instance| instance.reports_readiness));
                 self.counters.update(key, |counts| {
                     counts.started += 1;
@@ -401,12 +415,12 @@ impl LifecycleStateMachine {
                 });
                 false
             }
-            ContainerEvent::Ready(is_ready) => {
+            ContainerStateEvent::Ready(is_ready) => {
                 slot.set_ready(is_ready, probation_end);
                 slot.history.readiness_timed_out = !is_ready;
                 false
             }
-            ContainerEvent::Restarted(end) if running => {
+            ContainerStateEvent::Restarted(end) if running => {
                 let completed = slot.completes_run(&end);
                 slot.record_in_place_restart();
                 slot.record_exit(end.cause, completed, now);
@@ -418,7 +432,7 @@ impl LifecycleStateMachine {
                 });
                 false
             }
-            ContainerEvent::Failed { counted } if starting => {
+            ContainerStateEvent::Failed { counted } if starting => {
                 let will_restart =
                     slot.schedule_restart(desired.as_ref(), now, &mut self.random, MIN_START_RETRY_DELAY_MS);
                 if will_restart {
@@ -427,16 +441,16 @@ impl LifecycleStateMachine {
                 if counted {
                     self.counters.update(key, |counts| {
                         counts.started += 1;
-                        counts.record_exit(ContainerExit::FAILURE);
+                        counts.record_exit(ContainerExitDetails::FAILURE);
                         counts.restarts += u64::from(will_restart);
                     });
                 }
                 true
             }
-            ContainerEvent::Exited(_) | ContainerEvent::Failed { .. } if running => {
+            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if running => {
                 let (end, min_delay) = match event {
-                    ContainerEvent::Exited(end) => (end, 0),
-                    _ => (ContainerExit::FAILURE, MIN_START_RETRY_DELAY_MS),
+                    ContainerStateEvent::Exited(end) => (end, 0),
+                    _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY_MS),
                 };
                 let completed = slot.completes_run(&end);
                 if completed {
@@ -458,14 +472,14 @@ impl LifecycleStateMachine {
         }
     }
 
-    fn reconcile_all(&mut self, now: u64) -> Vec<SupervisorAction> {
+    fn reconcile_all(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
         let keys: Vec<String> = self.groups.keys().cloned().collect();
         keys.iter().flat_map(|key| self.reconcile(key, now)).collect()
     }
 
     /// Moves the entry `key` towards its desired state. Drops the entry once it has no configuration and no
     /// containers.
-    fn reconcile(&mut self, key: &str, now: u64) -> Vec<SupervisorAction> {
+    fn reconcile(&mut self, key: &str, now: u64) -> Vec<ContainerSupervisorAction> {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();
         };
@@ -485,16 +499,19 @@ impl LifecycleStateMachine {
     }
 
     /// Appends the `Finish` action if the shutdown is complete.
-    fn finish_if_shut_down(&self, mut actions: Vec<SupervisorAction>) -> Vec<SupervisorAction> {
+    fn finish_if_shut_down(
+        &self,
+        mut actions: Vec<ContainerSupervisorAction>,
+    ) -> Vec<ContainerSupervisorAction> {
         if self.stopping && self.alive().next().is_none() {
-            actions.push(SupervisorAction::Finish);
+            actions.push(ContainerSupervisorAction::Finish);
         }
         actions
     }
 }
 
 impl ContainerCounters {
-    fn record_exit(&mut self, record_exit: ContainerExit) {
+    fn record_exit(&mut self, record_exit: ContainerExitDetails) {
         self.deaths += 1;
         self.failures += u64::from(!record_exit.normal);
         self.ooms += u64::from(record_exit.oom);

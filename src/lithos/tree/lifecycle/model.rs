@@ -12,12 +12,12 @@ use std::path::Path;
 use super::*;
 
 /// The version and instance count of a simulated entry. Even versions use a rolling update.
-type SimulatedEntrySpec = (u32, u32);
+type SimulatedProcessEntrySpec = (u32, u32);
 
 #[derive(Clone)]
 enum SimulatedSandboxConfig {
     Broken,
-    Good(BTreeMap<&'static str, Option<SimulatedEntrySpec>>),
+    Good(BTreeMap<&'static str, Option<SimulatedProcessEntrySpec>>),
 }
 
 /// A simulated `lithos_knot` with its container.
@@ -39,7 +39,7 @@ struct SimulatedContainer {
     /// since crashed.
     stopped_by_current_supervisor: bool,
     /// The persistent directories and IP address that the container's record lists.
-    claims: Option<ResourceClaims>,
+    claims: Option<ContainerResourceClaims>,
 }
 
 impl SimulatedContainer {
@@ -48,18 +48,18 @@ impl SimulatedContainer {
     }
 }
 
-struct LifecycleSimulation {
+struct ContainerSupervisorSimulation {
     random: u64,
     now: u64,
     next_pid: i32,
     containers: BTreeMap<i32, SimulatedContainer>,
-    tree: Option<LifecycleStateMachine>,
+    tree: Option<ContainerSupervisionStateMachine>,
     /// The saved last good configuration, which survives a supervisor crash.
     last_good: BTreeMap<String, DesiredProcessEntry>,
     config: BTreeMap<&'static str, SimulatedSandboxConfig>,
     /// The reference model: the expected version and instance count of each entry, updated on each
     /// configuration read.
-    expected: BTreeMap<String, SimulatedEntrySpec>,
+    expected: BTreeMap<String, SimulatedProcessEntrySpec>,
     log: Vec<String>,
     /// The number of init processes that had to be killed.
     killed: usize,
@@ -81,8 +81,8 @@ fn directory_for_version(version: u32) -> &'static Path {
     Path::new(DIRECTORIES[version as usize % DIRECTORIES.len()])
 }
 
-fn entry(key: &str, (version, instances): SimulatedEntrySpec) -> DesiredProcessEntry {
-    let instance = |index: u32| DesiredInstance {
+fn entry(key: &str, (version, instances): SimulatedProcessEntrySpec) -> DesiredProcessEntry {
+    let instance = |index: u32| DesiredContainerInstance {
         name: format!("{key}.{index}"),
         json: format!("v{version}"),
         image: None,
@@ -110,9 +110,9 @@ fn entry(key: &str, (version, instances): SimulatedEntrySpec) -> DesiredProcessE
     }
 }
 
-impl LifecycleSimulation {
-    fn new(seed: u64) -> LifecycleSimulation {
-        LifecycleSimulation {
+impl ContainerSupervisorSimulation {
+    fn new(seed: u64) -> ContainerSupervisorSimulation {
+        ContainerSupervisorSimulation {
             random: seed,
             now: 1_000_000,
             next_pid: 100,
@@ -137,18 +137,19 @@ impl LifecycleSimulation {
     }
 
     fn readings(&self) -> SandboxReadResults {
-        let entries =
-            |sandbox: &str, all: &BTreeMap<&'static str, Option<SimulatedEntrySpec>>| -> EntryReadResults {
-                let read_entry = |(process, spec): (&&str, &Option<SimulatedEntrySpec>)| {
-                    let key = format!("{sandbox}/{process}");
-                    let reading = spec.map_or_else(
-                        || ConfigReadResult::Broken("typo".into()),
-                        |spec| ConfigReadResult::Good(entry(&key, spec)),
-                    );
-                    (process.to_string(), reading)
-                };
-                all.iter().map(read_entry).collect()
+        let entries = |sandbox: &str,
+                       all: &BTreeMap<&'static str, Option<SimulatedProcessEntrySpec>>|
+         -> ProcessEntryReadResults {
+            let read_entry = |(process, spec): (&&str, &Option<SimulatedProcessEntrySpec>)| {
+                let key = format!("{sandbox}/{process}");
+                let reading = spec.map_or_else(
+                    || ConfigReadResult::Broken("typo".into()),
+                    |spec| ConfigReadResult::Good(entry(&key, spec)),
+                );
+                (process.to_string(), reading)
             };
+            all.iter().map(read_entry).collect()
+        };
         let sandboxes = self.config.iter().map(|(name, sandbox)| match sandbox {
             SimulatedSandboxConfig::Broken => (name.to_string(), ConfigReadResult::Broken("typo".into())),
             SimulatedSandboxConfig::Good(all) => {
@@ -191,7 +192,7 @@ impl LifecycleSimulation {
 
     /// Starts a new supervisor from the saved configuration and the running containers only.
     fn start_tree(&mut self) {
-        let mut tree = LifecycleStateMachine::new(self.random);
+        let mut tree = ContainerSupervisionStateMachine::new(self.random);
         tree.restore(self.last_good.clone());
         // A new supervisor waits for pending setups, so containers whose setup fails are never adopted.
         self.containers
@@ -230,7 +231,10 @@ impl LifecycleSimulation {
             .filter(|knot| knot.stop_requested_at.is_some())
         {
             let (key, index) = split_name(&knot.name).expect("a name");
-            if !tree.slot(key, index).is_some_and(InstanceSlot::is_stopping) {
+            if !tree
+                .slot(key, index)
+                .is_some_and(ContainerInstanceSlot::is_stopping)
+            {
                 knot.exits_at.get_or_insert(self.now + 1);
             }
         }
@@ -244,12 +248,12 @@ impl LifecycleSimulation {
         }
     }
 
-    fn execute_actions(&mut self, actions: Vec<SupervisorAction>) {
+    fn execute_actions(&mut self, actions: Vec<ContainerSupervisorAction>) {
         for action in actions {
             self.log.push(format!("{} {action:?}", self.now));
             match action {
-                SupervisorAction::Start(instance) => self.spawn(instance),
-                SupervisorAction::Stop(name) => {
+                ContainerSupervisorAction::Start(instance) => self.spawn(instance),
+                ContainerSupervisorAction::Stop(name) => {
                     let at = self.now + self.random_below(KILL_TIMEOUT_MS);
                     let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("stops only what lives");
@@ -262,7 +266,7 @@ impl LifecycleSimulation {
                         tree.record_stop_request(&name, KILL_TIMEOUT_MS, self.now);
                     }
                 }
-                SupervisorAction::Kill(name) => {
+                ContainerSupervisorAction::Kill(name) => {
                     let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("kills only what lives");
                     assert!(knot.hangs, "{name} would have ended");
@@ -272,13 +276,13 @@ impl LifecycleSimulation {
                     knot.exits_at = Some(self.now);
                     self.killed += 1;
                 }
-                SupervisorAction::Clean { name, .. } => {
+                ContainerSupervisorAction::Clean { name, .. } => {
                     assert!(
                         !self.containers.values().any(|knot| knot.name == name),
                         "{name} lives"
                     );
                 }
-                SupervisorAction::Wait {
+                ContainerSupervisorAction::Wait {
                     instance,
                     blocker: behind,
                 } => {
@@ -286,12 +290,12 @@ impl LifecycleSimulation {
                     assert!(others.any(|knot| knot.name == behind.name), "{}", instance.name);
                     self.waited += 1;
                 }
-                SupervisorAction::Finish => panic!("nobody asked"),
+                ContainerSupervisorAction::Finish => panic!("nobody asked"),
             }
         }
     }
 
-    fn spawn(&mut self, instance: DesiredInstance) {
+    fn spawn(&mut self, instance: DesiredContainerInstance) {
         assert!(
             !self.containers.values().any(|knot| knot.name == instance.name),
             "{} twice",
@@ -317,7 +321,7 @@ impl LifecycleSimulation {
 
     /// Asserts that `instance` does not start in a directory that another entry is giving up. A running
     /// container of another entry may share the directory only if that entry is still configured to use it.
-    fn assert_no_directory_conflict(&mut self, instance: &DesiredInstance) {
+    fn assert_no_directory_conflict(&mut self, instance: &DesiredContainerInstance) {
         if self.crashed.remove(&instance.name).as_ref() == Some(&instance.json) {
             return;
         }
@@ -353,7 +357,7 @@ impl LifecycleSimulation {
         }
     }
 
-    fn send_event(&mut self, name: &str, event: ContainerEvent) {
+    fn send_event(&mut self, name: &str, event: ContainerStateEvent) {
         self.log.push(format!("{} {name} {event:?}", self.now));
         let now = self.now;
         if let Some(tree) = &mut self.tree {
@@ -373,12 +377,12 @@ impl LifecycleSimulation {
             true => self.crashed.remove(&knot.name),
         };
         match knot.setup {
-            Some(_) => self.send_event(&knot.name, ContainerEvent::Failed { counted: true }),
+            Some(_) => self.send_event(&knot.name, ContainerStateEvent::Failed { counted: true }),
             None => self.send_event(
                 &knot.name,
-                ContainerEvent::Exited(ContainerExit {
+                ContainerStateEvent::Exited(ContainerExitDetails {
                     normal,
-                    ..ContainerExit::FAILURE
+                    ..ContainerExitDetails::FAILURE
                 }),
             ),
         }
@@ -400,7 +404,11 @@ impl LifecycleSimulation {
                 .flatten()
         });
         containers
-            .chain(self.tree.as_ref().and_then(LifecycleStateMachine::deadline))
+            .chain(
+                self.tree
+                    .as_ref()
+                    .and_then(ContainerSupervisionStateMachine::deadline),
+            )
             .min()
     }
 
@@ -421,16 +429,16 @@ impl LifecycleSimulation {
                         if let Some(knot) = self.containers.remove(&pid) {
                             self.crashed.insert(knot.name, knot.json);
                         }
-                        self.send_event(&name, ContainerEvent::Failed { counted: true });
+                        self.send_event(&name, ContainerStateEvent::Failed { counted: true });
                     }
                     _ => {
                         knot.ready_at = Some(now + 300);
-                        self.send_event(&name, ContainerEvent::Started(pid));
+                        self.send_event(&name, ContainerStateEvent::Started(pid));
                     }
                 }
             } else if due(knot.ready_at) {
                 knot.ready_at = None;
-                self.send_event(&name, ContainerEvent::Ready(true));
+                self.send_event(&name, ContainerStateEvent::Ready(true));
             }
         }
         self.tick();

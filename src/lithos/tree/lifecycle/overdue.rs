@@ -1,20 +1,20 @@
 //! Kills containers that do not exit in time after a stop request.
 
 use super::desired::split_name;
-use super::slot::InstanceSlot;
-use super::{LifecycleStateMachine, SupervisorAction};
+use super::slot::ContainerInstanceSlot;
+use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 
 /// The extra time that a container's init process gets after the kill timeout before it is killed. It covers
 /// the init's own exit, kernel teardown and scheduling delays on a busy host.
 pub const KILL_GRACE_PERIOD_MS: u64 = 5000;
 
-impl LifecycleStateMachine {
+impl ContainerSupervisionStateMachine {
     /// Returns another stop action for each container that is already stopping but has no kill deadline. Such
     /// a container either survived SIGKILL or was asked to stop by an older `lithos_tree`.
-    pub(super) fn repeat_stop_requests(&self) -> Vec<SupervisorAction> {
-        let lacks_deadline = |slot: &InstanceSlot| slot.is_stopping() && slot.kill_at.is_none();
+    pub(super) fn repeat_stop_requests(&self) -> Vec<ContainerSupervisorAction> {
+        let lacks_deadline = |slot: &ContainerInstanceSlot| slot.is_stopping() && slot.kill_at.is_none();
         let all = self.slots().filter(|(_, _, slot)| lacks_deadline(slot));
-        all.map(|(key, index, _)| SupervisorAction::Stop(format!("{key}.{index}")))
+        all.map(|(key, index, _)| ContainerSupervisorAction::Stop(format!("{key}.{index}")))
             .collect()
     }
 
@@ -31,12 +31,12 @@ impl LifecycleStateMachine {
     }
 
     /// Returns one kill action for each container whose kill deadline has passed, and clears that deadline.
-    pub(super) fn kill_overdue(&mut self, now: u64) -> Vec<SupervisorAction> {
+    pub(super) fn kill_overdue(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
         let mut actions = Vec::new();
         for (key, group) in &mut self.groups {
             for (index, slot) in &mut group.slots {
                 if slot.kill_at.take_if(|at| *at <= now).is_some() {
-                    actions.push(SupervisorAction::Kill(format!("{key}.{index}")));
+                    actions.push(ContainerSupervisorAction::Kill(format!("{key}.{index}")));
                 }
             }
         }

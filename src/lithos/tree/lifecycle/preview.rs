@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::group::DesiredEntryState;
-use super::LifecycleStateMachine;
+use super::group::DesiredProcessEntryState;
+use super::ContainerSupervisionStateMachine;
 
 /// The action that a configuration reload takes for one container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReloadAction {
+pub enum ContainerReloadAction {
     /// The container is configured but not running, and will be started.
     Start,
     /// The container is running but no longer configured, and will be stopped.
@@ -18,9 +18,9 @@ pub enum ReloadAction {
     Keep,
 }
 
-impl LifecycleStateMachine {
+impl ContainerSupervisionStateMachine {
     /// Returns the action that the current desired state implies for each container, keyed by name.
-    pub fn preview(&self) -> BTreeMap<String, ReloadAction> {
+    pub fn preview(&self) -> BTreeMap<String, ContainerReloadAction> {
         let mut actions = BTreeMap::new();
         for (key, group) in &self.groups {
             for (index, slot) in &group.slots {
@@ -28,19 +28,19 @@ impl LifecycleStateMachine {
                     .entry()
                     .and_then(|entry| entry.instances.get(*index as usize));
                 let action = match (&group.desired, slot.json(), desired) {
-                    (DesiredEntryState::Unknown, _, _) => ReloadAction::Keep,
-                    (_, None, Some(_)) => ReloadAction::Start,
+                    (DesiredProcessEntryState::Unknown, _, _) => ContainerReloadAction::Keep,
+                    (_, None, Some(_)) => ContainerReloadAction::Start,
                     (_, None, None) => continue,
-                    (_, Some(_), None) => ReloadAction::Stop,
-                    (_, Some(_), Some(desired)) if slot.matches(desired) => ReloadAction::Keep,
-                    _ => ReloadAction::Replace,
+                    (_, Some(_), None) => ContainerReloadAction::Stop,
+                    (_, Some(_), Some(desired)) if slot.matches(desired) => ContainerReloadAction::Keep,
+                    _ => ContainerReloadAction::Replace,
                 };
                 actions.insert(format!("{key}.{index}"), action);
             }
             for instance in group.entry().iter().flat_map(|entry| &entry.instances) {
                 actions
                     .entry(instance.name.clone())
-                    .or_insert(ReloadAction::Start);
+                    .or_insert(ContainerReloadAction::Start);
             }
         }
         actions

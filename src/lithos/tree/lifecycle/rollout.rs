@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::desired::DesiredProcessEntry;
-use super::slot::InstanceSlot;
+use super::slot::ContainerInstanceSlot;
 
 /// The next step of an entry's rolling update.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct RolloutPlan {
+pub struct RollingUpdateStep {
     /// The number of containers that should exist, including surge instances. Their indexes start at 0.
     pub target_count: u32,
     /// The indexes of the containers to stop, so that they restart with the current configuration.
@@ -16,7 +16,7 @@ pub struct RolloutPlan {
 }
 
 /// Plans the next step for `entry`, given the state of its instances by index.
-pub fn plan(entry: &DesiredProcessEntry, slots: &BTreeMap<u32, InstanceSlot>) -> RolloutPlan {
+pub fn plan(entry: &DesiredProcessEntry, slots: &BTreeMap<u32, ContainerInstanceSlot>) -> RollingUpdateStep {
     let regular = to_u32_count(entry.instances.len());
     let outdated: Vec<u32> = slots
         .iter()
@@ -33,7 +33,7 @@ pub fn plan(entry: &DesiredProcessEntry, slots: &BTreeMap<u32, InstanceSlot>) ->
         None => outdated.collect(),
         Some(max_unavailable) => select_batch(entry, slots, outdated, target_count, max_unavailable),
     };
-    RolloutPlan {
+    RollingUpdateStep {
         target_count,
         replace,
     }
@@ -45,7 +45,7 @@ fn to_u32_count(n: usize) -> u32 {
 
 /// Returns whether the container is alive with an outdated configuration or image and is not already
 /// stopping.
-fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &InstanceSlot) -> bool {
+fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &ContainerInstanceSlot) -> bool {
     let is_current = entry.instance(index).is_some_and(|desired| slot.matches(desired));
     !slot.is_stopping() && slot.json().is_some() && !is_current
 }
@@ -54,7 +54,7 @@ fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &InstanceSlot) -> 
 /// instance is outdated, and they run until all regular instances are available.
 fn needs_surge_instances(
     entry: &DesiredProcessEntry,
-    slots: &BTreeMap<u32, InstanceSlot>,
+    slots: &BTreeMap<u32, ContainerInstanceSlot>,
     outdated: &[u32],
 ) -> bool {
     let regular = to_u32_count(entry.instances.len());
@@ -62,7 +62,8 @@ fn needs_surge_instances(
         return true;
     }
     let has_surge_instance = slots.range(regular..).any(|(_, slot)| slot.json().is_some());
-    has_surge_instance && !(0..regular).all(|index| slots.get(&index).is_some_and(InstanceSlot::is_available))
+    has_surge_instance
+        && !(0..regular).all(|index| slots.get(&index).is_some_and(ContainerInstanceSlot::is_available))
 }
 
 /// Selects the outdated instances that may stop now.
@@ -72,7 +73,7 @@ fn needs_surge_instances(
 /// stopped.
 fn select_batch(
     entry: &DesiredProcessEntry,
-    slots: &BTreeMap<u32, InstanceSlot>,
+    slots: &BTreeMap<u32, ContainerInstanceSlot>,
     outdated: impl Iterator<Item = u32>,
     target_count: u32,
     max_unavailable: usize,
@@ -103,7 +104,8 @@ fn select_batch(
 mod tests {
     use super::super::tests::{config_with, entry, running_lifecycle};
     use super::super::{
-        ConfigReadResult, ContainerEvent, ContainerExit, LifecycleStateMachine, SupervisorAction,
+        ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
+        ContainerSupervisorAction,
     };
     use super::*;
 
@@ -124,7 +126,9 @@ mod tests {
 
     /// Starts a rolling update whose first new instance reports readiness at 10 s. Returns the state machine
     /// and its next actions.
-    fn start_rollout(lacks_readiness_check: bool) -> (LifecycleStateMachine, Vec<SupervisorAction>) {
+    fn start_rollout(
+        lacks_readiness_check: bool,
+    ) -> (ContainerSupervisionStateMachine, Vec<ContainerSupervisorAction>) {
         let mut lifecycle = running_lifecycle(rolling_entry("a", lacks_readiness_check));
         assert!(lifecycle.tick(5000).is_empty());
         let actions = lifecycle.configure(
@@ -134,38 +138,45 @@ mod tests {
             )))),
             10_000,
         );
-        assert_eq!(actions, [SupervisorAction::Stop("app/web.0".into())]);
+        assert_eq!(actions, [ContainerSupervisorAction::Stop("app/web.0".into())]);
         lifecycle.handle(
             "app/web.0",
-            ContainerEvent::Exited(ContainerExit::FAILURE),
+            ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
             10_000,
         );
-        lifecycle.handle("app/web.0", ContainerEvent::Started(9), 10_000);
-        let next = lifecycle.handle("app/web.0", ContainerEvent::Ready(true), 10_000);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), 10_000);
+        let next = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 10_000);
         (lifecycle, next)
     }
 
     #[test]
     fn instance_without_readiness_check_must_pass_probation() {
         let (_, next) = start_rollout(false);
-        assert_eq!(next, [SupervisorAction::Stop("app/web.1".into())]);
+        assert_eq!(next, [ContainerSupervisorAction::Stop("app/web.1".into())]);
         let (mut lifecycle, next) = start_rollout(true);
         assert_eq!((next, lifecycle.deadline()), (vec![], Some(11_000)));
         assert!(lifecycle.clone().tick(10_999).is_empty());
         assert_eq!(
             lifecycle.clone().tick(11_000),
-            [SupervisorAction::Stop("app/web.1".into())]
+            [ContainerSupervisorAction::Stop("app/web.1".into())]
         );
         for n in 0..20 {
             let at = 10_500 + n * 1000;
-            lifecycle.handle("app/web.0", ContainerEvent::Exited(ContainerExit::FAILURE), at);
+            lifecycle.handle(
+                "app/web.0",
+                ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+                at,
+            );
             assert!(
-                matches!(lifecycle.tick(at + 500)[..], [SupervisorAction::Start(_)]),
+                matches!(
+                    lifecycle.tick(at + 500)[..],
+                    [ContainerSupervisorAction::Start(_)]
+                ),
                 "{n}"
             );
-            lifecycle.handle("app/web.0", ContainerEvent::Started(10), at + 500);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at + 500);
             assert_eq!(
-                lifecycle.handle("app/web.0", ContainerEvent::Ready(true), at + 500),
+                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at + 500),
                 []
             );
         }
@@ -177,33 +188,33 @@ mod tests {
             let (mut lifecycle, _) = start_rollout(false);
             lifecycle.handle(
                 "app/web.1",
-                ContainerEvent::Exited(ContainerExit::FAILURE),
+                ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
                 10_001,
             );
-            lifecycle.handle("app/web.1", ContainerEvent::Started(9), 10_100);
+            lifecycle.handle("app/web.1", ContainerStateEvent::Started(9), 10_100);
             match in_place {
                 true => drop(lifecycle.handle(
                     "app/web.1",
-                    ContainerEvent::Restarted(ContainerExit::FAILURE),
+                    ContainerStateEvent::Restarted(ContainerExitDetails::FAILURE),
                     10_200,
                 )),
                 false => {
                     lifecycle.handle(
                         "app/web.1",
-                        ContainerEvent::Exited(ContainerExit::FAILURE),
+                        ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
                         10_200,
                     );
                     lifecycle.tick(11_100);
-                    lifecycle.handle("app/web.1", ContainerEvent::Started(10), 11_100);
+                    lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), 11_100);
                 }
             }
             assert_eq!(
-                lifecycle.handle("app/web.1", ContainerEvent::Ready(true), 11_200),
+                lifecycle.handle("app/web.1", ContainerStateEvent::Ready(true), 11_200),
                 []
             );
             assert_eq!(
                 lifecycle.tick(12_200),
-                [SupervisorAction::Stop("app/web.2".into())]
+                [ContainerSupervisorAction::Stop("app/web.2".into())]
             );
         }
     }

@@ -3,16 +3,16 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::backoff;
-use super::claims::{BlockingContainer, ResourceClaims};
-use super::desired::DesiredInstance;
-use super::exit_history::ExitHistory;
+use super::claims::{ContainerResourceClaims, StartBlockingContainer};
+use super::desired::DesiredContainerInstance;
+use super::exit_history::ContainerExitHistory;
 use crate::sys::fs::FileIdentity;
 
 /// The supervisor's state for one instance index of an entry, whether or not its container is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct InstanceSlot {
+pub struct ContainerInstanceSlot {
     /// The instance's lifecycle state.
-    pub state: InstanceSlotState,
+    pub state: ContainerInstanceSlotState,
     /// The time of the last start, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub started: Option<u64>,
@@ -35,22 +35,22 @@ pub struct InstanceSlot {
     /// The persistent directories and IP address that the container uses. While the container waits for a
     /// restart, these are the ones from its last run. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<ResourceClaims>,
+    pub claims: Option<ContainerResourceClaims>,
     /// Set if this instance is due to start but must wait for another container to exit. Identifies that
     /// container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "behind")]
-    pub blocked_by: Option<BlockingContainer>,
+    pub blocked_by: Option<StartBlockingContainer>,
     /// The exits since the last configuration change.
-    #[serde(default, skip_serializing_if = "ExitHistory::is_empty")]
+    #[serde(default, skip_serializing_if = "ContainerExitHistory::is_empty")]
     #[serde(rename = "past")]
-    pub history: ExitHistory,
+    pub history: ContainerExitHistory,
 }
 
 /// The lifecycle state of one container instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum InstanceSlotState {
+pub enum ContainerInstanceSlotState {
     /// No container is running, and a start is scheduled.
     Waiting {
         /// The scheduled start time, in milliseconds of the monotonic clock.
@@ -76,11 +76,11 @@ pub enum InstanceSlotState {
     },
 }
 
-impl InstanceSlot {
+impl ContainerInstanceSlot {
     /// Creates a slot whose container is scheduled to start at `until`.
-    pub fn waiting(until: u64) -> InstanceSlot {
-        InstanceSlot {
-            state: InstanceSlotState::Waiting { until },
+    pub fn waiting(until: u64) -> ContainerInstanceSlot {
+        ContainerInstanceSlot {
+            state: ContainerInstanceSlotState::Waiting { until },
             started: None,
             rapid_exits: 0,
             kill_at: None,
@@ -88,28 +88,30 @@ impl InstanceSlot {
             image: None,
             claims: None,
             blocked_by: None,
-            history: ExitHistory::default(),
+            history: ContainerExitHistory::default(),
         }
     }
 
     /// Returns the JSON description of the container, or `None` if it is neither starting nor running.
     pub fn json(&self) -> Option<&str> {
         match &self.state {
-            InstanceSlotState::Waiting { .. } => None,
-            InstanceSlotState::Starting { json, .. } | InstanceSlotState::Running { json, .. } => Some(json),
+            ContainerInstanceSlotState::Waiting { .. } => None,
+            ContainerInstanceSlotState::Starting { json, .. }
+            | ContainerInstanceSlotState::Running { json, .. } => Some(json),
         }
     }
 
     /// Returns whether the container is alive with the configuration and image of `desired`.
-    pub fn matches(&self, desired: &DesiredInstance) -> bool {
+    pub fn matches(&self, desired: &DesiredContainerInstance) -> bool {
         self.json().is_some_and(|json| desired.matches(json, self.image))
     }
 
     /// Returns whether the container has been asked to stop and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         match self.state {
-            InstanceSlotState::Waiting { .. } => false,
-            InstanceSlotState::Starting { stop, .. } | InstanceSlotState::Running { stop, .. } => stop,
+            ContainerInstanceSlotState::Waiting { .. } => false,
+            ContainerInstanceSlotState::Starting { stop, .. }
+            | ContainerInstanceSlotState::Running { stop, .. } => stop,
         }
     }
 
@@ -123,7 +125,7 @@ impl InstanceSlot {
     pub fn is_serving(&self) -> bool {
         matches!(
             self.state,
-            InstanceSlotState::Running {
+            ContainerInstanceSlotState::Running {
                 ready: true,
                 stop: false,
                 ..
@@ -135,10 +137,9 @@ impl InstanceSlot {
     /// container is alive and was not already stopping.
     pub fn mark_stopping(&mut self) -> bool {
         match &mut self.state {
-            InstanceSlotState::Waiting { .. } => false,
-            InstanceSlotState::Starting { stop, .. } | InstanceSlotState::Running { stop, .. } => {
-                !std::mem::replace(stop, true)
-            }
+            ContainerInstanceSlotState::Waiting { .. } => false,
+            ContainerInstanceSlotState::Starting { stop, .. }
+            | ContainerInstanceSlotState::Running { stop, .. } => !std::mem::replace(stop, true),
         }
     }
 
@@ -149,8 +150,8 @@ impl InstanceSlot {
     /// and gets a new deadline.
     pub fn mark_running(&mut self, pid: i32, reports_readiness: bool) {
         self.kill_at = None;
-        if let InstanceSlotState::Starting { json, stop } = &mut self.state {
-            self.state = InstanceSlotState::Running {
+        if let ContainerInstanceSlotState::Starting { json, stop } = &mut self.state {
+            self.state = ContainerInstanceSlotState::Running {
                 pid,
                 json: std::mem::take(json),
                 ready: !reports_readiness,
@@ -162,7 +163,7 @@ impl InstanceSlot {
     /// Records the result of the readiness check. A ready container counts as available after
     /// `probation_end`.
     pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<u64>) {
-        if let InstanceSlotState::Running { ready, .. } = &mut self.state {
+        if let ContainerInstanceSlotState::Running { ready, .. } = &mut self.state {
             *ready = is_ready;
             self.probation_end = if is_ready { probation_end } else { None };
         }
@@ -176,8 +177,8 @@ impl InstanceSlot {
 
     /// Resets the backoff, exit history and claims, so that the next start is treated as a new container.
     pub fn reset_history(&mut self) {
-        (self.rapid_exits, self.history) = (0, ExitHistory::default());
-        self.claims = Some(ResourceClaims::default());
+        (self.rapid_exits, self.history) = (0, ContainerExitHistory::default());
+        self.claims = Some(ContainerResourceClaims::default());
     }
 
     /// Schedules the next start after the container has exited.
@@ -186,7 +187,7 @@ impl InstanceSlot {
     /// happens no earlier than `min_delay` milliseconds after the last start.
     pub fn schedule_restart(
         &mut self,
-        desired: Option<&DesiredInstance>,
+        desired: Option<&DesiredContainerInstance>,
         now: u64,
         random: &mut u64,
         min_delay: u64,
@@ -203,22 +204,24 @@ impl InstanceSlot {
                 now
             }
         };
-        self.state = InstanceSlotState::Waiting { until };
+        self.state = ContainerInstanceSlotState::Waiting { until };
         (self.kill_at, self.probation_end) = (None, None);
         to_restart.is_some()
     }
 
     /// Shortens the pending restart delay to `restart-timeout`. Called on a reload, because the operator may
     /// have fixed the cause of the failures. The backoff continues if the next start fails too.
-    pub fn skip_backoff(&mut self, instance: &DesiredInstance) {
-        if let (InstanceSlotState::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
+    pub fn skip_backoff(&mut self, instance: &DesiredContainerInstance) {
+        if let (ContainerInstanceSlotState::Waiting { until }, Some(started)) =
+            (&mut self.state, self.started)
+        {
             let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY_MS);
             *until = started.saturating_add(delay).min(*until);
         }
     }
 
     /// Updates the backoff after an unrequested exit and returns the time of the next start.
-    fn advance_backoff(&mut self, instance: &DesiredInstance, now: u64, random: &mut u64) -> u64 {
+    fn advance_backoff(&mut self, instance: &DesiredContainerInstance, now: u64, random: &mut u64) -> u64 {
         let started = self.started.unwrap_or(now);
         if backoff::resets_backoff(instance, now.saturating_sub(started)) {
             self.rapid_exits = 0;

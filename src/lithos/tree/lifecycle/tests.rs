@@ -3,14 +3,14 @@
 use super::overdue::KILL_GRACE_PERIOD_MS;
 use super::*;
 
-const NORMAL: ContainerExit = ContainerExit {
+const NORMAL: ContainerExitDetails = ContainerExitDetails {
     normal: true,
     ..FAILURE
 };
-const FAILURE: ContainerExit = ContainerExit::FAILURE;
+const FAILURE: ContainerExitDetails = ContainerExitDetails::FAILURE;
 
-fn instance(name: &str, json: &str) -> DesiredInstance {
-    DesiredInstance {
+fn instance(name: &str, json: &str) -> DesiredContainerInstance {
+    DesiredContainerInstance {
         name: name.into(),
         json: json.into(),
         image: None,
@@ -58,34 +58,34 @@ pub(super) fn discovered_container(index: u32, json: &str) -> DiscoveredContaine
 }
 
 /// Formats `actions` as short strings for assertions.
-pub(super) fn action_strings(actions: &[SupervisorAction]) -> Vec<String> {
-    let describe = |action: &SupervisorAction| match action {
-        SupervisorAction::Start(instance) => format!("start {} {}", instance.name, instance.json),
-        SupervisorAction::Stop(name) => format!("stop {name}"),
-        SupervisorAction::Kill(name) => format!("kill {name}"),
-        SupervisorAction::Clean {
+pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<String> {
+    let describe = |action: &ContainerSupervisorAction| match action {
+        ContainerSupervisorAction::Start(instance) => format!("start {} {}", instance.name, instance.json),
+        ContainerSupervisorAction::Stop(name) => format!("stop {name}"),
+        ContainerSupervisorAction::Kill(name) => format!("kill {name}"),
+        ContainerSupervisorAction::Clean {
             name,
             permanently: for_good,
         } => {
             format!("clean {name}{}", if *for_good { " for good" } else { "" })
         }
-        SupervisorAction::Wait {
+        ContainerSupervisorAction::Wait {
             instance,
             blocker: behind,
         } => format!("wait {} for {}", instance.name, behind.name),
-        SupervisorAction::Finish => "finish".into(),
+        ContainerSupervisorAction::Finish => "finish".into(),
     };
     actions.iter().map(describe).collect()
 }
 
 /// Builds a state machine in which all instances of `desired` are running and ready, with PIDs starting at 1.
-pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> LifecycleStateMachine {
-    let mut lifecycle = LifecycleStateMachine::new(1);
+pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> ContainerSupervisionStateMachine {
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     let names: Vec<String> = desired.instances.iter().map(|i| i.name.clone()).collect();
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(desired))), 0);
     for (name, pid) in names.iter().zip(1..) {
-        lifecycle.handle(name, ContainerEvent::Started(pid), 0);
-        lifecycle.handle(name, ContainerEvent::Ready(true), 0);
+        lifecycle.handle(name, ContainerStateEvent::Started(pid), 0);
+        lifecycle.handle(name, ContainerStateEvent::Ready(true), 0);
     }
     lifecycle
 }
@@ -94,7 +94,7 @@ pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> LifecycleStateM
 fn crash_loop_starts_once_per_restart_timeout() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 10)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 10)),
         ["clean app/web.0"]
     );
     assert_eq!(
@@ -103,8 +103,8 @@ fn crash_loop_starts_once_per_restart_timeout() {
     );
     assert!(lifecycle.tick(1999).is_empty());
     assert_eq!(action_strings(&lifecycle.tick(2000)), ["start app/web.0 a"]);
-    lifecycle.handle("app/web.0", ContainerEvent::Started(7), 2100);
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 2200);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 2100);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 2200);
     assert_eq!(
         lifecycle.deadline(),
         Some(4000),
@@ -126,10 +126,10 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         entry.instances[0].image = Some((inode, 0));
         config_with(Some(ConfigReadResult::Good(entry)))
     };
-    let mut lifecycle = LifecycleStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.configure(&config_with_image(1), 0);
     lifecycle.record_image("app/web.0", Some((1, 0)));
-    lifecycle.handle("app/web.0", ContainerEvent::Started(5), 0);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(5), 0);
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with_image(1), 1)),
         [""; 0]
@@ -138,12 +138,12 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         action_strings(&lifecycle.configure(&config_with_image(2), 2)),
         ["stop app/web.0"]
     );
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 3);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 3);
     // The image symlink changed again without a reload. The container with the newest image must keep
     // running.
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerEvent::Started(6), 4)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(6), 4)),
         [""; 0]
     );
     assert_eq!(
@@ -151,12 +151,12 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         [""; 0]
     );
     // The symlink changed and a reload ran while a container was starting from the old image.
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 9000);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 9000);
     lifecycle.configure(&config_with_image(4), 9001);
     lifecycle.record_image("app/web.0", Some((3, 0)));
-    assert_eq!(lifecycle.preview()["app/web.0"], ReloadAction::Replace);
+    assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
     // The image of a container that an older version has started is unknown.
-    let mut lifecycle = LifecycleStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.adopt(discovered_container(0, "a"), 0);
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with_image(1), 1)),
@@ -167,7 +167,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
 #[test]
 fn long_running_container_restarts_immediately() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 5000);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 5000);
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     assert_eq!(
         (lifecycle.counters.total.deaths, lifecycle.counters.total.failures),
@@ -178,9 +178,9 @@ fn long_running_container_restarts_immediately() {
 #[test]
 fn restart_delay_survives_reload_and_exec() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 10);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 10);
     let text = serde_json::to_string(&lifecycle).unwrap();
-    let mut lifecycle: LifecycleStateMachine = serde_json::from_str(&text).unwrap();
+    let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
     assert!(lifecycle
         .configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 20)
         .is_empty());
@@ -204,7 +204,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
     for readings in invalid_configs {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         assert!(lifecycle.configure(&readings, 5).is_empty(), "{readings:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 9000);
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 9000);
         assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     }
     for readings in [config_with(None), ConfigReadResult::Good([].into())] {
@@ -215,7 +215,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
         );
         lifecycle.record_stop_request("app/web.0", 1000, 5);
         assert!(lifecycle.configure(&readings, 6).is_empty(), "told once");
-        let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 7);
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 7);
         assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
         assert_eq!(lifecycle.alive().count(), 0);
     }
@@ -223,7 +223,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
 
 #[test]
 fn adopted_container_without_valid_config_keeps_running() {
-    let mut lifecycle = LifecycleStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     assert!(lifecycle.adopt(discovered_container(0, "a"), 100));
     assert!(
         !lifecycle.adopt(discovered_container(0, "b"), 100),
@@ -236,7 +236,7 @@ fn adopted_container_without_valid_config_keeps_running() {
         action_strings(&lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 200)),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 201);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 201);
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 b"],
@@ -251,7 +251,7 @@ fn rollout_continues_once_adopted_container_is_ready() {
         (None, vec![]),
         (Some(false), vec![]),
     ] {
-        let mut lifecycle = LifecycleStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         let new = DiscoveredContainer {
             ready,
             ..discovered_container(0, "b")
@@ -265,7 +265,7 @@ fn rollout_continues_once_adopted_container_is_ready() {
         };
         let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling))), 2);
         assert_eq!(action_strings(&actions), next, "{ready:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerEvent::Ready(true), 3);
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 3);
         assert_eq!(actions.len(), 1 - next.len(), "{ready:?}");
     }
 }
@@ -305,32 +305,32 @@ fn starts_surge_instance_before_stopping_old_ones() {
     assert_eq!(action_strings(&actions), ["start app/web.2 b"]);
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerEvent::Started(9), 6)
+            .handle("app/web.2", ContainerStateEvent::Started(9), 6)
             .is_empty(),
         "not ready yet"
     );
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerEvent::Ready(false), 6)
+            .handle("app/web.2", ContainerStateEvent::Ready(false), 6)
             .is_empty(),
         "not in its time: nothing is lost"
     );
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.2", ContainerEvent::Ready(true), 7)),
+        action_strings(&lifecycle.handle("app/web.2", ContainerStateEvent::Ready(true), 7)),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 8);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 8);
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 b"]);
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerEvent::Started(10), 9)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), 9)),
         ["stop app/web.1"]
     );
-    lifecycle.handle("app/web.1", ContainerEvent::Exited(NORMAL), 10);
+    lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), 10);
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.1", ContainerEvent::Started(11), 11)),
+        action_strings(&lifecycle.handle("app/web.1", ContainerStateEvent::Started(11), 11)),
         ["stop app/web.2"]
     );
-    let actions = lifecycle.handle("app/web.2", ContainerEvent::Exited(NORMAL), 12);
+    let actions = lifecycle.handle("app/web.2", ContainerStateEvent::Exited(NORMAL), 12);
     assert_eq!(action_strings(&actions), ["clean app/web.2 for good"]);
 }
 
@@ -343,9 +343,9 @@ fn max_unavailable_limits_batch_size() {
     let mut lifecycle = running_lifecycle(rolling("a"));
     let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling("b")))), 5);
     assert_eq!(action_strings(&actions), ["stop app/web.0", "stop app/web.1"]);
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 6);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 6);
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerEvent::Started(9), 7)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), 7)),
         ["stop app/web.2"]
     );
 }
@@ -384,11 +384,11 @@ fn rollout_keeps_minimum_availability_while_scaling() {
             let batch = std::mem::take(&mut next);
             for action in batch {
                 next.extend(match action {
-                    SupervisorAction::Start(instance) => {
-                        lifecycle.handle(&instance.name, ContainerEvent::Started(9), 6)
+                    ContainerSupervisorAction::Start(instance) => {
+                        lifecycle.handle(&instance.name, ContainerStateEvent::Started(9), 6)
                     }
-                    SupervisorAction::Stop(name) => {
-                        lifecycle.handle(&name, ContainerEvent::Exited(NORMAL), 7)
+                    ContainerSupervisorAction::Stop(name) => {
+                        lifecycle.handle(&name, ContainerStateEvent::Exited(NORMAL), 7)
                     }
                     _ => Vec::new(),
                 });
@@ -397,7 +397,7 @@ fn rollout_keeps_minimum_availability_while_scaling() {
         let run: Vec<_> = lifecycle.groups["app/web"]
             .slots
             .values()
-            .map(InstanceSlot::json)
+            .map(ContainerInstanceSlot::json)
             .collect();
         assert_eq!(
             run,
@@ -422,11 +422,11 @@ fn shutdown_cannot_be_cancelled() {
         ["stop app/web.0", "stop app/web.1"],
         "forwarded again"
     );
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 8);
-    let actions = lifecycle.handle("app/web.1", ContainerEvent::Exited(NORMAL), 9);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 8);
+    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), 9);
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good", "finish"]);
     assert_eq!(
-        action_strings(&LifecycleStateMachine::new(1).terminate(0)),
+        action_strings(&ContainerSupervisionStateMachine::new(1).terminate(0)),
         ["finish"],
         "nothing runs"
     );
@@ -437,7 +437,7 @@ fn cleans_up_waiting_instance_on_removal_or_shutdown() {
     for removed in [false, true] {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         assert_eq!(
-            action_strings(&lifecycle.handle("app/web.0", ContainerEvent::Failed { counted: true }, 5)),
+            action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, 5)),
             ["clean app/web.0"]
         );
         let (actions, rest) = match removed {
@@ -468,7 +468,7 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
     );
     assert_eq!(lifecycle.delayed_start_count(), 0);
     let text = serde_json::to_string(&lifecycle).unwrap();
-    let mut lifecycle: LifecycleStateMachine = serde_json::from_str(&text).unwrap();
+    let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
     assert!(lifecycle.tick(at - 1).is_empty());
     assert_eq!(action_strings(&lifecycle.tick(at)), ["kill app/web.1"]);
     assert!(lifecycle.tick(at + 1).is_empty() && lifecycle.deadline().is_none());
@@ -479,7 +479,7 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
         ["stop app/web.1"]
     );
     lifecycle.record_stop_request("app/web.1", 1000, at + 2);
-    let actions = lifecycle.handle("app/web.1", ContainerEvent::Exited(FAILURE), at + 3);
+    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(FAILURE), at + 3);
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good"]);
     assert_eq!(lifecycle.deadline(), None);
 }
@@ -493,7 +493,7 @@ fn repeats_stop_request_issued_by_older_version() {
     let mut state = serde_json::to_value(&lifecycle).unwrap();
     let slots = state["groups"]["app/web"]["slots"].as_object_mut().unwrap();
     slots["0"].as_object_mut().unwrap().remove("kill_at").unwrap();
-    let mut lifecycle: LifecycleStateMachine = serde_json::from_value(state).unwrap();
+    let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_value(state).unwrap();
     assert_eq!(
         action_strings(&lifecycle.clone().terminate(6)),
         ["stop app/web.0"]
@@ -505,9 +505,9 @@ fn repeats_stop_request_issued_by_older_version() {
 #[test]
 fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
     for (counted, failures) in [(true, 1), (false, 0)] {
-        let mut lifecycle = LifecycleStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 0);
-        lifecycle.handle("app/web.0", ContainerEvent::Failed { counted }, 3);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, 3);
         assert_eq!(lifecycle.counters.total.failures, failures);
         assert_eq!(lifecycle.deadline(), Some(2000));
     }
@@ -515,21 +515,21 @@ fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
 
 #[test]
 fn repeats_stop_request_received_during_setup() {
-    let mut lifecycle = LifecycleStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 0);
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with(None), 1)),
         ["stop app/web.0"]
     );
     lifecycle.record_stop_request("app/web.0", 1000, 1);
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Started(4), 2);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Started(4), 2);
     assert_eq!(
         action_strings(&actions),
         ["stop app/web.0"],
         "the container has to hear it too"
     );
     assert_eq!(lifecycle.deadline(), None, "its time begins when it does");
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(NORMAL), 3);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 3);
     assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
 }
 
@@ -547,10 +547,10 @@ fn ignores_events_for_unknown_containers() {
         "/.0",
     ] {
         for event in [
-            ContainerEvent::Started(1),
-            ContainerEvent::Ready(true),
-            ContainerEvent::Exited(NORMAL),
-            ContainerEvent::Restarted(FAILURE),
+            ContainerStateEvent::Started(1),
+            ContainerStateEvent::Ready(true),
+            ContainerStateEvent::Exited(NORMAL),
+            ContainerStateEvent::Restarted(FAILURE),
         ] {
             assert!(lifecycle.handle(name, event, 5).is_empty(), "{name}");
         }
@@ -564,7 +564,7 @@ fn removed_and_exited_instances_release_their_sockets() {
     assert_eq!(lifecycle.socket_users().count(), 2);
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 5);
     assert_eq!(lifecycle.socket_users().count(), 1);
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 6);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 6);
     assert_eq!(
         lifecycle.socket_users().count(),
         0,
@@ -574,17 +574,17 @@ fn removed_and_exited_instances_release_their_sockets() {
 
 #[test]
 fn preview_lists_reload_actions() {
-    let mut lifecycle = LifecycleStateMachine::new(1);
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     for (index, json) in [(0, "a"), (1, "b"), (7, "a")] {
         assert!(lifecycle.adopt(discovered_container(index, json), 1));
     }
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 3)))), 2);
     let verdicts: Vec<_> = lifecycle.preview().into_iter().collect();
     let expected = [
-        ("0", ReloadAction::Keep),
-        ("1", ReloadAction::Replace),
-        ("2", ReloadAction::Replace),
-        ("7", ReloadAction::Stop),
+        ("0", ContainerReloadAction::Keep),
+        ("1", ContainerReloadAction::Replace),
+        ("2", ContainerReloadAction::Replace),
+        ("7", ContainerReloadAction::Stop),
     ];
     // Instance 2 is already being started at this point, so its action is not checked.
     assert_eq!(verdicts.len(), 4);
@@ -601,14 +601,14 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
     let mut eager = entry("a", 1);
     eager.instances[0].restart_timeout = 0;
     for counted in [true, false] {
-        let mut lifecycle = LifecycleStateMachine::new(1);
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(eager.clone()))), 0);
-        let actions = lifecycle.handle("app/web.0", ContainerEvent::Failed { counted }, 0);
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, 0);
         assert_eq!(action_strings(&actions), ["clean app/web.0"]);
         assert_eq!(lifecycle.deadline(), Some(1000));
     }
     let mut lifecycle = running_lifecycle(eager.clone());
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Failed { counted: true }, 1);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, 1);
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0"],
@@ -622,7 +622,7 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
     } = lifecycle.counters.total;
     assert_eq!((left, failures), (0, 1));
     let mut lifecycle = running_lifecycle(eager);
-    let actions = lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 1);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 1);
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 a"],
@@ -641,8 +641,8 @@ fn reload_retries_a_failing_container_without_its_backoff() {
     let reload = config_with(Some(ConfigReadResult::Good(failing)));
     for now in [0, 2000, 6000] {
         lifecycle.tick(now);
-        lifecycle.handle("app/web.0", ContainerEvent::Started(7), now);
-        lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), now);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), now);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), now);
     }
     assert_eq!(lifecycle.deadline(), Some(14_000));
     assert_eq!(
@@ -652,9 +652,9 @@ fn reload_retries_a_failing_container_without_its_backoff() {
     );
     assert!(matches!(
         lifecycle.configure(&reload, 9000)[..],
-        [SupervisorAction::Start(_)]
+        [ContainerSupervisorAction::Start(_)]
     ));
-    lifecycle.handle("app/web.0", ContainerEvent::Started(7), 9000);
-    lifecycle.handle("app/web.0", ContainerEvent::Exited(FAILURE), 9000);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 9000);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 9000);
     assert_eq!(lifecycle.deadline(), Some(25_000));
 }

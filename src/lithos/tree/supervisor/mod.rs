@@ -15,14 +15,14 @@ use log::Level;
 use self::start::AFTER_FAULT_ENV_VAR;
 pub use self::start::{check, start};
 use super::configuration::read::LoadedNodeConfig;
-use super::configuration::report::{self, ReloadReport};
-use super::configuration::{last_good, BackgroundConfigLoader, ConfigLoadInputs, TimestampedConfig};
+use super::configuration::report::{self, ConfigReloadReport};
+use super::configuration::{last_good, BackgroundConfigLoader, ConfigLoadInputs, TimestampedNodeConfig};
 use super::containers::{ContainerManager, ContainerPollEvent};
-use super::lifecycle::{ContainerEvent, LifecycleStateMachine, SupervisorAction};
+use super::lifecycle::{ContainerStateEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use super::metrics::SupervisorMetricsPublisher;
-use super::options::{self, LoadedMasterFile};
-use super::output_logs::LogMaintenance;
-use super::takeover::handover::{TreeHandoverState, STATE_FD};
+use super::options::{self, LoadedMasterConfigFile};
+use super::output_logs::LogMaintenanceScheduler;
+use super::takeover::handover::{SupervisorHandoverState, STATE_FD};
 use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
@@ -30,23 +30,23 @@ use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions};
 use crate::sys::{crash, memory, monotonic};
 
 /// The state of the `lithos_tree` event loop.
 #[derive(Debug)]
-pub struct NodeSupervisor {
+pub struct NodeContainerSupervisor {
     /// The state machine that decides which containers to start and stop.
-    lifecycle: LifecycleStateMachine,
+    lifecycle: ContainerSupervisionStateMachine,
     /// The container manager that executes the state machine's actions.
     containers: ContainerManager,
     /// The background loader for the configuration.
     config_loader: BackgroundConfigLoader,
     /// The rotation and reopening of log files.
-    logs: LogMaintenance,
+    logs: LogMaintenanceScheduler,
     /// The writer of the metrics files.
     publisher: SupervisorMetricsPublisher,
-    master_file: LoadedMasterFile,
+    master_file: LoadedMasterConfigFile,
     /// The path from which this executable was started.
     program: PathBuf,
     /// The locked PID file, which prevents a second supervisor from starting.
@@ -71,13 +71,13 @@ pub struct NodeSupervisor {
 const MAX_REAPED_PER_ITERATION: usize = 64;
 
 /// The event source that woke up the supervisor's loop.
-enum SupervisorWakeup {
+enum SupervisorWakeupSource {
     Container(String, ContainerPollEvent),
     Signal,
     ConfigLoader,
 }
 
-impl NodeSupervisor {
+impl NodeContainerSupervisor {
     /// Runs the event loop until the shutdown is complete. Returns the signal that requested the shutdown.
     pub fn run(&mut self) -> i32 {
         while !self.finished {
@@ -86,15 +86,15 @@ impl NodeSupervisor {
             self.lifecycle.counters.turns += 1;
             for ready in wakeups {
                 match ready {
-                    SupervisorWakeup::Signal => self.handle_signals(),
-                    SupervisorWakeup::Container(name, ContainerPollEvent::Message) => {
+                    SupervisorWakeupSource::Signal => self.handle_signals(),
+                    SupervisorWakeupSource::Container(name, ContainerPollEvent::Message) => {
                         self.handle_messages(&name)
                     }
-                    SupervisorWakeup::Container(name, ContainerPollEvent::Exited) => {
+                    SupervisorWakeupSource::Container(name, ContainerPollEvent::Exited) => {
                         let events = self.containers.handle_exit(&name, None, &self.journal);
                         self.dispatch_events(&name, events);
                     }
-                    SupervisorWakeup::ConfigLoader => {
+                    SupervisorWakeupSource::ConfigLoader => {
                         let read = self
                             .config_loader
                             .read_output(&config_load_inputs(&self.master_file, &self.lifecycle));
@@ -150,7 +150,7 @@ impl NodeSupervisor {
     }
 
     /// Blocks until a descriptor is readable or the next deadline passes.
-    fn wait_for_events(&mut self) -> Vec<SupervisorWakeup> {
+    fn wait_for_events(&mut self) -> Vec<SupervisorWakeupSource> {
         let mut fds = vec![self.signals.fd()];
         fds.extend(self.config_loader.fd());
         let first_container_fd = fds.len();
@@ -172,7 +172,7 @@ impl NodeSupervisor {
                 ));
                 // Sleep to avoid a busy loop if the error persists.
                 std::thread::sleep(Duration::from_millis(100));
-                return vec![SupervisorWakeup::Signal];
+                return vec![SupervisorWakeupSource::Signal];
             }
         };
         let container_results = names
@@ -180,22 +180,22 @@ impl NodeSupervisor {
             .zip(poll_events)
             .zip(ready.iter().skip(first_container_fd));
         let readable = container_results.filter(|(_, ready)| **ready);
-        let mut wakeups: Vec<(ContainerPollEvent, SupervisorWakeup)> = readable
+        let mut wakeups: Vec<(ContainerPollEvent, SupervisorWakeupSource)> = readable
             .map(|((name, poll_event), _)| {
                 (
                     poll_event,
-                    SupervisorWakeup::Container(name.to_string(), poll_event),
+                    SupervisorWakeupSource::Container(name.to_string(), poll_event),
                 )
             })
             .collect();
         // Handle messages before exits and signals, so that a container's last messages are not lost.
         wakeups.sort_by_key(|(poll_event, _)| *poll_event);
-        let mut wakeups: Vec<SupervisorWakeup> = wakeups.into_iter().map(|(_, ready)| ready).collect();
+        let mut wakeups: Vec<SupervisorWakeupSource> = wakeups.into_iter().map(|(_, ready)| ready).collect();
         if first_container_fd == 2 && ready.get(1) == Some(&true) {
-            wakeups.push(SupervisorWakeup::ConfigLoader);
+            wakeups.push(SupervisorWakeupSource::ConfigLoader);
         }
         if ready.first() == Some(&true) || self.has_unreaped_children {
-            wakeups.push(SupervisorWakeup::Signal);
+            wakeups.push(SupervisorWakeupSource::Signal);
         }
         wakeups
     }
@@ -241,9 +241,9 @@ impl NodeSupervisor {
 
     /// Reaps exited children, up to `MAX_REAPED_PER_ITERATION` at a time.
     fn reap(&mut self) {
-        let nohang = WaitOptions {
+        let nohang = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         self.has_unreaped_children = false;
         for _ in 0..MAX_REAPED_PER_ITERATION {
@@ -289,9 +289,9 @@ impl NodeSupervisor {
     }
 
     /// Passes a container's events to the state machine and executes the resulting actions.
-    fn dispatch_events(&mut self, name: &str, events: Vec<ContainerEvent>) {
+    fn dispatch_events(&mut self, name: &str, events: Vec<ContainerStateEvent>) {
         for event in events {
-            if let ContainerEvent::Started(pid) = event {
+            if let ContainerStateEvent::Started(pid) = event {
                 self.write_record(name, pid);
                 let origin = self.containers.origin(name);
                 self.lifecycle
@@ -310,12 +310,12 @@ impl NodeSupervisor {
     }
 
     /// Executes the state machine's actions, including any follow-up actions that they cause.
-    fn execute_actions(&mut self, actions: Vec<SupervisorAction>) {
+    fn execute_actions(&mut self, actions: Vec<ContainerSupervisorAction>) {
         let mut queue = VecDeque::from(actions);
         while let Some(action) = queue.pop_front() {
             let now = monotonic::millis();
             match action {
-                SupervisorAction::Start(instance) => {
+                ContainerSupervisorAction::Start(instance) => {
                     let others = match instance.ports.is_empty() {
                         true => Vec::new(),
                         false => self.lifecycle.socket_users().collect(),
@@ -324,25 +324,25 @@ impl NodeSupervisor {
                         queue.extend(self.lifecycle.handle(&instance.name, failed, now));
                     }
                 }
-                SupervisorAction::Wait {
+                ContainerSupervisorAction::Wait {
                     instance,
                     blocker: behind,
                 } => self.containers.defer_start(&instance, &behind, &self.journal),
-                SupervisorAction::Stop(name) => {
+                ContainerSupervisorAction::Stop(name) => {
                     if let Some(time) = self.containers.stop(&name, &self.journal) {
                         self.lifecycle.record_stop_request(&name, time, now);
                     }
                 }
-                SupervisorAction::Kill(name) => {
+                ContainerSupervisorAction::Kill(name) => {
                     if let Some(left) = self.containers.kill(&name, now, &self.journal) {
                         self.lifecycle.record_stop_request(&name, left, now);
                     }
                 }
-                SupervisorAction::Clean {
+                ContainerSupervisorAction::Clean {
                     name,
                     permanently: for_good,
                 } => self.containers.clean(&name, for_good, &self.journal),
-                SupervisorAction::Finish => self.finished = true,
+                ContainerSupervisorAction::Finish => self.finished = true,
             }
         }
         self.containers.keep_sockets(self.lifecycle.socket_users());
@@ -358,7 +358,7 @@ impl NodeSupervisor {
 
     /// Applies a loaded configuration. Does nothing if `read` is `None`, which means that loading is still in
     /// progress.
-    fn apply_config(&mut self, read: Option<TimestampedConfig>) {
+    fn apply_config(&mut self, read: Option<TimestampedNodeConfig>) {
         let Some((read, begun)) = read else { return };
         self.memory_release_pending = true;
         for problem in &read.problems {
@@ -404,7 +404,7 @@ impl NodeSupervisor {
     }
 
     /// Writes the reload report that `lithos_switch` and `lithos_tree --reload` wait for.
-    fn write_reload_report(&self, write_reload_report: &ReloadReport) {
+    fn write_reload_report(&self, write_reload_report: &ConfigReloadReport) {
         if let Err(e) = report::write(&self.master_file.master.runtime_dir, write_reload_report) {
             self.journal.warn(&format!(
                 "cannot report the result of this reload to lithos switch: {e}; that command may \
@@ -426,7 +426,7 @@ impl NodeSupervisor {
             Err(e) => {
                 let reason = format!("cannot reload, nothing was changed: {e}");
                 self.journal.error(&reason);
-                return self.write_reload_report(&ReloadReport {
+                return self.write_reload_report(&ConfigReloadReport {
                     started_at: monotonic::millis(),
                     problems: BTreeMap::from([(String::new(), vec![reason])]),
                 });
@@ -455,9 +455,9 @@ impl NodeSupervisor {
     }
 
     /// Sets whether the supervisor's descriptors survive `exec`, and returns the state for the new program.
-    fn prepare_handover(&self, inheritable: bool) -> Option<TreeHandoverState> {
+    fn prepare_handover(&self, inheritable: bool) -> Option<SupervisorHandoverState> {
         let (lives, sockets) = self.containers.prepare_handover(inheritable);
-        Some(TreeHandoverState {
+        Some(SupervisorHandoverState {
             pid: std::process::id(),
             master: self.master_file.path.clone(),
             master_text: self.master_file.text.clone(),
@@ -507,8 +507,8 @@ impl NodeSupervisor {
 
 /// Returns the master file and the active entries as inputs for loading the configuration.
 fn config_load_inputs<'a>(
-    loaded: &'a LoadedMasterFile,
-    lifecycle: &'a LifecycleStateMachine,
+    loaded: &'a LoadedMasterConfigFile,
+    lifecycle: &'a ContainerSupervisionStateMachine,
 ) -> ConfigLoadInputs<'a> {
     ConfigLoadInputs {
         master: &loaded.master,

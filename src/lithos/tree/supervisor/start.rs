@@ -4,27 +4,27 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::NodeSupervisor;
+use super::NodeContainerSupervisor;
 use crate::cli::ParsedArgs;
 use crate::daemon::handover::claim;
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
 use crate::daemon::{executable, metric_files};
-use crate::lithos::config::MasterConfig;
+use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::policy;
 use crate::lithos::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 use crate::lithos::tree::configuration::read::LoadedNodeConfig;
 use crate::lithos::tree::configuration::BackgroundConfigLoader;
 use crate::lithos::tree::containers::cleanup::ContainerCleaner;
-use crate::lithos::tree::containers::launcher::KnotLauncher;
+use crate::lithos::tree::containers::launcher::LithosKnotLauncher;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
 use crate::lithos::tree::containers::ContainerManager;
-use crate::lithos::tree::lifecycle::LifecycleStateMachine;
+use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::lithos::tree::metrics::{self, SupervisorMetricsPublisher};
-use crate::lithos::tree::options::{self, TreeOption};
-use crate::lithos::tree::output_logs::LogMaintenance;
+use crate::lithos::tree::options::{self, LithosTreeFlag};
+use crate::lithos::tree::output_logs::LogMaintenanceScheduler;
 use crate::lithos::tree::takeover;
-use crate::lithos::tree::takeover::handover::{self, TreeHandoverState};
+use crate::lithos::tree::takeover::handover::{self, SupervisorHandoverState};
 use crate::lithos::{init, log};
 use crate::sys::cgroup::{CgroupManager, CgroupOptions};
 use crate::sys::poll::SignalReceiver;
@@ -52,7 +52,7 @@ pub const AFTER_FAULT_ENV_VAR: &str = "LITHOS_AFTER_FAULT";
 pub type FatalStartupError = (i32, String);
 
 /// Initializes this process as the node's supervisor and takes over any running containers.
-pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalStartupError> {
+pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervisor, FatalStartupError> {
     let fatal = |text: String| (1, text);
     let (state, handover_error) = match handover::receive() {
         Ok(state) => (state, None),
@@ -115,11 +115,11 @@ pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalSta
     let launcher = build_launcher(parsed, program.with_file_name(KNOT_PROCESS_NAME), &loaded.path);
     let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     raise_descriptor_limit();
-    let mut supervisor = NodeSupervisor {
-        lifecycle: LifecycleStateMachine::new(u64::from(std::process::id()) ^ monotonic::millis()),
+    let mut supervisor = NodeContainerSupervisor {
+        lifecycle: ContainerSupervisionStateMachine::new(u64::from(std::process::id()) ^ monotonic::millis()),
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
-        logs: LogMaintenance::default(),
+        logs: LogMaintenanceScheduler::default(),
         publisher: SupervisorMetricsPublisher::new(metrics),
         master_file: loaded,
         program,
@@ -136,7 +136,7 @@ pub fn start(parsed: &ParsedArgs<TreeOption>) -> Result<NodeSupervisor, FatalSta
 }
 
 /// Implements `--check`. Sandboxes are not checked, because a broken sandbox must not keep the others from starting.
-pub fn check(parsed: &ParsedArgs<TreeOption>) -> Result<(), FatalStartupError> {
+pub fn check(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), FatalStartupError> {
     let loaded = options::load(parsed, None).map_err(|text| (1, text))?;
     ensure_prerequisites(&loaded.master, false).map(drop)
 }
@@ -145,7 +145,10 @@ pub fn check(parsed: &ParsedArgs<TreeOption>) -> Result<(), FatalStartupError> {
 ///
 /// If `reloaded` is set, problems are returned as log messages and are not fatal, because a reload cannot be
 /// undone. A missing directory or program may also reappear before it is needed.
-fn ensure_prerequisites(master: &MasterConfig, reloaded: bool) -> Result<Vec<String>, FatalStartupError> {
+fn ensure_prerequisites(
+    master: &LithosMasterConfig,
+    reloaded: bool,
+) -> Result<Vec<String>, FatalStartupError> {
     if !master.devfs_dir.is_dir() && !reloaded {
         let dir = master.devfs_dir.display();
         return Err((
@@ -184,11 +187,12 @@ fn recover_from_faults(program: &Path) -> std::io::Result<()> {
 
 /// Opens the supervisor's log. Falls back to standard error if that fails, for example on a full or read-only
 /// disk.
-fn open_journal(master: &MasterConfig, parsed: &ParsedArgs<TreeOption>) -> DaemonLogger {
+fn open_journal(master: &LithosMasterConfig, parsed: &ParsedArgs<LithosTreeFlag>) -> DaemonLogger {
     let path = master.log_file();
-    let level = parsed.last(TreeOption::LogLevel).unwrap_or(&master.log_level);
-    let opened =
-        log::umask::with_log_umask(|| DaemonLogger::open(&path, level, parsed.has(TreeOption::LogStderr)));
+    let level = parsed.last(LithosTreeFlag::LogLevel).unwrap_or(&master.log_level);
+    let opened = log::umask::with_log_umask(|| {
+        DaemonLogger::open(&path, level, parsed.has(LithosTreeFlag::LogStderr))
+    });
     let journal = opened.unwrap_or_else(|e| {
         let journal = DaemonLogger::stderr(level, true);
         journal.error(&format!("cannot open log {}: {e}", path.display()));
@@ -197,7 +201,10 @@ fn open_journal(master: &MasterConfig, parsed: &ParsedArgs<TreeOption>) -> Daemo
     journal.with_syslog(log::syslog(master, &format!("[{}]", std::process::id())))
 }
 
-fn acquire_pid_file(master: &MasterConfig, state: Option<&TreeHandoverState>) -> Result<PidFile, String> {
+fn acquire_pid_file(
+    master: &LithosMasterConfig,
+    state: Option<&SupervisorHandoverState>,
+) -> Result<PidFile, String> {
     let path = master.runtime_dir.join("master.pid");
     match state.and_then(|state| PidFile::inherit(claim(Some(state.pid_file))?, TREE_PROCESS_NAME)) {
         Some(held) => held.ensure_locked_at(&path),
@@ -205,19 +212,19 @@ fn acquire_pid_file(master: &MasterConfig, state: Option<&TreeHandoverState>) ->
     }
 }
 
-fn build_launcher(parsed: &ParsedArgs<TreeOption>, knot: PathBuf, master: &Path) -> KnotLauncher {
+fn build_launcher(parsed: &ParsedArgs<LithosTreeFlag>, knot: PathBuf, master: &Path) -> LithosKnotLauncher {
     let mut options = Vec::new();
-    if parsed.has(TreeOption::LogStderr) {
+    if parsed.has(LithosTreeFlag::LogStderr) {
         options.push("--log-stderr".to_string());
     }
-    if let Some(level) = parsed.last(TreeOption::LogLevel) {
+    if let Some(level) = parsed.last(LithosTreeFlag::LogLevel) {
         options.extend(["--log-level".to_string(), level.to_string()]);
     }
-    KnotLauncher {
+    LithosKnotLauncher {
         knot,
         master: master.to_path_buf(),
         options,
-        die_with_tree: parsed.has(TreeOption::DieWithTree),
+        die_with_tree: parsed.has(LithosTreeFlag::DieWithTree),
         ignored_signals: process::ignored_signals(),
     }
 }
@@ -225,7 +232,7 @@ fn build_launcher(parsed: &ParsedArgs<TreeOption>, knot: PathBuf, master: &Path)
 /// Sets up and enters the supervisor's cgroup, if one is configured. An error is fatal on the first start and
 /// is only logged after a reload.
 fn set_up_cgroups(
-    master: &MasterConfig,
+    master: &LithosMasterConfig,
     reloaded: bool,
     journal: &DaemonLogger,
 ) -> Result<Option<CgroupManager>, String> {
@@ -269,14 +276,14 @@ fn raise_descriptor_limit() {
     }
 }
 
-impl NodeSupervisor {
+impl NodeContainerSupervisor {
     /// Takes over the running containers and starts loading the configuration, which starts any missing
     /// containers.
-    fn take_over(&mut self, state: Option<TreeHandoverState>) {
+    fn take_over(&mut self, state: Option<SupervisorHandoverState>) {
         let reloaded = state.is_some();
         match state {
             Some(state) => {
-                let TreeHandoverState {
+                let SupervisorHandoverState {
                     lifecycle,
                     containers: lives,
                     sockets,
@@ -288,7 +295,7 @@ impl NodeSupervisor {
                 self.lifecycle = lifecycle;
                 standbys
                     .into_values()
-                    .for_each(takeover::legacy::LegacyStandby::kill);
+                    .for_each(takeover::legacy::LegacyStandbyContainer::kill);
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {
                     self.write_record(&name, pid);
                 }

@@ -9,13 +9,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::knots::{identify_knot, KnotProcess, KnotProcessRole};
+use super::knots::{identify_knot, LithosKnotProcess, LithosKnotProcessRole};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{InstanceName, InstanceNameSuffix};
+use crate::lithos::instance::{ContainerInstanceName, InstanceNameSuffix};
 use crate::lithos::knot::message::{INSTANCE, START_FD};
 use crate::lithos::tree::containers::records::{ContainerRecord, ContainerRecordStore};
 use crate::lithos::tree::lifecycle::DiscoveredContainer;
-use crate::sys::proc::{self, ProcReader};
+use crate::sys::proc::{self, ProcfsReader};
 use crate::sys::{pidfd, poll};
 
 /// Time to wait for containers that were still being set up when the previous `lithos_tree` died.
@@ -151,7 +151,7 @@ fn adopt(container: DiscoveredContainer, pidfd: OwnedFd, has_record: bool) -> Ad
     }
 }
 
-fn add_unrecorded(result: &mut ContainerScanResult, processes: Vec<KnotProcess>) {
+fn add_unrecorded(result: &mut ContainerScanResult, processes: Vec<LithosKnotProcess>) {
     let mut names: BTreeSet<String> = result
         .adopted
         .iter()
@@ -159,7 +159,7 @@ fn add_unrecorded(result: &mut ContainerScanResult, processes: Vec<KnotProcess>)
         .collect();
     let pids: BTreeSet<i32> = result.adopted.iter().map(|one| one.container.pid).collect();
     for process in processes {
-        if process.role == KnotProcessRole::Setup {
+        if process.role == LithosKnotProcessRole::Setup {
             result.in_setup.push((process.name, process.json));
             continue;
         }
@@ -200,18 +200,18 @@ fn scan_after_setup(
     knot: &Path,
     setup_timeout: Duration,
     log_messages: &mut Vec<String>,
-) -> Vec<KnotProcess> {
+) -> Vec<LithosKnotProcess> {
     let deadline = Instant::now() + setup_timeout;
     let scan = || daemon_knots(master, knot);
     let processes = scan_until_stable(deadline, scan, |busy| wait_for_setup(busy, deadline));
     let stuck = processes
         .iter()
-        .filter(|process| process.role == KnotProcessRole::Setup);
-    let killed: Vec<&KnotProcess> = stuck.filter(|process| kill_stuck_setup(process, scan)).collect();
+        .filter(|process| process.role == LithosKnotProcessRole::Setup);
+    let killed: Vec<&LithosKnotProcess> = stuck.filter(|process| kill_stuck_setup(process, scan)).collect();
     if killed.is_empty() {
         return processes;
     }
-    log_messages.extend(killed.iter().map(|KnotProcess { name, pid, .. }| {
+    log_messages.extend(killed.iter().map(|LithosKnotProcess { name, pid, .. }| {
         format!(
             "{name} (pid {pid}) was killed because its setup took more than {setup_timeout:?}; check that \
              the file systems of its image and volumes respond"
@@ -223,7 +223,7 @@ fn scan_after_setup(
 
 /// Kills a `lithos_knot` that is setting up a container for a `lithos_tree` that has exited. No service code
 /// runs in that process. Returns `false` if the process was not killed.
-fn kill_stuck_setup(stuck: &KnotProcess, scan: impl Fn() -> Vec<KnotProcess>) -> bool {
+fn kill_stuck_setup(stuck: &LithosKnotProcess, scan: impl Fn() -> Vec<LithosKnotProcess>) -> bool {
     let Ok(fd) = pidfd::open(stuck.pid) else {
         return false;
     };
@@ -242,13 +242,15 @@ fn kill_stuck_setup(stuck: &KnotProcess, scan: impl Fn() -> Vec<KnotProcess>) ->
 /// deadline.
 fn scan_until_stable(
     deadline: Instant,
-    mut scan: impl FnMut() -> Vec<KnotProcess>,
-    mut wait: impl FnMut(&KnotProcess) -> bool,
-) -> Vec<KnotProcess> {
+    mut scan: impl FnMut() -> Vec<LithosKnotProcess>,
+    mut wait: impl FnMut(&LithosKnotProcess) -> bool,
+) -> Vec<LithosKnotProcess> {
     let mut previous = scan();
     let mut matching_scans = 1;
     loop {
-        let busy = previous.iter().find(|knot| knot.role == KnotProcessRole::Setup);
+        let busy = previous
+            .iter()
+            .find(|knot| knot.role == LithosKnotProcessRole::Setup);
         if busy.is_some_and(|knot| !wait(knot)) {
             return previous;
         }
@@ -268,7 +270,7 @@ fn scan_until_stable(
 ///
 /// An exited child is reaped later by the main loop. Until then it is a zombie without a command line, so
 /// scans ignore it.
-fn wait_for_setup(knot: &KnotProcess, deadline: Instant) -> bool {
+fn wait_for_setup(knot: &LithosKnotProcess, deadline: Instant) -> bool {
     let next_scan = deadline.min(Instant::now() + MAX_SCAN_INTERVAL);
     match pidfd::open(knot.pid) {
         Ok(fd) => drop(poll::wait(&[fd.as_fd()], Some(next_scan))),
@@ -280,13 +282,13 @@ fn wait_for_setup(knot: &KnotProcess, deadline: Instant) -> bool {
 
 /// Returns all PIDs, or none if `/proc` cannot be read.
 fn all_pids() -> impl Iterator<Item = i32> {
-    let pids = ProcReader::open(Path::new("/proc")).and_then(|mut proc| proc.pids());
+    let pids = ProcfsReader::open(Path::new("/proc")).and_then(|mut proc| proc.pids());
     let pids = pids.unwrap_or_default().into_iter();
     pids.filter_map(|pid| pid.try_into().ok())
 }
 
 /// Returns the `lithos_knot` processes of daemons, excluding those started by `lithos_cmd`.
-fn daemon_knots(master: &Path, knot: &Path) -> Vec<KnotProcess> {
+fn daemon_knots(master: &Path, knot: &Path) -> Vec<LithosKnotProcess> {
     let all = all_pids().filter_map(|pid| identify_knot(pid, master, knot));
     all.filter(|process| command_pid(&process.name).is_none())
         .collect()
@@ -296,7 +298,7 @@ fn daemon_knots(master: &Path, knot: &Path) -> Vec<KnotProcess> {
 ///
 /// Returns `None` for daemon instances. For example, `SANDBOX/cmd.0` is a daemon named `cmd`.
 pub fn command_pid(name: &str) -> Option<i32> {
-    match InstanceName::parse(name)?.id {
+    match ContainerInstanceName::parse(name)?.id {
         InstanceNameSuffix::Command(pid) => i32::try_from(pid).ok(),
         InstanceNameSuffix::Index(_) => None,
     }
@@ -324,8 +326,8 @@ mod tests {
         }
     }
 
-    fn knot(pid: i32, role: KnotProcessRole) -> KnotProcess {
-        KnotProcess {
+    fn knot(pid: i32, role: LithosKnotProcessRole) -> LithosKnotProcess {
+        LithosKnotProcess {
             pid,
             name: format!("app/web.{pid}"),
             json: "{}".into(),
@@ -336,18 +338,18 @@ mod tests {
     #[test]
     fn finds_container_whose_setup_finished_during_scan() {
         let later = Instant::now() + SETUP_TIMEOUT;
-        let old = knot(5, KnotProcessRole::Init);
+        let old = knot(5, LithosKnotProcessRole::Init);
         // Simulate scans that miss a starting container: its `lithos_knot` exits before the scan reads it,
         // and its init process appears only after the scan has listed `/proc`.
         let mut scans = vec![vec![old.clone()]; 2];
-        scans.extend(vec![vec![old.clone(), knot(9, KnotProcessRole::Init)]; 3]);
+        scans.extend(vec![vec![old.clone(), knot(9, LithosKnotProcessRole::Init)]; 3]);
         let mut scans = scans.into_iter();
         let found = scan_until_stable(later, || scans.next().unwrap(), |_| panic!("nobody sets up"));
-        assert_eq!(found, [old.clone(), knot(9, KnotProcessRole::Init)]);
+        assert_eq!(found, [old.clone(), knot(9, LithosKnotProcessRole::Init)]);
         // The scan waits for a setup in progress and then finds the new container.
-        let after = vec![old.clone(), knot(9, KnotProcessRole::Init)];
+        let after = vec![old.clone(), knot(9, LithosKnotProcessRole::Init)];
         let mut scans = vec![
-            vec![old.clone(), knot(8, KnotProcessRole::Setup)],
+            vec![old.clone(), knot(8, LithosKnotProcessRole::Setup)],
             after.clone(),
             after.clone(),
             after.clone(),
@@ -358,16 +360,16 @@ mod tests {
             after
         );
         // The scan stops at the deadline.
-        let stuck = vec![knot(8, KnotProcessRole::Setup)];
+        let stuck = vec![knot(8, LithosKnotProcessRole::Setup)];
         assert_eq!(scan_until_stable(later, || stuck.clone(), |_| false), stuck);
         let mut number = 0;
         let ever_changing_scan = || {
             number += 1;
-            vec![knot(number, KnotProcessRole::Init)]
+            vec![knot(number, LithosKnotProcessRole::Init)]
         };
         assert_eq!(
             scan_until_stable(Instant::now(), ever_changing_scan, |_| true),
-            [knot(2, KnotProcessRole::Init)]
+            [knot(2, LithosKnotProcessRole::Init)]
         );
     }
 

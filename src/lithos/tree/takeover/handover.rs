@@ -6,17 +6,17 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::legacy::LegacyStandby;
+use super::legacy::LegacyStandbyContainer;
 use crate::daemon::handover;
 use crate::lithos::tree::containers::sockets::ListenSocketKey;
-use crate::lithos::tree::lifecycle::LifecycleStateMachine;
+use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 
 /// Environment variable that holds the file descriptor number of the memfd with the handover state.
 pub const STATE_FD: &str = "LITHOS_STATE_FD";
 
 /// The state of `lithos_tree` that is preserved across an exec.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct TreeHandoverState {
+pub struct SupervisorHandoverState {
     /// PID of the process that wrote this state.
     pub pid: u32,
     /// Absolute path of the master config.
@@ -26,10 +26,10 @@ pub struct TreeHandoverState {
     /// Desired and actual state of all instances. The JSON key is `machine` for compatibility with released
     /// versions.
     #[serde(rename = "machine")]
-    pub lifecycle: LifecycleStateMachine,
+    pub lifecycle: ContainerSupervisionStateMachine,
     /// Processes and file descriptors of the running containers, by instance name.
     #[serde(rename = "lives")]
-    pub containers: BTreeMap<String, HandoverContainer>,
+    pub containers: BTreeMap<String, ContainerHandoverState>,
     /// Listening sockets and their file descriptor numbers.
     pub sockets: Vec<(ListenSocketKey, i32)>,
     /// File descriptor of the locked PID file.
@@ -40,14 +40,14 @@ pub struct TreeHandoverState {
     /// Standby containers, which waited to replace a running container of the same name. Only older
     /// `lithos_tree` versions write this field.
     #[serde(default, skip_serializing)]
-    pub standbys: BTreeMap<String, LegacyStandby>,
+    pub standbys: BTreeMap<String, LegacyStandbyContainer>,
 }
 
 /// The processes and file descriptors of one container in the handover state. The container may still be in
 /// setup.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HandoverContainer {
+pub struct ContainerHandoverState {
     /// PID of the `lithos_knot` process that sets up the container.
     pub outer: Option<i32>,
     /// PID of the container's init process.
@@ -69,7 +69,7 @@ pub struct HandoverContainer {
 /// it belongs to another process.
 ///
 /// Returns an error message if the state cannot be read.
-pub fn receive() -> Result<Option<TreeHandoverState>, String> {
-    let state = handover::receive::<TreeHandoverState>(STATE_FD)?;
+pub fn receive() -> Result<Option<SupervisorHandoverState>, String> {
+    let state = handover::receive::<SupervisorHandoverState>(STATE_FD)?;
     Ok(state.filter(|state| state.pid == std::process::id()))
 }

@@ -7,19 +7,19 @@ use crate::sys::proc;
 
 /// A process with a `lithos_knot` command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnotProcess {
+pub struct LithosKnotProcess {
     pub pid: i32,
     /// The value of the `--name` argument.
     pub name: String,
     /// The value of the `--config` argument.
     pub json: String,
     /// The role of the process, derived from its PID namespace.
-    pub role: KnotProcessRole,
+    pub role: LithosKnotProcessRole,
 }
 
 /// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KnotProcessRole {
+pub enum LithosKnotProcessRole {
     /// The process is setting up a container and is still in the PID namespace of `lithos_tree`. Standby
     /// containers left by an older `lithos_tree` also get this role.
     Setup,
@@ -31,7 +31,7 @@ pub enum KnotProcessRole {
 /// master config `master`.
 ///
 /// A process that runs `program` but has no `lithos_knot` command line yet is returned with an empty name.
-pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProcess> {
+pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKnotProcess> {
     let line = proc::command_line(pid)?;
     // During execve(2), a process briefly has the new executable but no command line. A later scan shows
     // which master config it belongs to.
@@ -44,19 +44,19 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<KnotProc
         return None;
     }
     let role = match proc::namespace_pids(pid)?.as_slice() {
-        [_] => KnotProcessRole::Setup,
-        [_, 1] if legacy::is_standby(pid) => KnotProcessRole::Setup,
-        [_, 1] => KnotProcessRole::Init,
+        [_] => LithosKnotProcessRole::Setup,
+        [_, 1] if legacy::is_standby(pid) => LithosKnotProcessRole::Setup,
+        [_, 1] => LithosKnotProcessRole::Init,
         // An ordinary process in a container, or a nested `lithos_knot`.
         _ => return None,
     };
-    let process = KnotProcess {
+    let process = LithosKnotProcess {
         pid,
         name,
         json,
         role,
     };
-    (!is_new || role == KnotProcessRole::Setup).then_some(process)
+    (!is_new || role == LithosKnotProcessRole::Setup).then_some(process)
 }
 
 /// Extracts the name and the JSON from the command line `PROGRAM --name NAME --master MASTER --config JSON

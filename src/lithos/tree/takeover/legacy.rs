@@ -15,7 +15,7 @@ use serde_derive::Deserialize;
 use crate::daemon::handover::claim;
 use crate::sys::fs::remove_tree;
 use crate::sys::proc::running_name;
-use crate::sys::process::{self, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions};
 use crate::sys::{pidfd, poll};
 
 /// Maximum time to wait for a killed standby to exit.
@@ -23,20 +23,20 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A standby container in the handover state of an older `lithos_tree`.
 #[derive(Debug, Deserialize)]
-pub struct LegacyStandby {
+pub struct LegacyStandbyContainer {
     outer: Option<i32>,
     inner: Option<i32>,
     pidfd: Option<i32>,
     channel: Option<i32>,
 }
 
-impl LegacyStandby {
+impl LegacyStandbyContainer {
     /// Kills the standby. If it does not exit in time, it is reaped later as an orphan.
     pub fn kill(self) {
         drop((claim(self.pidfd), claim(self.channel)));
-        let nohang = WaitOptions {
+        let nohang = ChildWaitOptions {
             nohang: true,
-            ..WaitOptions::default()
+            ..ChildWaitOptions::default()
         };
         // These processes are our children, so their PIDs cannot be reused until we reap them.
         for pid in self.outer.into_iter().chain(self.inner) {
@@ -85,7 +85,7 @@ pub fn rename_standby_files(state: &Path, records: &Path, name: &str) -> io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::tree::takeover::handover::TreeHandoverState;
+    use crate::lithos::tree::takeover::handover::SupervisorHandoverState;
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::process::{exit_now, fork, ForkOutcome, NamespaceFlags};
 
@@ -105,12 +105,15 @@ mod tests {
             std::thread::sleep(Duration::from_secs(60));
             exit_now(0)
         };
-        let state: TreeHandoverState =
+        let state: SupervisorHandoverState =
             serde_json::from_str(&LEGACY_STATE_JSON.replace("INNER", &child.pid.to_string())).unwrap();
         let alive: Vec<_> = state.lifecycle.alive().collect();
         assert_eq!(alive, [("app/web.0".to_string(), Some(9))]);
         assert_eq!(state.containers["app/web.0"].inner, Some(9));
-        state.standbys.into_values().for_each(LegacyStandby::kill);
+        state
+            .standbys
+            .into_values()
+            .for_each(LegacyStandbyContainer::kill);
         assert!(process::kill(child.pid, 0).is_err(), "it is still there");
     }
 

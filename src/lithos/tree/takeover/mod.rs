@@ -12,12 +12,12 @@ use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
 use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
-use super::lifecycle::LifecycleStateMachine;
+use super::lifecycle::ContainerSupervisionStateMachine;
 use crate::daemon::journal::DaemonLogger;
 use crate::sys::monotonic;
 
 /// Restores the saved last good configuration into `lifecycle`.
-pub fn restore(lifecycle: &mut LifecycleStateMachine, runtime: &Path, journal: &DaemonLogger) {
+pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path, journal: &DaemonLogger) {
     match last_good::read(runtime) {
         Ok(entries) => lifecycle.restore(entries),
         Err(e) => journal.error(&format!(
@@ -30,7 +30,7 @@ pub fn restore(lifecycle: &mut LifecycleStateMachine, runtime: &Path, journal: &
 /// Finds and adopts the running containers that use the master file `master`. Returns the name and init PID
 /// of each adopted container without a record.
 pub fn adopt(
-    lifecycle: &mut LifecycleStateMachine,
+    lifecycle: &mut ContainerSupervisionStateMachine,
     containers: &mut ContainerManager,
     master: &Path,
     knot: &Path,
@@ -63,7 +63,7 @@ pub fn adopt(
 
 /// Adopts one container. Returns its name and init PID if it still needs a record.
 fn adopt_one(
-    lifecycle: &mut LifecycleStateMachine,
+    lifecycle: &mut ContainerSupervisionStateMachine,
     containers: &mut ContainerManager,
     container: AdoptedContainer,
     journal: &DaemonLogger,

@@ -2,7 +2,7 @@
 //!
 //! See `io.max` in `cgroup-v2.rst`, and `cgroup-v1/blkio-controller.rst`.
 
-use super::{setting, CgroupVersion, ControlFileSetting};
+use super::{setting, CgroupControlFileSetting, CgroupVersion};
 
 /// Bandwidth and IOPS limits for one block device. `None` means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl DeviceIoLimit {
     }
 
     /// Returns the cgroup v1 settings for the rates that are limited.
-    pub(super) fn v1_settings(&self) -> Vec<ControlFileSetting> {
+    pub(super) fn v1_settings(&self) -> Vec<CgroupControlFileSetting> {
         let (major, minor) = self.device;
         let values = V1_THROTTLE_FILES.into_iter().zip(self.rates());
         values
@@ -76,7 +76,7 @@ pub(super) fn stale_limit_resets(
     configured: &[DeviceIoLimit],
     version: CgroupVersion,
     read: impl Fn(&str) -> String,
-) -> Vec<ControlFileSetting> {
+) -> Vec<CgroupControlFileSetting> {
     match version {
         CgroupVersion::V2 => {
             let is_stale = |device: &(u32, u32)| !configured.iter().any(|max| max.device == *device);
@@ -90,7 +90,7 @@ pub(super) fn stale_limit_resets(
                 .collect()
         }
         CgroupVersion::V1 => {
-            let current_settings: Vec<ControlFileSetting> =
+            let current_settings: Vec<CgroupControlFileSetting> =
                 configured.iter().flat_map(DeviceIoLimit::v1_settings).collect();
             V1_THROTTLE_FILES
                 .into_iter()
@@ -104,12 +104,13 @@ pub(super) fn stale_limit_resets(
 /// limit.
 fn v1_stale_limit_resets(
     files: &'static [&'static str],
-    current_settings: &[ControlFileSetting],
+    current_settings: &[CgroupControlFileSetting],
     read: impl Fn(&str) -> String,
-) -> Vec<ControlFileSetting> {
+) -> Vec<CgroupControlFileSetting> {
     let text = files.first().map(|file| read(file)).unwrap_or_default();
     let is_configured = |device: &str| {
-        let same = |s: &ControlFileSetting| s.files == files && s.value.split(' ').next() == Some(device);
+        let same =
+            |s: &CgroupControlFileSetting| s.files == files && s.value.split(' ').next() == Some(device);
         current_settings.iter().any(same)
     };
     let names = parse_devices(&text)

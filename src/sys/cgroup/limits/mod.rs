@@ -39,7 +39,7 @@ pub struct CgroupLimits {
 
 /// A value to write to a cgroup control file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ControlFileSetting {
+pub struct CgroupControlFileSetting {
     /// The controller's v2 name: `memory`, `cpu`, `pids` or `io`.
     pub controller: &'static str,
     /// Candidate file names. The first file that exists is written.
@@ -52,7 +52,7 @@ pub struct ControlFileSetting {
 }
 
 /// The name of a limit that the cgroup version in use does not support.
-pub type UnsupportedLimitName = &'static str;
+pub type UnsupportedCgroupLimit = &'static str;
 
 impl CgroupLimits {
     /// Returns the settings for `controller` in the order in which they must be written, and any limit that
@@ -61,7 +61,7 @@ impl CgroupLimits {
         &self,
         controller: &str,
         version: CgroupVersion,
-    ) -> (Vec<ControlFileSetting>, Option<UnsupportedLimitName>) {
+    ) -> (Vec<CgroupControlFileSetting>, Option<UnsupportedCgroupLimit>) {
         match (controller, version) {
             ("memory", CgroupVersion::V2) => (self.memory_v2(), None),
             ("memory", CgroupVersion::V1) => (
@@ -93,7 +93,7 @@ impl CgroupLimits {
         }
     }
 
-    fn memory_v2(&self) -> Vec<ControlFileSetting> {
+    fn memory_v2(&self) -> Vec<CgroupControlFileSetting> {
         vec![
             limit_setting("memory", &["memory.high"], self.memory_high, "max"),
             limit_setting("memory", &["memory.max"], self.memory_limit(), "max"),
@@ -125,9 +125,9 @@ impl CgroupLimits {
 
     /// Marks `setting` as optional unless a swap limit was configured. Kernels without swap accounting lack
     /// the swap control files.
-    fn optional_unless_swap_configured(&self, setting: ControlFileSetting) -> ControlFileSetting {
+    fn optional_unless_swap_configured(&self, setting: CgroupControlFileSetting) -> CgroupControlFileSetting {
         let is_optional = setting.is_optional || self.memory_swap.is_none();
-        ControlFileSetting {
+        CgroupControlFileSetting {
             is_optional,
             ..setting
         }
@@ -135,7 +135,7 @@ impl CgroupLimits {
 
     /// Returns the v1 memory settings. The memory+swap limit must never be below the memory limit, so the
     /// `scope` module has to write them in the right order.
-    fn memory_v1(&self) -> Vec<ControlFileSetting> {
+    fn memory_v1(&self) -> Vec<CgroupControlFileSetting> {
         let (memory, swap) = (self.memory_limit(), self.swap_limit());
         let memory_and_swap = memory.zip(swap).map(|(memory, swap)| memory.saturating_add(swap));
         let memsw_setting = limit_setting("memory", &["memory.memsw.limit_in_bytes"], memory_and_swap, "-1");
@@ -145,7 +145,7 @@ impl CgroupLimits {
         ]
     }
 
-    fn cpu_v2(&self) -> Vec<ControlFileSetting> {
+    fn cpu_v2(&self) -> Vec<CgroupControlFileSetting> {
         let weight = self.cpu_shares.map_or(100, cpu_weight);
         let quota = self
             .cpu_quota
@@ -161,7 +161,7 @@ impl CgroupLimits {
         ]
     }
 
-    fn cpu_v1(&self) -> Vec<ControlFileSetting> {
+    fn cpu_v1(&self) -> Vec<CgroupControlFileSetting> {
         let shares = self.cpu_shares.map_or(1024, |shares| shares.clamp(2, 262_144));
         let quota = self
             .cpu_quota
@@ -181,18 +181,18 @@ impl CgroupLimits {
         controller: &str,
         version: CgroupVersion,
         read: impl Fn(&str) -> String,
-    ) -> Vec<ControlFileSetting> {
+    ) -> Vec<CgroupControlFileSetting> {
         match controller {
             "io" => io::stale_limit_resets(&self.io_max, version, read),
             _ => Vec::new(),
         }
     }
 
-    fn io_v2(&self) -> Vec<ControlFileSetting> {
+    fn io_v2(&self) -> Vec<CgroupControlFileSetting> {
         let weight = self.io_weight.unwrap_or(DEFAULT_IO_WEIGHT).clamp(1, 10_000);
         // Set both files, because each disk uses either the `io.cost` model or the BFQ scheduler.
         let files: [(&[&str], u64); 2] = [(&["io.weight"], weight), (&["io.bfq.weight"], bfq_weight(weight))];
-        let weights = files.map(|(file, weight)| ControlFileSetting {
+        let weights = files.map(|(file, weight)| CgroupControlFileSetting {
             is_optional: true,
             ..setting("io", file, format!("default {weight}"), self.io_weight.is_none())
         });
@@ -205,10 +205,10 @@ impl CgroupLimits {
         settings
     }
 
-    fn io_v1(&self) -> Vec<ControlFileSetting> {
+    fn io_v1(&self) -> Vec<CgroupControlFileSetting> {
         let weight = bfq_weight(self.io_weight.unwrap_or(DEFAULT_IO_WEIGHT));
         let file: &[&str] = &["blkio.bfq.weight", "blkio.weight"];
-        let mut settings = vec![ControlFileSetting {
+        let mut settings = vec![CgroupControlFileSetting {
             is_optional: true,
             ..setting("io", file, weight, self.io_weight.is_none())
         }];
@@ -236,7 +236,7 @@ fn limit_setting(
     files: &'static [&'static str],
     value: Option<u64>,
     unlimited: &str,
-) -> ControlFileSetting {
+) -> CgroupControlFileSetting {
     // The kernel parses signed integers and treats the maximum value as unlimited.
     let text = value.map_or(unlimited.to_string(), |n| n.min(i64::MAX as u64).to_string());
     setting(controller, files, text, value.is_none())
@@ -247,8 +247,8 @@ fn setting(
     files: &'static [&'static str],
     value: impl ToString,
     is_default: bool,
-) -> ControlFileSetting {
-    ControlFileSetting {
+) -> CgroupControlFileSetting {
+    CgroupControlFileSetting {
         controller,
         files,
         value: value.to_string(),
@@ -263,7 +263,7 @@ mod tests {
 
     fn lines(limits: &CgroupLimits, controller: &str, version: CgroupVersion) -> Vec<String> {
         let (settings, _) = limits.settings(controller, version);
-        let line = |s: &ControlFileSetting| {
+        let line = |s: &CgroupControlFileSetting| {
             format!(
                 "{}{}={}",
                 if s.is_default { "-" } else { "" },

@@ -7,22 +7,22 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use super::hierarchy::CgroupHierarchy;
-use super::limits::{CgroupLimits, ControlFileSetting};
+use super::limits::{CgroupControlFileSetting, CgroupLimits};
 use super::{control, scope_name, CgroupVersion};
-use crate::sys::path::ConfinedRoot;
-pub use oom::OomCounter;
+use crate::sys::path::ConfinedRootDir;
+pub use oom::CgroupOomKillCounter;
 
 /// A container's cgroup directory in one hierarchy.
 #[derive(Debug)]
-struct ScopeDirectory {
+struct ContainerCgroupDirectory {
     version: CgroupVersion,
     controllers: Vec<String>,
     /// Name of the hierarchy's mount directory, such as `memory` or `cpu,cpuacct`. `None` if the hierarchy
     /// does no resource accounting.
     mount_name: Option<String>,
     /// The parent cgroup.
-    slice: ConfinedRoot,
-    dir: ConfinedRoot,
+    slice: ConfinedRootDir,
+    dir: ConfinedRootDir,
     /// Whether the cgroup was newly created rather than reused.
     is_new: bool,
 }
@@ -31,7 +31,7 @@ struct ScopeDirectory {
 #[derive(Debug)]
 pub struct ContainerCgroup {
     name: String,
-    directories: Vec<ScopeDirectory>,
+    directories: Vec<ContainerCgroupDirectory>,
     limit_warnings: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ impl ContainerCgroup {
         let name = scope_name(container)?;
         let mut directories = Vec::new();
         for hierarchy in hierarchies {
-            match ScopeDirectory::create(hierarchy, &name) {
+            match ContainerCgroupDirectory::create(hierarchy, &name) {
                 Ok(part) => directories.push(part),
                 // Ignore a failure in a v2 hierarchy without controllers. On a hybrid host, that hierarchy
                 // only helps with killing the container and waiting for its exit.
@@ -61,7 +61,7 @@ impl ContainerCgroup {
         let name = scope_name(container)?;
         let mut directories = Vec::new();
         for hierarchy in hierarchies {
-            match ScopeDirectory::open(hierarchy, &name) {
+            match ContainerCgroupDirectory::open(hierarchy, &name) {
                 Ok(part) => directories.push(part),
                 Err(e) if control::is_not_found(&e) => {}
                 Err(e) => return Err(e),
@@ -70,7 +70,7 @@ impl ContainerCgroup {
         Ok((!directories.is_empty()).then(|| ContainerCgroup::new(name, directories)))
     }
 
-    fn new(name: String, directories: Vec<ScopeDirectory>) -> ContainerCgroup {
+    fn new(name: String, directories: Vec<ContainerCgroupDirectory>) -> ContainerCgroup {
         ContainerCgroup {
             name,
             directories,
@@ -156,7 +156,7 @@ impl ContainerCgroup {
     /// inherit them. This is cheaper than `add_process`. The caller then clones the child directly into the
     /// v2 cgroup, using `clone_into_fd`.
     pub fn join_v1(&self) -> io::Result<()> {
-        let matches_version = |part: &&ScopeDirectory| part.version == CgroupVersion::V1;
+        let matches_version = |part: &&ContainerCgroupDirectory| part.version == CgroupVersion::V1;
         self.directories
             .iter()
             .filter(matches_version)
@@ -180,14 +180,14 @@ impl ContainerCgroup {
     }
 
     fn write_procs(&self, version: CgroupVersion, pid: &str) -> io::Result<()> {
-        let matches_version = |part: &&ScopeDirectory| part.version == version;
+        let matches_version = |part: &&ContainerCgroupDirectory| part.version == version;
         self.directories
             .iter()
             .filter(matches_version)
             .try_for_each(|part| self.write(part, "cgroup.procs", pid))
     }
 
-    fn write(&self, part: &ScopeDirectory, file: &str, value: &str) -> io::Result<()> {
+    fn write(&self, part: &ContainerCgroupDirectory, file: &str, value: &str) -> io::Result<()> {
         control::write(part.dir.as_fd(), file, value).map_err(|e| {
             io::Error::new(
                 e.kind(),
@@ -211,35 +211,35 @@ impl ContainerCgroup {
     }
 
     /// Opens the cgroup's OOM kill counter, which remains usable after this value is dropped.
-    pub fn oom_counter(&self) -> Option<OomCounter> {
+    pub fn oom_counter(&self) -> Option<CgroupOomKillCounter> {
         let part = self
             .directories
             .iter()
             .find(|part| part.has_controller("memory"))?;
-        OomCounter::open(part.dir.as_fd(), part.version).ok()
+        CgroupOomKillCounter::open(part.dir.as_fd(), part.version).ok()
     }
 }
 
-impl ScopeDirectory {
-    fn create(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ScopeDirectory> {
+impl ContainerCgroupDirectory {
+    fn create(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ContainerCgroupDirectory> {
         let slice = hierarchy.open_slice()?;
         let is_new = hierarchy.create_child(&slice, name)?;
-        let part = ScopeDirectory::from_hierarchy(hierarchy, slice, name, is_new)?;
+        let part = ContainerCgroupDirectory::from_hierarchy(hierarchy, slice, name, is_new)?;
         hierarchy.inherit_cpuset(&part.slice, &part.dir)?;
         Ok(part)
     }
 
-    fn open(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ScopeDirectory> {
-        ScopeDirectory::from_hierarchy(hierarchy, hierarchy.open_slice()?, name, false)
+    fn open(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ContainerCgroupDirectory> {
+        ContainerCgroupDirectory::from_hierarchy(hierarchy, hierarchy.open_slice()?, name, false)
     }
 
     fn from_hierarchy(
         hierarchy: &CgroupHierarchy,
-        slice: ConfinedRoot,
+        slice: ConfinedRootDir,
         name: &str,
         is_new: bool,
-    ) -> io::Result<ScopeDirectory> {
-        Ok(ScopeDirectory {
+    ) -> io::Result<ContainerCgroupDirectory> {
+        Ok(ContainerCgroupDirectory {
             version: hierarchy.version,
             controllers: hierarchy.controllers.clone(),
             mount_name: hierarchy.tracks_resources.then(|| hierarchy.mount_name()),
@@ -261,11 +261,11 @@ impl ScopeDirectory {
     /// Writes `settings` and returns an error message for each one that fails. Rejected settings are retried
     /// once at the end, because their validity can depend on a later setting (such as the v1 memory and
     /// memory+swap limits).
-    fn apply(&self, settings: Vec<ControlFileSetting>) -> Vec<String> {
+    fn apply(&self, settings: Vec<CgroupControlFileSetting>) -> Vec<String> {
         let to_write = settings.into_iter().filter(|s| !(s.is_default && self.is_new));
-        let rejected: Vec<ControlFileSetting> =
+        let rejected: Vec<CgroupControlFileSetting> =
             to_write.filter(|setting| self.set(setting).is_err()).collect();
-        let failure = |setting: &ControlFileSetting| {
+        let failure = |setting: &CgroupControlFileSetting| {
             let error = self.set(setting).err()?;
             let file = setting.files.first().copied().unwrap_or_default();
             Some(format!("cannot set {file} to {}: {error}", setting.value))
@@ -273,7 +273,7 @@ impl ScopeDirectory {
         rejected.iter().filter_map(failure).collect()
     }
 
-    fn set(&self, setting: &ControlFileSetting) -> io::Result<()> {
+    fn set(&self, setting: &CgroupControlFileSetting) -> io::Result<()> {
         for file in setting.files {
             match control::write(self.dir.as_fd(), file, &setting.value) {
                 Err(e) if control::is_not_found(&e) => {}
@@ -291,7 +291,7 @@ impl ScopeDirectory {
 impl ContainerCgroup {
     /// Returns the contents of a control file from the first hierarchy that has it, or an empty string.
     pub(super) fn read_control_file(&self, file: &str) -> String {
-        let read = |part: &ScopeDirectory| control::read(part.dir.as_fd(), file).ok();
+        let read = |part: &ContainerCgroupDirectory| control::read(part.dir.as_fd(), file).ok();
         self.directories.iter().find_map(read).unwrap_or_default()
     }
 }

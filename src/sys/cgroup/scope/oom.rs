@@ -8,21 +8,21 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use super::super::{control, CgroupVersion};
-use crate::sys::poll::PollCondition;
+use crate::sys::poll::FdPollCondition;
 use crate::sys::process::check_errno;
 
 /// The open control file that holds a cgroup's OOM kill count. It remains readable after the root directory
 /// changes.
 #[derive(Debug)]
-pub struct OomCounter {
+pub struct CgroupOomKillCounter {
     file: File,
     /// An eventfd that becomes readable when the cgroup runs out of memory, shortly before the kill. Used
     /// only on cgroup v1, where the control file cannot be polled.
     eventfd: Option<OwnedFd>,
 }
 
-impl OomCounter {
-    pub(super) fn open(group: BorrowedFd<'_>, version: CgroupVersion) -> io::Result<OomCounter> {
+impl CgroupOomKillCounter {
+    pub(super) fn open(group: BorrowedFd<'_>, version: CgroupVersion) -> io::Result<CgroupOomKillCounter> {
         let name = match version {
             CgroupVersion::V1 => "memory.oom_control",
             CgroupVersion::V2 => "memory.events",
@@ -30,7 +30,7 @@ impl OomCounter {
         let file = control::open(group, name)?;
         // Kills are still counted if the eventfd cannot be registered.
         let eventfd = (version == CgroupVersion::V1).then(|| register_oom_eventfd(group, &file).ok());
-        Ok(OomCounter {
+        Ok(CgroupOomKillCounter {
             file,
             eventfd: eventfd.flatten(),
         })
@@ -54,10 +54,10 @@ impl OomCounter {
 
     /// Returns the poll condition that signals memory exhaustion. The kill count may have increased by then,
     /// or may increase shortly afterwards.
-    pub fn poll_condition(&self) -> PollCondition<'_> {
+    pub fn poll_condition(&self) -> FdPollCondition<'_> {
         match &self.eventfd {
-            Some(eventfd) => PollCondition::Readable(eventfd.as_fd()),
-            None => PollCondition::Changed(self.file.as_fd()),
+            Some(eventfd) => FdPollCondition::Readable(eventfd.as_fd()),
+            None => FdPollCondition::Changed(self.file.as_fd()),
         }
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
-use super::{ContainerCgroup, ScopeDirectory};
+use super::{ContainerCgroup, ContainerCgroupDirectory};
 use crate::sys::cgroup::{control, CgroupVersion};
 use crate::sys::{pidfd, poll};
 
@@ -75,7 +75,8 @@ impl ContainerCgroup {
     /// Removes the cgroup and its descendants from all hierarchies. Succeeds if it is already removed. Fails
     /// with `EBUSY` if it still contains processes.
     pub fn remove(&self) -> io::Result<()> {
-        let remove = |part: &ScopeDirectory| control::remove(part.slice.as_fd(), OsStr::new(&self.name));
+        let remove =
+            |part: &ContainerCgroupDirectory| control::remove(part.slice.as_fd(), OsStr::new(&self.name));
         // Try every hierarchy, even if removal fails in one of them.
         let results: Vec<io::Result<()>> = self.directories.iter().map(remove).collect();
         results
@@ -84,14 +85,14 @@ impl ContainerCgroup {
             .map_err(|e| io::Error::new(e.kind(), format!("cgroup {}: {e}", self.name)))
     }
 
-    fn directory_for(&self, version: CgroupVersion) -> Option<&ScopeDirectory> {
+    fn directory_for(&self, version: CgroupVersion) -> Option<&ContainerCgroupDirectory> {
         self.directories.iter().find(|part| part.version == version)
     }
 }
 
 /// Waits until `cgroup.events` reports that the v2 cgroup is empty. Returns `false` if `deadline` passes
 /// first.
-fn wait_until_unpopulated(part: &ScopeDirectory, deadline: Option<Instant>) -> io::Result<bool> {
+fn wait_until_unpopulated(part: &ContainerCgroupDirectory, deadline: Option<Instant>) -> io::Result<bool> {
     let mut file = control::open(part.dir.as_fd(), "cgroup.events")?;
     loop {
         if !is_populated(&mut file)? {

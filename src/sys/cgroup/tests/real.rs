@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::super::*;
 use crate::sys::process::{
-    exit_now, fork, kill, wait, ChildWaitStatus, ForkOptions, ForkOutcome, NamespaceFlags, WaitOptions,
+    exit_now, fork, kill, wait, ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkOutcome, NamespaceFlags,
 };
 
 fn kill_all(scope: &ContainerCgroup) {
@@ -17,13 +17,13 @@ fn kill_all(scope: &ContainerCgroup) {
 }
 
 /// A slice in the host's cgroup hierarchies that belongs to one test and is removed on drop.
-struct HostTestSlice {
+struct HostTestCgroupSlice {
     cgroups: CgroupManager,
 }
 
-impl HostTestSlice {
+impl HostTestCgroupSlice {
     /// Creates the slice. Reports the test as skipped and returns `None` if this user cannot create cgroups.
-    fn new(test: &str) -> Option<HostTestSlice> {
+    fn new(test: &str) -> Option<HostTestCgroupSlice> {
         let name = format!("orchestration-{test}-{}.slice", std::process::id());
         let options = CgroupOptions {
             name: &name,
@@ -32,7 +32,7 @@ impl HostTestSlice {
         };
         let cgroups = CgroupManager::detect(&options).and_then(|cgroups| cgroups.prepare().map(|()| cgroups));
         match cgroups {
-            Ok(cgroups) => Some(HostTestSlice { cgroups }),
+            Ok(cgroups) => Some(HostTestCgroupSlice { cgroups }),
             Err(e) => {
                 let needed = std::env::var_os("ORCHESTRATION_NEEDS_CGROUPS").is_some();
                 assert!(!needed, "{test}: no control groups of our own: {e}");
@@ -43,7 +43,7 @@ impl HostTestSlice {
     }
 }
 
-impl Drop for HostTestSlice {
+impl Drop for HostTestCgroupSlice {
     fn drop(&mut self) {
         for hierarchy in &self.cgroups.hierarchies {
             hierarchy.remove_slice();
@@ -80,7 +80,7 @@ fn test_deadline() -> Option<Instant> {
 
 #[test]
 fn creates_populates_empties_and_removes_cgroup() {
-    let Some(real) = HostTestSlice::new("life") else {
+    let Some(real) = HostTestCgroupSlice::new("life") else {
         return;
     };
     let limits = CgroupLimits {
@@ -105,7 +105,7 @@ fn creates_populates_empties_and_removes_cgroup() {
         .unwrap());
     kill_all(&scope);
     for pid in pids {
-        let (_, status) = wait(Some(pid), WaitOptions::default()).unwrap().unwrap();
+        let (_, status) = wait(Some(pid), ChildWaitOptions::default()).unwrap().unwrap();
         assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     }
     assert!(scope.wait_empty(test_deadline()).unwrap());
@@ -118,7 +118,7 @@ fn creates_populates_empties_and_removes_cgroup() {
 
 #[test]
 fn counts_oom_kill() {
-    let Some(real) = HostTestSlice::new("oom") else {
+    let Some(real) = HostTestCgroupSlice::new("oom") else {
         return;
     };
     let limits = CgroupLimits {
@@ -135,7 +135,9 @@ fn counts_oom_kill() {
         std::hint::black_box(&memory);
         exit_now(if joined.is_ok() { 7 } else { 8 })
     };
-    let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+    let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+        .unwrap()
+        .unwrap();
     assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     assert_eq!(counter.read(), before + 1);
 }
@@ -144,7 +146,7 @@ fn counts_oom_kill() {
 /// so that the container becomes a child of the test process.
 #[test]
 fn clones_sibling_directly_into_cgroup() {
-    let Some(real) = HostTestSlice::new("sibling") else {
+    let Some(real) = HostTestCgroupSlice::new("sibling") else {
         return;
     };
     let scope = real
@@ -176,7 +178,7 @@ fn clones_sibling_directly_into_cgroup() {
             Err(_) => exit_now(3),
         }
     };
-    let (_, status) = wait(Some(intermediate.pid), WaitOptions::default())
+    let (_, status) = wait(Some(intermediate.pid), ChildWaitOptions::default())
         .unwrap()
         .unwrap();
     assert_eq!(status, ChildWaitStatus::Exited(0));
@@ -185,14 +187,14 @@ fn clones_sibling_directly_into_cgroup() {
     let sibling = i32::from_ne_bytes(bytes);
     assert_eq!(scope.processes().unwrap(), [sibling]);
     kill_all(&scope);
-    let (_, status) = wait(Some(sibling), WaitOptions::default()).unwrap().unwrap();
+    let (_, status) = wait(Some(sibling), ChildWaitOptions::default()).unwrap().unwrap();
     assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
     scope.remove().unwrap();
 }
 
 #[test]
 fn reused_cgroup_gets_new_limits() {
-    let Some(real) = HostTestSlice::new("again") else {
+    let Some(real) = HostTestCgroupSlice::new("again") else {
         return;
     };
     let limits = CgroupLimits {
@@ -209,7 +211,7 @@ fn reused_cgroup_gets_new_limits() {
     assert_eq!(scope.limit_warnings(), [] as [String; 0]);
     let pid = spawn_sleeper(&scope);
     kill(pid, libc::SIGKILL).unwrap();
-    wait(Some(pid), WaitOptions::default()).unwrap();
+    wait(Some(pid), ChildWaitOptions::default()).unwrap();
     assert!(scope.wait_empty(test_deadline()).unwrap());
     let value = |file: &str| scope.read_control_file(file).trim().to_string();
     assert_eq!(value("pids.max"), "max");
@@ -247,7 +249,7 @@ fn start_twice_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
 
 #[test]
 fn slice_stays_inside_delegated_unit() {
-    let Some(real) = HostTestSlice::new("unit") else {
+    let Some(real) = HostTestCgroupSlice::new("unit") else {
         return;
     };
     let mounts = layout::parse_mounts(&fs::read("/proc/self/mountinfo").unwrap());
@@ -271,7 +273,9 @@ fn slice_stays_inside_delegated_unit() {
             }
         })
     };
-    let (_, status) = wait(Some(child.pid), WaitOptions::default()).unwrap().unwrap();
+    let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+        .unwrap()
+        .unwrap();
     let parent = fs::File::open(&mount.mount_point).unwrap();
     control::remove(parent.as_fd(), unit.file_name().unwrap()).unwrap();
     let cleanup_options = CgroupOptions {
@@ -279,7 +283,7 @@ fn slice_stays_inside_delegated_unit() {
         controllers: &[],
         tree_pid: Some(1),
     };
-    let leftover_slice = HostTestSlice {
+    let leftover_slice = HostTestCgroupSlice {
         cgroups: CgroupManager::detect(&cleanup_options).unwrap(),
     };
     drop((leftover_slice, real));

@@ -9,9 +9,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::fcntl::OFlag;
 
-use super::{TreeCopyOptions, TreeCopyStats};
+use super::{DirTreeCopyOptions, DirTreeCopyStats};
 use crate::sys::at;
-use crate::sys::fs::{xattr, FileKind, FileStatus};
+use crate::sys::fs::{xattr, FileKind, FileStatMetadata};
 
 /// Name prefixes of extended attributes that are not copied, because they are only valid in their original
 /// location.
@@ -29,10 +29,10 @@ pub type XattrList = Vec<(OsString, Vec<u8>)>;
 pub fn apply(
     dir: BorrowedFd<'_>,
     name: &OsStr,
-    original: &FileStatus,
+    original: &FileStatMetadata,
     xattrs: &[(OsString, Vec<u8>)],
-    options: &TreeCopyOptions,
-    stats: &mut TreeCopyStats,
+    options: &DirTreeCopyOptions,
+    stats: &mut DirTreeCopyStats,
 ) -> io::Result<()> {
     let uid = options.uid.unwrap_or(original.uid);
     let gid = options.gid.unwrap_or(original.gid);
@@ -61,7 +61,7 @@ pub fn apply(
 }
 
 /// Reads the extended attributes of `fd` that should be copied.
-pub fn read_xattrs(fd: BorrowedFd<'_>, options: &TreeCopyOptions) -> io::Result<XattrList> {
+pub fn read_xattrs(fd: BorrowedFd<'_>, options: &DirTreeCopyOptions) -> io::Result<XattrList> {
     let mut attributes = Vec::new();
     if options.skip_xattrs {
         return Ok(attributes);
@@ -86,7 +86,7 @@ fn set_xattrs(
     dir: BorrowedFd<'_>,
     name: &OsStr,
     xattrs: &[(OsString, Vec<u8>)],
-    stats: &mut TreeCopyStats,
+    stats: &mut DirTreeCopyStats,
 ) -> io::Result<()> {
     let file = at::open(dir, name, OFlag::O_PATH, 0)?;
     for (key, value) in xattrs {

@@ -8,12 +8,17 @@ use std::os::fd::AsRawFd;
 
 use nix::fcntl::OFlag;
 
-use crate::sys::fs::FileStatus;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::FileStatMetadata;
+use crate::sys::path::ConfinedRootDir;
 
 /// Copies the contents of `from` into the empty file `to`. Returns `true` if a reflink was used. Clears
 /// `try_reflink` if reflinks turn out to be unsupported.
-pub fn copy(from: &mut File, to: &mut File, stat: &FileStatus, try_reflink: &mut bool) -> io::Result<bool> {
+pub fn copy(
+    from: &mut File,
+    to: &mut File,
+    stat: &FileStatMetadata,
+    try_reflink: &mut bool,
+) -> io::Result<bool> {
     if stat.size == 0 {
         return Ok(false);
     }
@@ -77,7 +82,7 @@ fn seek(file: &File, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>
 }
 
 /// Tests for reflink support by cloning one `O_TMPFILE` file in `dir` to another.
-pub fn supports_reflink(dir: &ConfinedRoot) -> io::Result<bool> {
+pub fn supports_reflink(dir: &ConfinedRootDir) -> io::Result<bool> {
     let flags = OFlag::O_TMPFILE | OFlag::O_RDWR;
     let mut source = File::from(dir.open_with(".", flags, 0o600)?);
     let target = File::from(dir.open_with(".", flags, 0o600)?);

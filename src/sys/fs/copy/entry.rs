@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{attributes, content, FileCopyMethod, TreeCopyOptions, TreeCopyStats};
+use super::{attributes, content, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod};
 use crate::sys::at;
 use crate::sys::fs::replace::replace_symlink_at;
-use crate::sys::fs::{FileKind, FileStatus};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{FileKind, FileStatMetadata};
+use crate::sys::path::ConfinedRootDir;
 
 /// An open directory and the name of an entry in it.
 type DirFdAndName<'a> = (BorrowedFd<'a>, &'a OsStr);
 
 /// Copies non-directory entries and holds the state that they share, such as hard links and statistics.
-pub struct EntryCopier<'a> {
-    to: &'a ConfinedRoot,
+pub struct DirEntryCopier<'a> {
+    to: &'a ConfinedRootDir,
     target: &'a Path,
-    pub options: &'a TreeCopyOptions,
-    pub stats: TreeCopyStats,
+    pub options: &'a DirTreeCopyOptions,
+    pub stats: DirTreeCopyStats,
     /// For each source file with several hard links, the relative path of its first copy, keyed by device and
     /// inode.
     first_copies: HashMap<(u64, u64), PathBuf>,
@@ -32,13 +32,17 @@ pub struct EntryCopier<'a> {
     try_link: bool,
 }
 
-impl<'a> EntryCopier<'a> {
-    pub fn new(to: &'a ConfinedRoot, target: &'a Path, options: &'a TreeCopyOptions) -> EntryCopier<'a> {
-        EntryCopier {
+impl<'a> DirEntryCopier<'a> {
+    pub fn new(
+        to: &'a ConfinedRootDir,
+        target: &'a Path,
+        options: &'a DirTreeCopyOptions,
+    ) -> DirEntryCopier<'a> {
+        DirEntryCopier {
             to,
             target,
             options,
-            stats: TreeCopyStats::default(),
+            stats: DirTreeCopyStats::default(),
             first_copies: HashMap::new(),
             try_reflink: true,
             try_link: options.method == FileCopyMethod::HardLink,
@@ -51,7 +55,7 @@ impl<'a> EntryCopier<'a> {
         &mut self,
         from: DirFdAndName<'_>,
         to: DirFdAndName<'_>,
-        stat: &FileStatus,
+        stat: &FileStatMetadata,
         path: &Path,
     ) -> io::Result<()> {
         match stat.kind() {
@@ -70,7 +74,7 @@ impl<'a> EntryCopier<'a> {
         &mut self,
         from: DirFdAndName<'_>,
         to: DirFdAndName<'_>,
-        stat: &FileStatus,
+        stat: &FileStatMetadata,
         path: &Path,
     ) -> io::Result<()> {
         if self.try_hard_link(from, to, stat)? {
@@ -110,7 +114,7 @@ impl<'a> EntryCopier<'a> {
         &mut self,
         from: DirFdAndName<'_>,
         to: DirFdAndName<'_>,
-        stat: &FileStatus,
+        stat: &FileStatMetadata,
     ) -> io::Result<bool> {
         if self.try_link {
             match create_replacing(to, || at::hard_link(from.0, from.1, to.0, to.1)) {
@@ -134,7 +138,7 @@ impl<'a> EntryCopier<'a> {
         &mut self,
         from: DirFdAndName<'_>,
         to: DirFdAndName<'_>,
-        stat: &FileStatus,
+        stat: &FileStatMetadata,
     ) -> io::Result<()> {
         let link_target = at::read_link(from.0, from.1)?;
         match at::symlink(&link_target, to.0, to.1) {
@@ -152,7 +156,7 @@ impl<'a> EntryCopier<'a> {
         &mut self,
         from: DirFdAndName<'_>,
         to: DirFdAndName<'_>,
-        stat: &FileStatus,
+        stat: &FileStatMetadata,
     ) -> io::Result<()> {
         let mode = (stat.mode & libc::S_IFMT) | 0o600;
         let is_device = matches!(stat.kind(), FileKind::CharDevice | FileKind::BlockDevice);

@@ -9,8 +9,8 @@ mod tree;
 use std::io;
 use std::path::Path;
 
-use super::{FileStatus, FileTimestamp};
-use crate::sys::path::ConfinedRoot;
+use super::{FileStatMetadata, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
 pub use content::next_data_range;
 
 /// The method used to copy the contents of regular files.
@@ -26,7 +26,7 @@ pub enum FileCopyMethod {
 
 /// The policy that determines the permission bits of copied files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum PermissionPolicy {
+pub enum CopyPermissionPolicy {
     /// Preserves all 12 permission bits of the source.
     #[default]
     Keep,
@@ -34,14 +34,14 @@ pub enum PermissionPolicy {
     Umask(u32),
 }
 
-impl PermissionPolicy {
+impl CopyPermissionPolicy {
     /// Returns the permission bits for a copy of `original`, which must not be a symlink.
-    pub fn apply(self, original: &FileStatus) -> u32 {
+    pub fn apply(self, original: &FileStatMetadata) -> u32 {
         let executable = original.kind() == super::FileKind::Dir || original.mode & 0o100 != 0;
         match self {
-            PermissionPolicy::Keep => original.permissions(),
-            PermissionPolicy::Umask(umask) if executable => 0o777 & !umask,
-            PermissionPolicy::Umask(umask) => 0o666 & !umask,
+            CopyPermissionPolicy::Keep => original.permissions(),
+            CopyPermissionPolicy::Umask(umask) if executable => 0o777 & !umask,
+            CopyPermissionPolicy::Umask(umask) => 0o666 & !umask,
         }
     }
 }
@@ -70,14 +70,15 @@ impl CopyFilterDecision {
 
 /// A callback that chooses the entries to copy. It receives an entry's metadata and its non-empty path
 /// relative to the source root. An error aborts the copy.
-pub type CopyFilter<'a> = &'a mut dyn FnMut(&Path, &FileStatus) -> io::Result<CopyFilterDecision>;
+pub type CopyFilterCallback<'a> =
+    &'a mut dyn FnMut(&Path, &FileStatMetadata) -> io::Result<CopyFilterDecision>;
 
 /// Options for copying a directory tree. The default preserves all attributes and fails if ownership cannot
 /// be preserved.
 #[derive(Debug, Clone, Default)]
-pub struct TreeCopyOptions {
+pub struct DirTreeCopyOptions {
     pub method: FileCopyMethod,
-    pub mode: PermissionPolicy,
+    pub mode: CopyPermissionPolicy,
     /// Owner of all copies. `None` preserves the source's owner.
     pub uid: Option<u32>,
     /// Group of all copies. `None` preserves the source's group.
@@ -98,7 +99,7 @@ pub struct TreeCopyOptions {
 
 /// Totals for a completed directory tree copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TreeCopyStats {
+pub struct DirTreeCopyStats {
     /// Number of regular files copied, excluding hard links.
     pub files: u64,
     /// Number of directories created.
@@ -130,12 +131,12 @@ pub struct TreeCopyStats {
 ///
 /// Entries are copied in the byte order of their names. Errors include the entry's path relative to `source`.
 pub fn copy_tree(
-    from: &ConfinedRoot,
+    from: &ConfinedRootDir,
     source: impl AsRef<Path>,
-    to: &ConfinedRoot,
+    to: &ConfinedRootDir,
     target: impl AsRef<Path>,
-    options: &TreeCopyOptions,
-) -> io::Result<TreeCopyStats> {
+    options: &DirTreeCopyOptions,
+) -> io::Result<DirTreeCopyStats> {
     copy_selected(from, source, to, target, options, &mut |_, _| {
         Ok(CopyFilterDecision::ALL)
     })
@@ -144,18 +145,18 @@ pub fn copy_tree(
 /// Copies part of a tree like [`copy_tree`], calling `select` for every entry below `source`. A parent
 /// directory is created when the first selected entry inside it is reached.
 pub fn copy_selected(
-    from: &ConfinedRoot,
+    from: &ConfinedRootDir,
     source: impl AsRef<Path>,
-    to: &ConfinedRoot,
+    to: &ConfinedRootDir,
     target: impl AsRef<Path>,
-    options: &TreeCopyOptions,
-    select: CopyFilter<'_>,
-) -> io::Result<TreeCopyStats> {
-    tree::TreeCopier::new(to, target.as_ref(), options).run(from, source.as_ref(), select)
+    options: &DirTreeCopyOptions,
+    select: CopyFilterCallback<'_>,
+) -> io::Result<DirTreeCopyStats> {
+    tree::DirTreeCopier::new(to, target.as_ref(), options).run(from, source.as_ref(), select)
 }
 
 /// Returns whether the file system of `dir` supports reflinks (`FICLONE`), as btrfs, XFS and bcachefs do.
-pub fn supports_reflink(dir: &ConfinedRoot) -> bool {
+pub fn supports_reflink(dir: &ConfinedRootDir) -> bool {
     content::supports_reflink(dir).unwrap_or(false)
 }
 

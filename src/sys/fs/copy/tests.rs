@@ -11,13 +11,13 @@ use crate::sys::fs::tests::{isolated, TestTempDir};
 use crate::sys::fs::{remove_tree, FileKind};
 use std::path::PathBuf;
 
-fn source_and_target_roots() -> (TestTempDir, ConfinedRoot, ConfinedRoot) {
+fn source_and_target_roots() -> (TestTempDir, ConfinedRootDir, ConfinedRootDir) {
     let t = TestTempDir::new();
     fs::create_dir(t.0.join("a")).unwrap();
     fs::create_dir(t.0.join("b")).unwrap();
     let (a, b) = (
-        ConfinedRoot::open(t.0.join("a")).unwrap(),
-        ConfinedRoot::open(t.0.join("b")).unwrap(),
+        ConfinedRootDir::open(t.0.join("a")).unwrap(),
+        ConfinedRootDir::open(t.0.join("b")).unwrap(),
     );
     (t, a, b)
 }
@@ -30,7 +30,7 @@ fn is_host_root() -> bool {
         && caps::has_cap(None, caps::CapSet::Effective, caps::Capability::CAP_MKNOD).unwrap()
 }
 
-fn write_file(root: &ConfinedRoot, path: &str, text: &str, mode: u32) {
+fn write_file(root: &ConfinedRootDir, path: &str, text: &str, mode: u32) {
     root.create(path, mode)
         .unwrap()
         .write_all(text.as_bytes())
@@ -38,8 +38,8 @@ fn write_file(root: &ConfinedRoot, path: &str, text: &str, mode: u32) {
     root.chmod(path, mode).unwrap();
 }
 
-fn assert_same_metadata(a: FileStatus, b: FileStatus) {
-    let key = |s: FileStatus| (s.mode, s.uid, s.gid, s.size, s.mtime, s.atime, s.nlink, s.rdev);
+fn assert_same_metadata(a: FileStatMetadata, b: FileStatMetadata) {
+    let key = |s: FileStatMetadata| (s.mode, s.uid, s.gid, s.size, s.mtime, s.atime, s.nlink, s.rdev);
     assert_eq!(key(a), key(b));
 }
 
@@ -91,7 +91,7 @@ fn preserves_all_attributes() {
         .iter()
         .filter_map(|path| Some((path, a.lstat(path).ok()?)))
         .collect();
-    let stats = copy_tree(&a, "/", &b, "new", &TreeCopyOptions::default()).unwrap();
+    let stats = copy_tree(&a, "/", &b, "new", &DirTreeCopyOptions::default()).unwrap();
     assert_eq!((stats.symlinks, stats.hard_links, stats.directories), (1, 1, 2));
     for (path, original) in before {
         assert_same_metadata(original, b.lstat(Path::new("new").join(path)).unwrap());
@@ -118,12 +118,12 @@ fn applies_mode_owner_and_time_options() {
     write_file(&a, "tool", "x", 0o700);
     write_file(&a, "data", "x", 0o640);
     a.mkdir("d", 0o700).unwrap();
-    let options = TreeCopyOptions {
-        mode: PermissionPolicy::Umask(0o022),
+    let options = DirTreeCopyOptions {
+        mode: CopyPermissionPolicy::Umask(0o022),
         uid: is_host_root().then_some(1),
         gid: is_host_root().then_some(2),
         times: Some(FileTimestamp { sec: 1, nsec: 0 }),
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     copy_tree(&a, "/", &b, "/", &options).unwrap();
     assert_eq!(b.lstat("tool").unwrap().permissions(), 0o755);
@@ -151,7 +151,7 @@ fn merging_replaces_files_and_keeps_directories() {
     b.hard_link("usr/lib/f", "other-name").unwrap();
     write_file(&b, "was-file", "old", 0o600);
     b.symlink("../victim", "was-link").unwrap();
-    copy_tree(&a, "", &b, "", &TreeCopyOptions::default()).unwrap();
+    copy_tree(&a, "", &b, "", &DirTreeCopyOptions::default()).unwrap();
     assert!(b.read_link("lib").is_ok(), "a link to a directory stays");
     assert_eq!(fs::read(t.0.join("b/usr/lib/f")).unwrap(), b"new");
     assert_eq!(fs::read(t.0.join("b/usr/lib/x/g")).unwrap(), b"new");
@@ -167,23 +167,23 @@ fn reports_conflicting_and_missing_paths() {
     let (_t, a, b) = source_and_target_roots();
     a.mkdir_all("d/e", 0o755).unwrap();
     write_file(&b, "d", "", 0o644);
-    let error = copy_tree(&a, "", &b, "", &TreeCopyOptions::default())
+    let error = copy_tree(&a, "", &b, "", &DirTreeCopyOptions::default())
         .unwrap_err()
         .to_string();
     assert!(error.contains("\"d\""), "{error}");
     b.unlink("d").unwrap();
     b.symlink("../..", "d").unwrap();
-    copy_tree(&a, "", &b, "", &TreeCopyOptions::default()).unwrap();
+    copy_tree(&a, "", &b, "", &DirTreeCopyOptions::default()).unwrap();
     assert!(b.lstat("e").is_ok(), "the link was resolved inside");
-    assert!(copy_tree(&a, "missing", &b, "x", &TreeCopyOptions::default()).is_err());
-    assert!(copy_tree(&a, "d", &b, "missing/x", &TreeCopyOptions::default()).is_err());
+    assert!(copy_tree(&a, "missing", &b, "x", &DirTreeCopyOptions::default()).is_err());
+    assert!(copy_tree(&a, "d", &b, "missing/x", &DirTreeCopyOptions::default()).is_err());
     write_file(&a, "d/e/f", "", 0o644);
     b.mkdir("f", 0o755).unwrap();
-    assert!(copy_tree(&a, "d/e/f", &b, "f", &TreeCopyOptions::default()).is_err());
+    assert!(copy_tree(&a, "d/e/f", &b, "f", &DirTreeCopyOptions::default()).is_err());
     a.mknod("fifo", libc::S_IFIFO | 0o640, 0).unwrap();
-    let refuse = TreeCopyOptions {
+    let refuse = DirTreeCopyOptions {
         reject_special_files: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     let error = copy_tree(&a, "", &b, "y", &refuse).unwrap_err().to_string();
     assert!(error.contains("fifo"), "{error}");
@@ -195,13 +195,13 @@ fn rejects_copying_tree_into_itself() {
     a.mkdir_all("d/e/copy", 0o755).unwrap();
     for target in ["d", "d/e", "d/e/copy"] {
         assert!(
-            copy_tree(&a, "d", &a, target, &TreeCopyOptions::default()).is_err(),
+            copy_tree(&a, "d", &a, target, &DirTreeCopyOptions::default()).is_err(),
             "{target}"
         );
     }
     // Copying a directory into a new subdirectory of itself works. The source is listed before the target is
     // created, so the copy does not descend into the target.
-    copy_tree(&a, "d/e", &a, "d/e/fresh", &TreeCopyOptions::default()).unwrap();
+    copy_tree(&a, "d/e", &a, "d/e/fresh", &DirTreeCopyOptions::default()).unwrap();
     assert!(a.lstat("d/e/fresh/copy").is_ok());
 }
 
@@ -215,14 +215,14 @@ fn filter_creates_parent_directories_on_demand() {
     write_file(&a, "x/y/leave", "", 0o644);
     a.chmod("x/y", 0o750).unwrap();
     let mut seen = Vec::new();
-    let mut select = |path: &Path, stat: &FileStatus| {
+    let mut select = |path: &Path, stat: &FileStatMetadata| {
         seen.push(path.to_path_buf());
         Ok(CopyFilterDecision {
             select: path.ends_with("take") || path == Path::new("alone"),
             descend: stat.kind() == FileKind::Dir && path != Path::new("alone"),
         })
     };
-    copy_selected(&a, "", &b, "", &TreeCopyOptions::default(), &mut select).unwrap();
+    copy_selected(&a, "", &b, "", &DirTreeCopyOptions::default(), &mut select).unwrap();
     let expected = [
         "alone",
         "empty",
@@ -244,9 +244,9 @@ fn hard_link_method_links_to_the_originals() {
     let (_t, a, b) = source_and_target_roots();
     a.mkdir("d", 0o755).unwrap();
     write_file(&a, "d/f", "x", 0o644);
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         method: FileCopyMethod::HardLink,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     let stats = copy_tree(&a, "", &b, "", &options).unwrap();
     assert_eq!((stats.hard_links, stats.files), (1, 0));
@@ -262,7 +262,7 @@ fn preserves_holes_in_sparse_files() {
     file.write_all(b"middle").unwrap();
     file.set_len(64 << 20).unwrap();
     drop(file);
-    copy_tree(&a, "", &b, "", &TreeCopyOptions::default()).unwrap();
+    copy_tree(&a, "", &b, "", &DirTreeCopyOptions::default()).unwrap();
     let (old, new) = (
         fs::read(t.0.join("a/sparse")).unwrap(),
         fs::read(t.0.join("b/sparse")).unwrap(),
@@ -290,7 +290,7 @@ fn copies_and_removes_deep_tree_with_few_descriptors() {
             {
                 let open_files = nix::sys::resource::Resource::RLIMIT_NOFILE;
                 nix::sys::resource::setrlimit(open_files, 150, 150).unwrap();
-                let stats = copy_tree(&a, "", &b, "", &TreeCopyOptions::default()).unwrap();
+                let stats = copy_tree(&a, "", &b, "", &DirTreeCopyOptions::default()).unwrap();
                 assert_eq!((stats.directories, stats.files, stats.hard_links), (700, 701, 1));
                 a.remove_all("/").unwrap();
                 b.remove_all("a-directory-with-a-name").unwrap();
@@ -324,10 +324,10 @@ fn unprivileged_copy_can_ignore_chown_errors() {
                         0
                     )
                 };
-                assert!(copy_tree(&a, "f", &b, "g", &TreeCopyOptions::default()).is_err());
-                let options = TreeCopyOptions {
+                assert!(copy_tree(&a, "f", &b, "g", &DirTreeCopyOptions::default()).is_err());
+                let options = DirTreeCopyOptions {
                     ignore_chown_errors: true,
-                    ..TreeCopyOptions::default()
+                    ..DirTreeCopyOptions::default()
                 };
                 let stats = copy_tree(&a, "", &b, "new", &options).unwrap();
                 assert_eq!((stats.skipped_devices, stats.files), (1, 1));

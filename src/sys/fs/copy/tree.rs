@@ -9,49 +9,53 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::entry::EntryCopier;
-use super::{attributes, CopyFilter, CopyFilterDecision, TreeCopyOptions, TreeCopyStats};
+use super::entry::DirEntryCopier;
+use super::{attributes, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats};
 use crate::sys::at;
-use crate::sys::fs::dir_stack::DirStack;
-use crate::sys::fs::{with_path_context, FileKind, FileStatus};
-use crate::sys::path::{ConfinedRoot, ParentDirAndName};
+use crate::sys::fs::dir_stack::DirTraversalStack;
+use crate::sys::fs::{with_path_context, FileKind, FileStatMetadata};
+use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
 
 /// The state of one directory tree copy.
-pub struct TreeCopier<'a> {
-    to: &'a ConfinedRoot,
+pub struct DirTreeCopier<'a> {
+    to: &'a ConfinedRootDir,
     target: &'a Path,
-    entry_copier: EntryCopier<'a>,
+    entry_copier: DirEntryCopier<'a>,
     /// Path of the current entry, relative to the source root.
     path: PathBuf,
     /// The source directories from the root down to the current directory.
-    source: DirStack,
+    source: DirTraversalStack,
     /// The corresponding destination directories that have been created or opened so far.
-    destination: DirStack,
-    levels: Vec<CopyFrame>,
+    destination: DirTraversalStack,
+    levels: Vec<DirCopyStackFrame>,
     /// Device and inode of the destination root. If the traversal finds this directory in the source, the
     /// tree is being copied into itself.
     destination_id: Option<(u64, u64)>,
 }
 
 /// A source directory that is being copied.
-struct CopyFrame {
+struct DirCopyStackFrame {
     name: OsString,
-    stat: FileStatus,
+    stat: FileStatMetadata,
     /// Entries that remain to be copied, in reverse order.
     pending: Vec<OsString>,
     /// Whether to apply the source's attributes to the destination directory once its contents are copied.
     apply_attributes: bool,
 }
 
-impl<'a> TreeCopier<'a> {
-    pub fn new(to: &'a ConfinedRoot, target: &'a Path, options: &'a TreeCopyOptions) -> TreeCopier<'a> {
-        TreeCopier {
+impl<'a> DirTreeCopier<'a> {
+    pub fn new(
+        to: &'a ConfinedRootDir,
+        target: &'a Path,
+        options: &'a DirTreeCopyOptions,
+    ) -> DirTreeCopier<'a> {
+        DirTreeCopier {
             to,
             target,
-            entry_copier: EntryCopier::new(to, target, options),
+            entry_copier: DirEntryCopier::new(to, target, options),
             path: PathBuf::new(),
-            source: DirStack::default(),
-            destination: DirStack::default(),
+            source: DirTraversalStack::default(),
+            destination: DirTraversalStack::default(),
             levels: Vec::new(),
             destination_id: None,
         }
@@ -59,10 +63,10 @@ impl<'a> TreeCopier<'a> {
 
     pub fn run(
         mut self,
-        from: &ConfinedRoot,
+        from: &ConfinedRootDir,
         source: &Path,
-        select: CopyFilter<'_>,
-    ) -> io::Result<TreeCopyStats> {
+        select: CopyFilterCallback<'_>,
+    ) -> io::Result<DirTreeCopyStats> {
         let source_entry = from.resolve_parent(source)?;
         let stat = at::stat(source_entry.dir(), source_entry.name)?;
         let target = self.to.resolve_parent(self.target)?;
@@ -122,7 +126,7 @@ impl<'a> TreeCopier<'a> {
     fn visit_directory(
         &mut self,
         name: &OsStr,
-        stat: FileStatus,
+        stat: FileStatMetadata,
         decision: CopyFilterDecision,
         target: &ParentDirAndName<'_>,
     ) -> io::Result<bool> {
@@ -141,7 +145,7 @@ impl<'a> TreeCopier<'a> {
         Ok(true)
     }
 
-    fn enter(&mut self, fd: OwnedFd, name: &OsStr, stat: FileStatus) -> io::Result<()> {
+    fn enter(&mut self, fd: OwnedFd, name: &OsStr, stat: FileStatMetadata) -> io::Result<()> {
         if self.destination_id == Some((stat.dev, stat.ino)) {
             return Err(copy_into_itself_error());
         }
@@ -149,7 +153,7 @@ impl<'a> TreeCopier<'a> {
         let mut pending: Vec<OsString> = entries.into_iter().map(|entry| entry.name).collect();
         pending.sort_unstable_by(|a, b| b.cmp(a));
         self.source.enter(fd)?;
-        self.levels.push(CopyFrame {
+        self.levels.push(DirCopyStackFrame {
             name: name.to_os_string(),
             stat,
             pending,
@@ -221,7 +225,7 @@ impl<'a> TreeCopier<'a> {
                 true => (target.dir(), target.name),
                 false => (self.destination.current()?, level.name.as_os_str()),
             };
-            let EntryCopier { options, stats, .. } = &mut self.entry_copier;
+            let DirEntryCopier { options, stats, .. } = &mut self.entry_copier;
             attributes::apply(dir, name, &level.stat, &xattrs, options, stats)
                 .map_err(|e| with_path_context(e, "set attributes of", &self.path))?;
         }
@@ -230,7 +234,7 @@ impl<'a> TreeCopier<'a> {
     }
 }
 
-type CopyFilterFn<'a> = dyn FnMut(&Path, &FileStatus) -> io::Result<CopyFilterDecision> + 'a;
+type CopyFilterFn<'a> = dyn FnMut(&Path, &FileStatMetadata) -> io::Result<CopyFilterDecision> + 'a;
 
 /// The outcome of creating a destination directory, which may already exist or be a symlink.
 enum CreateDirOutcome {

@@ -31,7 +31,7 @@ fn unpacks_pax_sparse_files() {
     content.resize(512, 0);
     content.extend(b"end");
     let data = build_pax_archive(&records, "dir/GNUSparseFile.1/sparse", &content);
-    temp.unpack(&data, "/", &UnpackOptions::default()).unwrap();
+    temp.unpack(&data, "/", &ArchiveUnpackOptions::default()).unwrap();
     let mut expected = vec![0; 2 << 20];
     expected.extend(b"end\0");
     assert!(fs::read(temp.root().join("dir/sparse")).unwrap() == expected);
@@ -40,7 +40,7 @@ fn unpacks_pax_sparse_files() {
         .unpack(
             &build_pax_archive(&records[2..], "x", b"abc"),
             "/",
-            &UnpackOptions::default(),
+            &ArchiveUnpackOptions::default(),
         )
         .unwrap_err();
     assert!(error.0.contains("sparse"), "{error}");
@@ -60,7 +60,7 @@ fn rejects_impossible_sparse_file_size() {
         .unpack(
             &build_pax_archive(&records, "x", &content),
             "/",
-            &UnpackOptions::default(),
+            &ArchiveUnpackOptions::default(),
         )
         .unwrap_err();
     assert!(error.0.contains("huge"), "{error}");
@@ -76,10 +76,10 @@ fn restores_only_permitted_xattrs() {
     temp.unpack(
         &build_pax_archive(&records, "f", b"x"),
         "/",
-        &UnpackOptions::default(),
+        &ArchiveUnpackOptions::default(),
     )
     .unwrap();
-    let root = ConfinedRoot::open(temp.root()).unwrap();
+    let root = ConfinedRootDir::open(temp.root()).unwrap();
     // The filesystem of the temporary directory may not support extended attributes.
     if let Ok(value) = root.get_xattr("f", "user.color".as_ref()) {
         assert!(matches!(value.as_deref(), Some(b"blue") | None));
@@ -98,8 +98,12 @@ fn accepts_non_utf8_file_names() {
     header.set_cksum();
     let mut builder = Builder::new(Vec::new());
     builder.append(&header, &b""[..]).unwrap();
-    temp.unpack(&builder.into_inner().unwrap(), "/", &UnpackOptions::default())
-        .unwrap();
+    temp.unpack(
+        &builder.into_inner().unwrap(),
+        "/",
+        &ArchiveUnpackOptions::default(),
+    )
+    .unwrap();
     let name = std::ffi::OsStr::from_bytes(b"a\xff\n");
     assert!(temp.root().join(name).is_file());
 }
@@ -113,11 +117,11 @@ fn skips_volume_labels_and_rejects_multi_volume_archives() {
             ("a/", EntryType::Directory, "", b""),
         ])
     };
-    temp.unpack(&archive_with_type(b'V'), "/", &UnpackOptions::default())
+    temp.unpack(&archive_with_type(b'V'), "/", &ArchiveUnpackOptions::default())
         .unwrap();
     assert!(!temp.root().join("label").exists() && temp.root().join("a").is_dir());
     let error = temp
-        .unpack(&archive_with_type(b'M'), "/", &UnpackOptions::default())
+        .unpack(&archive_with_type(b'M'), "/", &ArchiveUnpackOptions::default())
         .unwrap_err();
     assert!(error.0.contains("volume"), "{error}");
 }
@@ -130,10 +134,12 @@ fn reports_input_that_is_not_tar() {
         (&[b'x'; 2000][..], "unsupported compression"),
         (b"PK\x03\x04 and so on", "zip"),
     ] {
-        let error = temp.unpack(data, "/", &UnpackOptions::default()).unwrap_err();
+        let error = temp
+            .unpack(data, "/", &ArchiveUnpackOptions::default())
+            .unwrap_err();
         assert!(error.0.contains(expected), "{error}");
     }
-    let summary = temp.unpack(b"", "/", &UnpackOptions::default()).unwrap();
+    let summary = temp.unpack(b"", "/", &ArchiveUnpackOptions::default()).unwrap();
     assert_eq!(summary.entries, 0);
 }
 
@@ -142,13 +148,14 @@ fn truncated_archives_are_errors() {
     let temp = UnpackTestDir::new();
     let plain = build_tar(&[("a", FILE, "", &[7; 3000]), ("b", FILE, "", b"x")]);
     for length in [513, 1000, 3583, 3584 + 100] {
-        let error = temp.unpack(&plain[..length], "/", &UnpackOptions::default());
+        let error = temp.unpack(&plain[..length], "/", &ArchiveUnpackOptions::default());
         assert!(error.is_err(), "{length}");
     }
     for (name, data) in compress_in_all_formats(&plain) {
         let cut = data.len() / 2;
         assert!(
-            temp.unpack(&data[..cut], "/", &UnpackOptions::default()).is_err(),
+            temp.unpack(&data[..cut], "/", &ArchiveUnpackOptions::default())
+                .is_err(),
             "{name}"
         );
     }
@@ -164,8 +171,8 @@ fn large_files_are_streamed() {
     header.set_mode(0o644);
     header.set_cksum();
     let stream = Cursor::new(header.as_bytes().to_vec()).chain(std::io::repeat(0).take((300 << 20) + 1024));
-    let root = ConfinedRoot::open(temp.root()).unwrap();
-    let options = UnpackOptions::default();
+    let root = ConfinedRootDir::open(temp.root()).unwrap();
+    let options = ArchiveUnpackOptions::default();
     let writer = ArchiveEntryWriter::new(&root, Path::new("/"), &options).unwrap();
     unpack_tar(stream, writer).unwrap();
     let meta = fs::metadata(temp.root().join("zeros")).unwrap();

@@ -10,7 +10,7 @@ use ::tar::{Builder, EntryType, Header};
 use proptest::prelude::*;
 
 use super::*;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 mod formats;
 mod zip_files;
@@ -38,9 +38,9 @@ impl UnpackTestDir {
         &self,
         tar: &[u8],
         destination: &str,
-        options: &UnpackOptions,
-    ) -> Result<UnpackSummary, ArchiveError> {
-        let root = ConfinedRoot::open(self.root()).unwrap();
+        options: &ArchiveUnpackOptions,
+    ) -> Result<ArchiveUnpackSummary, ArchiveError> {
+        let root = ConfinedRootDir::open(self.root()).unwrap();
         let writer = ArchiveEntryWriter::new(&root, Path::new(destination), options)?;
         unpack_tar(decompress(Cursor::new(tar.to_vec()))?, writer)
     }
@@ -130,7 +130,9 @@ fn unpacks_same_tree_with_every_compression() {
     ]);
     for (name, data) in compress_in_all_formats(&plain) {
         let temp = UnpackTestDir::new();
-        let summary = temp.unpack(&data, "/opt", &UnpackOptions::default()).unwrap();
+        let summary = temp
+            .unpack(&data, "/opt", &ArchiveUnpackOptions::default())
+            .unwrap();
         let destination = temp.root().join("opt");
         assert_eq!(fs::read(destination.join("link")).unwrap(), b"content", "{name}");
         assert_eq!(
@@ -193,7 +195,7 @@ fn existing_directories_keep_their_mode_and_other_names_are_replaced() {
         ("becomes-dir/x", FILE, "", b"x"),
         ("dangling/", EntryType::Directory, "", b""),
     ]);
-    temp.unpack(&data, "/", &UnpackOptions::default()).unwrap();
+    temp.unpack(&data, "/", &ArchiveUnpackOptions::default()).unwrap();
     assert!(root.join("becomes-dir/x").is_file() && root.join("dangling").is_dir());
     assert_eq!(
         fs::metadata(root.join("a")).unwrap().permissions().mode() & 0o7777,
@@ -214,7 +216,7 @@ fn rejects_paths_with_parent_components() {
             .unpack(
                 &build_tar(&[(name, FILE, "", b"x")]),
                 "/",
-                &UnpackOptions::default(),
+                &ArchiveUnpackOptions::default(),
             )
             .unwrap_err();
         assert!(error.0.contains(name), "{error}");
@@ -233,13 +235,13 @@ fn symlinks_cannot_escape_destination() {
                 ("l/evil", FILE, "", b"x"),
                 ("l/secret", FILE, "", b"x"),
             ]);
-            let _ = temp.unpack(&data, "/opt", &UnpackOptions::default());
+            let _ = temp.unpack(&data, "/opt", &ArchiveUnpackOptions::default());
             assert!(temp.is_untouched_outside_root(), "{link}");
             let data = build_tar(&[
                 ("h", EntryType::Link, "l/secret", b""),
                 ("h", FILE, "", b"changed"),
             ]);
-            let _ = temp.unpack(&data, "/opt", &UnpackOptions::default());
+            let _ = temp.unpack(&data, "/opt", &ArchiveUnpackOptions::default());
             assert!(temp.is_untouched_outside_root(), "{link}");
         }
     }
@@ -251,7 +253,7 @@ fn rejects_hard_links_to_files_outside_destination() {
     let outside = format!("{}/secret", temp.0.display());
     for target in ["../secret", outside.as_str()] {
         let data = build_tar(&[("h", EntryType::Link, target, b"")]);
-        assert!(temp.unpack(&data, "/", &UnpackOptions::default()).is_err());
+        assert!(temp.unpack(&data, "/", &ArchiveUnpackOptions::default()).is_err());
         assert!(temp.is_untouched_outside_root());
     }
 }
@@ -265,9 +267,9 @@ fn unpacks_only_requested_subdir() {
         ("./p-1.0/y", EntryType::Link, "./p-1.0/bin/x", b""),
         ("./p-1.0b/z", FILE, "", b"z"),
     ]);
-    let with_subdir = |dir: &str| UnpackOptions {
+    let with_subdir = |dir: &str| ArchiveUnpackOptions {
         subdir: dir.into(),
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     temp.unpack(&data, "/opt", &with_subdir("p-1.0")).unwrap();
     assert!(temp.root().join("opt/bin/x").exists() && temp.root().join("opt/y").exists());
@@ -300,7 +302,11 @@ fn preserves_setuid_bit_and_skips_devices() {
     device.set_cksum();
     builder.append(&device, &b""[..]).unwrap();
     let summary = temp
-        .unpack(&builder.into_inner().unwrap(), "/", &UnpackOptions::default())
+        .unpack(
+            &builder.into_inner().unwrap(),
+            "/",
+            &ArchiveUnpackOptions::default(),
+        )
         .unwrap();
     assert_eq!(summary.devices, 1);
     assert_eq!(
@@ -324,8 +330,12 @@ fn supports_long_paths_and_link_targets() {
     link.set_size(0);
     link.set_mode(0o777);
     builder.append_link(&mut link, "l", &name).unwrap();
-    temp.unpack(&builder.into_inner().unwrap(), "/", &UnpackOptions::default())
-        .unwrap();
+    temp.unpack(
+        &builder.into_inner().unwrap(),
+        "/",
+        &ArchiveUnpackOptions::default(),
+    )
+    .unwrap();
     assert_eq!(fs::read(temp.root().join("l")).unwrap(), b"x");
 }
 
@@ -337,7 +347,9 @@ fn rejects_oversized_long_name_header() {
     header.set_size(10 << 30);
     header.set_cksum();
     let data = header.as_bytes().to_vec();
-    let error = temp.unpack(&data, "/", &UnpackOptions::default()).unwrap_err();
+    let error = temp
+        .unpack(&data, "/", &ArchiveUnpackOptions::default())
+        .unwrap_err();
     assert!(error.0.contains("too large"), "{error}");
 }
 
@@ -350,7 +362,7 @@ fn writes_runs_of_zeros_as_holes() {
     temp.unpack(
         &build_tar(&[("zero", FILE, "", &zeros), ("tail", FILE, "", &tail)]),
         "/",
-        &UnpackOptions::default(),
+        &ArchiveUnpackOptions::default(),
     )
     .unwrap();
     for (name, content) in [("zero", &zeros), ("tail", &tail)] {
@@ -393,7 +405,7 @@ proptest! {
         let content = |kind: &EntryType| if *kind == EntryType::Regular { &b"evil"[..] } else { &b""[..] };
         let items: Vec<TestTarEntry> = items.iter().map(|(n, k, l)| (n.as_str(), *k, l.as_str(), content(k))).collect();
         for item in &items {
-            let _ = temp.unpack(&build_tar(&[*item]), "/d", &UnpackOptions::default());
+            let _ = temp.unpack(&build_tar(&[*item]), "/d", &ArchiveUnpackOptions::default());
         }
         prop_assert!(temp.is_untouched_outside_root());
     }
@@ -406,7 +418,7 @@ proptest! {
         }
         data.truncate(data.len().saturating_sub(cut));
         let temp = UnpackTestDir::new();
-        let _ = temp.unpack(&data, "/", &UnpackOptions::default());
+        let _ = temp.unpack(&data, "/", &ArchiveUnpackOptions::default());
         prop_assert!(temp.is_untouched_outside_root());
     }
 
@@ -418,7 +430,7 @@ proptest! {
         }
         data.truncate(data.len().saturating_sub(cut));
         let temp = UnpackTestDir::new();
-        let _ = temp.unpack(&data, "/", &UnpackOptions::default());
+        let _ = temp.unpack(&data, "/", &ArchiveUnpackOptions::default());
         prop_assert!(temp.is_untouched_outside_root());
     }
 }

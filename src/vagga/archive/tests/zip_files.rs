@@ -32,15 +32,15 @@ fn build_zip(items: &[(&str, u32, &[u8])]) -> fs::File {
 #[test]
 fn unpacks_modes_symlinks_and_subdir() {
     let temp = UnpackTestDir::new();
-    let root = ConfinedRoot::open(temp.root()).unwrap();
+    let root = ConfinedRootDir::open(temp.root()).unwrap();
     let file = build_zip(&[
         ("dir/run", 0o755, b"#!"),
         ("dir/link", 0o120777, b"run"),
         ("other", 0o644, b"x"),
     ]);
-    let options = UnpackOptions {
+    let options = ArchiveUnpackOptions {
         subdir: "dir".into(),
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     unpack_zip(
         file.try_clone().unwrap(),
@@ -61,7 +61,7 @@ fn unpacks_modes_symlinks_and_subdir() {
     );
     assert!(!temp.root().join("z/other").exists());
     let evil = build_zip(&[("../evil", 0o644, b"x")]);
-    let options = UnpackOptions::default();
+    let options = ArchiveUnpackOptions::default();
     assert!(unpack_zip(
         evil,
         ArchiveEntryWriter::new(&root, Path::new("/"), &options).unwrap()
@@ -70,11 +70,11 @@ fn unpacks_modes_symlinks_and_subdir() {
     assert!(temp.is_untouched_outside_root());
 }
 
-fn unpack(temp: &UnpackTestDir, file: fs::File, subdir: &str) -> Result<UnpackSummary, ArchiveError> {
-    let root = ConfinedRoot::open(temp.root()).unwrap();
-    let options = UnpackOptions {
+fn unpack(temp: &UnpackTestDir, file: fs::File, subdir: &str) -> Result<ArchiveUnpackSummary, ArchiveError> {
+    let root = ConfinedRootDir::open(temp.root()).unwrap();
+    let options = ArchiveUnpackOptions {
         subdir: subdir.into(),
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     unpack_zip(file, ArchiveEntryWriter::new(&root, Path::new("/"), &options)?)
 }

@@ -16,8 +16,8 @@ use super::repository::ApkRepository;
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::build::debian::mirror::local_path;
 use crate::vagga::build::debian::store::{self, HttpMirrorTransport, MirrorFetchError};
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::fetch::{self, DownloadClient, DownloadProgressCallback, ProxyMode};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::fetch::{self, DownloadClient, DownloadProgressCallback, ProxySettingsSource};
 
 /// Controls whether a cached Alpine package index may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl ApkDownloadCache {
         ApkDownloadCache {
             dir: dir.to_path_buf(),
             use_proxies,
-            http: HttpMirrorTransport::new(ProxyMode::from_setting(use_proxies)),
+            http: HttpMirrorTransport::new(ProxySettingsSource::from_setting(use_proxies)),
         }
     }
 
@@ -134,16 +134,16 @@ impl ApkDownloadCache {
         requested: &[(&ApkIndexPackage, String)],
         progress: DownloadProgressCallback,
     ) -> Result<(), VaggaError> {
-        let files: Vec<fetch::BatchDownload> = requested
+        let files: Vec<fetch::BatchDownloadItem> = requested
             .iter()
-            .map(|(package, url)| fetch::BatchDownload {
+            .map(|(package, url)| fetch::BatchDownloadItem {
                 url: local_path(url).map_or(url.clone(), |path| format!("file://{}", path.display())),
                 sha256: None,
                 size: package.size,
                 target: self.cached_file_path(package),
             })
             .collect();
-        let proxies = ProxyMode::from_setting(self.use_proxies);
+        let proxies = ProxySettingsSource::from_setting(self.use_proxies);
         let scratch = self.create_temp_dir()?;
         fetch::fetch_all(
             &|| DownloadClient::new(&proxies),

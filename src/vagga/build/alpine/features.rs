@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::repository;
-use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::distro::BaseDistroFeature;
 use crate::vagga::failure::VaggaError;
 
 /// The Alpine packages that provide a feature, such as Python or a compiler.
@@ -23,7 +23,7 @@ const PHP_EXTENSIONS: [&str; 9] = [
 /// Returns the packages that provide `feature` in Alpine `version`. `names` lists all packages in the
 /// repositories.
 pub fn packages<'a>(
-    feature: BaseSystemFeature,
+    feature: BaseDistroFeature,
     version: &str,
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<AlpineFeaturePackages, VaggaError> {
@@ -40,25 +40,25 @@ pub fn packages<'a>(
         })
     };
     match feature {
-        BaseSystemFeature::BuildTools => build(&["build-base", "ca-certificates"]),
-        BaseSystemFeature::Https => build(&["ca-certificates"]),
-        BaseSystemFeature::Python3 => runtime(&["python3"]),
-        BaseSystemFeature::Python3Dev => build(&["python3-dev"]),
+        BaseDistroFeature::BuildTools => build(&["build-base", "ca-certificates"]),
+        BaseDistroFeature::Https => build(&["ca-certificates"]),
+        BaseDistroFeature::Python3 => runtime(&["python3"]),
+        BaseDistroFeature::Python3Dev => build(&["python3-dev"]),
         // pip was part of the `python3` package up to Alpine v3.11.
-        BaseSystemFeature::Pip3
+        BaseDistroFeature::Pip3
             if repository::parse_major_minor(version).is_some_and(|v| v < (3, 12))
                 && !names.any(|n| n == "py3-pip") =>
         {
             build(&[])
         }
-        BaseSystemFeature::Pip3 => build(&["py3-pip"]),
-        BaseSystemFeature::Python2 | BaseSystemFeature::Python2Dev => python2(feature, &names.collect()),
-        BaseSystemFeature::Node if lacks_npm(version) => Err(VaggaError::new(format!(
+        BaseDistroFeature::Pip3 => build(&["py3-pip"]),
+        BaseDistroFeature::Python2 | BaseDistroFeature::Python2Dev => python2(feature, &names.collect()),
+        BaseDistroFeature::Node if lacks_npm(version) => Err(VaggaError::new(format!(
             "vagga does not support npm on Alpine {version} (use >= v3.9)"
         ))),
-        BaseSystemFeature::Node => runtime(&["nodejs", "npm"]),
-        BaseSystemFeature::NodeDev => build(&["nodejs-dev"]),
-        BaseSystemFeature::Php => {
+        BaseDistroFeature::Node => runtime(&["nodejs", "npm"]),
+        BaseDistroFeature::NodeDev => build(&["nodejs-dev"]),
+        BaseDistroFeature::Php => {
             let php = newest_php(names)?;
             let parts = PHP_EXTENSIONS.iter().map(|part| format!("{php}-{part}"));
             Ok(AlpineFeaturePackages {
@@ -66,20 +66,20 @@ pub fn packages<'a>(
                 build: Vec::new(),
             })
         }
-        BaseSystemFeature::PhpDev => {
+        BaseDistroFeature::PhpDev => {
             let php = newest_php(names)?;
             Ok(AlpineFeaturePackages {
                 runtime: Vec::new(),
                 build: vec![format!("{php}-dev")],
             })
         }
-        BaseSystemFeature::Composer => build(&["composer"]),
-        BaseSystemFeature::ComposerToKeep => runtime(&["composer"]),
-        BaseSystemFeature::Bundler => runtime(&["ruby-bundler"]),
-        BaseSystemFeature::Ruby => runtime(&["ruby"]),
-        BaseSystemFeature::RubyDev => build(&["ruby-dev"]),
-        BaseSystemFeature::Git => build(&["git", "ca-certificates"]),
-        BaseSystemFeature::Mercurial => build(&["mercurial", "ca-certificates"]),
+        BaseDistroFeature::Composer => build(&["composer"]),
+        BaseDistroFeature::ComposerToKeep => runtime(&["composer"]),
+        BaseDistroFeature::Bundler => runtime(&["ruby-bundler"]),
+        BaseDistroFeature::Ruby => runtime(&["ruby"]),
+        BaseDistroFeature::RubyDev => build(&["ruby-dev"]),
+        BaseDistroFeature::Git => build(&["git", "ca-certificates"]),
+        BaseDistroFeature::Mercurial => build(&["mercurial", "ca-certificates"]),
     }
 }
 
@@ -90,7 +90,7 @@ pub fn lacks_npm(version: &str) -> bool {
 
 /// Returns the Python 2 packages of an old Alpine release. The interpreter package was called `python` up to
 /// v3.4.
-fn python2(feature: BaseSystemFeature, names: &HashSet<&str>) -> Result<AlpineFeaturePackages, VaggaError> {
+fn python2(feature: BaseDistroFeature, names: &HashSet<&str>) -> Result<AlpineFeaturePackages, VaggaError> {
     let first_available = |list: [&'static str; 2]| list.into_iter().find(|name| names.contains(name));
     let Some(python) = first_available(["python2", "python"]) else {
         return Err(
@@ -99,7 +99,7 @@ fn python2(feature: BaseSystemFeature, names: &HashSet<&str>) -> Result<AlpineFe
             ),
         );
     };
-    if feature == BaseSystemFeature::Python2 {
+    if feature == BaseDistroFeature::Python2 {
         return Ok(AlpineFeaturePackages {
             runtime: strings(&[python]),
             build: Vec::new(),
@@ -139,37 +139,37 @@ mod tests {
         let names = ["php7", "php83", "php84", "php84-dom", "phpx"];
         let packages_for = |feature, version| packages(feature, version, names.into_iter());
         assert_eq!(
-            packages_for(BaseSystemFeature::Https, "v3.22").unwrap().build,
+            packages_for(BaseDistroFeature::Https, "v3.22").unwrap().build,
             ["ca-certificates"]
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Pip3, "v3.22").unwrap().build,
+            packages_for(BaseDistroFeature::Pip3, "v3.22").unwrap().build,
             ["py3-pip"]
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Pip3, "v3.5").unwrap(),
+            packages_for(BaseDistroFeature::Pip3, "v3.5").unwrap(),
             AlpineFeaturePackages::default()
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Php, "edge").unwrap().runtime[..2],
+            packages_for(BaseDistroFeature::Php, "edge").unwrap().runtime[..2],
             ["php84", "php84-openssl"]
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::PhpDev, "edge").unwrap().build,
+            packages_for(BaseDistroFeature::PhpDev, "edge").unwrap().build,
             ["php84-dev"]
         );
-        assert!(packages(BaseSystemFeature::Php, "edge", std::iter::empty()).is_err());
-        assert!(packages_for(BaseSystemFeature::Python2, "v3.22").is_err());
+        assert!(packages(BaseDistroFeature::Php, "edge", std::iter::empty()).is_err());
+        assert!(packages_for(BaseDistroFeature::Python2, "v3.22").is_err());
         let old = |feature| packages(feature, "v3.5", ["python2", "python2-dev", "py2-pip"].into_iter());
-        assert_eq!(old(BaseSystemFeature::Python2).unwrap().runtime, ["python2"]);
-        let build = old(BaseSystemFeature::Python2Dev).unwrap().build;
+        assert_eq!(old(BaseDistroFeature::Python2).unwrap().runtime, ["python2"]);
+        let build = old(BaseDistroFeature::Python2Dev).unwrap().build;
         assert_eq!(build[2..], ["python2-dev", "py2-pip"]);
-        assert!(packages_for(BaseSystemFeature::Node, "v3.8")
+        assert!(packages_for(BaseDistroFeature::Node, "v3.8")
             .unwrap_err()
             .message
             .contains("npm on Alpine v3.8 (use >= v3.9)"));
         assert_eq!(
-            packages_for(BaseSystemFeature::Node, "edge").unwrap().runtime,
+            packages_for(BaseDistroFeature::Node, "edge").unwrap().runtime,
             ["nodejs", "npm"]
         );
     }

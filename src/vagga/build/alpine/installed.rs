@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of apk's database. It resolves to a file below `/usr` if `/lib` is a symlink.
 pub const DATABASE_PATH: &str = "/lib/apk/db/installed";
@@ -20,7 +20,7 @@ pub struct InstalledApkPackage {
 }
 
 /// Returns the packages installed in `root`, or an empty list if there is no database.
-pub fn packages(root: &ConfinedRoot) -> Result<Vec<InstalledApkPackage>, VaggaError> {
+pub fn packages(root: &ConfinedRootDir) -> Result<Vec<InstalledApkPackage>, VaggaError> {
     match root.open_read(DATABASE_PATH).and_then(io::read_to_string) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         text => Ok(parse(&text.with_path("read", DATABASE_PATH)?)),

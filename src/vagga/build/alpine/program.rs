@@ -11,11 +11,11 @@ use std::path::Path;
 
 use super::apk::ApkPackageFile;
 use super::installed::{self, InstalledApkPackage};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, UnpackOptions};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Name of the Alpine package that contains `apk.static`.
 pub const APK_TOOLS_PACKAGE: &str = "apk-tools-static";
@@ -49,7 +49,7 @@ impl StaticApkTool {
         apk: &ApkPackageFile,
         packages: &Path,
     ) -> Result<StaticApkTool, VaggaError> {
-        let options = UnpackOptions::default();
+        let options = ArchiveUnpackOptions::default();
         let unpack_error = |e: String| {
             VaggaError::new(format!(
                 "cannot unpack package {APK_TOOLS_PACKAGE}: {e}; vagga needs it to install Alpine packages, so check \
@@ -76,9 +76,9 @@ impl StaticApkTool {
         Ok(StaticApkTool { options })
     }
 
-    fn command(&self, args: &[&str]) -> GuestCommand {
+    fn command(&self, args: &[&str]) -> InContainerBuildCommand {
         let program = "/run/vagga/apk/program/sbin/apk.static";
-        let mut command = GuestCommand::new([&[program], args, &self.options].concat());
+        let mut command = InContainerBuildCommand::new([&[program], args, &self.options].concat());
         command.work_dir = "/".into();
         command.skip_sync = true;
         command
@@ -152,7 +152,7 @@ pub fn repository_dir(index: usize, arch: &str) -> String {
 /// Writes the list of local repositories that `apk` reads during the build. Each item of `repositories` is a
 /// repository's position among those loaded in this build, and its optional tag.
 pub fn write_repository_list<'a>(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     repositories: impl Iterator<Item = (usize, Option<&'a str>)>,
 ) -> Result<(), VaggaError> {
     let line = |(index, tag): (usize, Option<&str>)| match tag {
@@ -164,7 +164,7 @@ pub fn write_repository_list<'a>(
 }
 
 /// Writes a file inside `root`, creating its parent directories.
-pub fn write(root: &ConfinedRoot, path: &str, bytes: &[u8]) -> Result<(), VaggaError> {
+pub fn write(root: &ConfinedRootDir, path: &str, bytes: &[u8]) -> Result<(), VaggaError> {
     let dir = Path::new(path).parent().unwrap_or(Path::new("/"));
     root.mkdir_all(dir, 0o755).with_path("create directory", dir)?;
     root.create(path, 0o644)

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of apk's world file, which lists the explicitly requested packages.
 const WORLD_PATH: &str = "/etc/apk/world";
@@ -22,7 +22,7 @@ pub fn is_request(text: &str) -> bool {
 }
 
 /// Returns the names of the packages that were explicitly installed in `root`, excluding their dependencies.
-pub fn world(root: &ConfinedRoot) -> Result<BTreeSet<String>, VaggaError> {
+pub fn world(root: &ConfinedRootDir) -> Result<BTreeSet<String>, VaggaError> {
     let text = match root.open_read(WORLD_PATH).and_then(io::read_to_string) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.with_path("read", WORLD_PATH)?,

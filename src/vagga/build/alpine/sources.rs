@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::repository::{ApkRepository, ApkRepositoryListParser};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of the main repository list, to which vagga's build steps append.
 pub const REPOSITORIES_PATH: &str = "/etc/apk/repositories";
@@ -13,7 +13,7 @@ pub const REPOSITORIES_PATH: &str = "/etc/apk/repositories";
 const REPOSITORY_LIST_DIRS: [&str; 2] = ["/etc/apk/repositories.d", "/lib/apk/repositories.d"];
 
 /// Returns the usable repositories that are configured in `root`. Logs a warning for each ignored entry.
-pub fn repositories(root: &ConfinedRoot, arch: &str) -> Result<Vec<ApkRepository>, VaggaError> {
+pub fn repositories(root: &ConfinedRootDir, arch: &str) -> Result<Vec<ApkRepository>, VaggaError> {
     let mut listing = ApkRepositoryListParser::new(arch);
     let lists = additional_list_files(root)?;
     let main = if lists.is_empty() || root.exists(REPOSITORIES_PATH) {
@@ -45,7 +45,7 @@ pub fn repositories(root: &ConfinedRoot, arch: &str) -> Result<Vec<ApkRepository
 
 /// Returns the paths of the additional `*.list` files. If several directories contain the same file name,
 /// only the first file is used.
-fn additional_list_files(root: &ConfinedRoot) -> Result<Vec<String>, VaggaError> {
+fn additional_list_files(root: &ConfinedRootDir) -> Result<Vec<String>, VaggaError> {
     let mut names = BTreeSet::new();
     let mut all = Vec::new();
     for dir in REPOSITORY_LIST_DIRS {

@@ -20,9 +20,9 @@ use super::repository::{self, ApkRepository};
 use super::request::{bare_name, is_request, world};
 use super::sources::{self, REPOSITORIES_PATH};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::distro::{BaseDistribution, BaseSystemFeature, SavedDistributionState};
-use crate::vagga::build::step::AlpineRepo;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::build::distro::{BaseDistroFeature, DistroPackageManager, SavedDistroPackageState};
+use crate::vagga::build::step::AlpineRepoStep;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 const APK_KEYS_DIR: &str = "/etc/apk/keys";
 const APK_ARCH_FILE: &str = "/etc/apk/arch";
@@ -31,7 +31,7 @@ const BASE_PACKAGE: &str = "alpine-base";
 
 /// The package management state of a build that uses Alpine Linux.
 #[derive(Debug)]
-pub struct AlpineSystem {
+pub struct AlpinePackageManager {
     version: String,
     arch: String,
     /// Whether the package cache is mounted and the environment variables are set.
@@ -51,11 +51,11 @@ pub struct AlpineSystem {
     apk_tool: Option<StaticApkTool>,
 }
 
-/// The part of an `AlpineSystem` that is saved with a cached layer, so that a later build can resume from
+/// The part of an `AlpinePackageManager` that is saved with a cached layer, so that a later build can resume from
 /// that layer. The keys are not saved because they are in the image. The package indexes are loaded again on
 /// resume.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SavedAlpineState {
+pub struct SavedAlpinePackageState {
     version: String,
     arch: String,
     prepared: bool,
@@ -66,7 +66,8 @@ pub struct SavedAlpineState {
 
 /// Implements `!Alpine`: installs and configures a base system in the empty root filesystem.
 pub fn bootstrap(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
-    b.state.set_distribution(Box::new(AlpineSystem::new(version)?))?;
+    b.state
+        .set_distribution(Box::new(AlpinePackageManager::new(version)?))?;
     if !b.root.exists(REPOSITORIES_PATH) {
         let mirror = repository::mirror(b.project.settings.alpine_mirror.as_deref());
         write(
@@ -87,20 +88,20 @@ pub fn bootstrap(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> 
 /// Makes Alpine the active distribution without installing it. This is for a container that is derived from
 /// another one, so its root filesystem already contains the base system.
 pub fn replay(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
-    let mut system = AlpineSystem::new(version)?;
+    let mut system = AlpinePackageManager::new(version)?;
     system.prepare(b)?;
     b.state.set_distribution(Box::new(system))
 }
 
-impl AlpineSystem {
+impl AlpinePackageManager {
     /// Creates the initial state for Alpine `version` without installing anything. Fails if `version` is
     /// invalid.
-    pub fn new(version: &str) -> Result<AlpineSystem, VaggaError> {
+    pub fn new(version: &str) -> Result<AlpinePackageManager, VaggaError> {
         if !repository::is_version(version) {
             return Err(VaggaError::new(format!("invalid Alpine version {version:?}"))
                 .with_hint("use a release such as v3.22, edge or latest-stable"));
         }
-        Ok(AlpineSystem {
+        Ok(AlpinePackageManager {
             version: version.to_string(),
             arch: repository::native_arch().to_string(),
             prepared: false,
@@ -114,14 +115,14 @@ impl AlpineSystem {
     }
 
     /// Restores the state that an earlier build saved with a cached layer.
-    pub fn resume(saved: SavedAlpineState) -> Result<AlpineSystem, VaggaError> {
-        Ok(AlpineSystem {
+    pub fn resume(saved: SavedAlpinePackageState) -> Result<AlpinePackageManager, VaggaError> {
+        Ok(AlpinePackageManager {
             arch: saved.arch,
             prepared: saved.prepared,
             trusted_urls: saved.trusted,
             runtime_packages: saved.kept,
             build_deps: saved.build_deps,
-            ..AlpineSystem::new(&saved.version)?
+            ..AlpinePackageManager::new(&saved.version)?
         })
     }
 
@@ -409,7 +410,7 @@ impl AlpineSystem {
     }
 
     /// Implements `!AlpineRepo` and `!Repo` by appending a line to `/etc/apk/repositories`.
-    pub fn add_repository(&mut self, b: &mut ImageBuilder, repo: &AlpineRepo) -> Result<(), VaggaError> {
+    pub fn add_repository(&mut self, b: &mut ImageBuilder, repo: &AlpineRepoStep) -> Result<(), VaggaError> {
         let repository = self.repository(b, repo)?;
         self.trust(b, repo)?;
         // Keep the original file names, because signatures refer to keys by file name.
@@ -432,14 +433,14 @@ impl AlpineSystem {
     }
 
     /// Disables signature verification for `repo` if it is marked as `trusted`.
-    pub fn trust(&mut self, b: &ImageBuilder, repo: &AlpineRepo) -> Result<(), VaggaError> {
+    pub fn trust(&mut self, b: &ImageBuilder, repo: &AlpineRepoStep) -> Result<(), VaggaError> {
         if repo.trusted {
             self.trusted_urls.insert(self.repository(b, repo)?.url);
         }
         Ok(())
     }
 
-    fn repository(&self, b: &ImageBuilder, repo: &AlpineRepo) -> Result<ApkRepository, VaggaError> {
+    fn repository(&self, b: &ImageBuilder, repo: &AlpineRepoStep) -> Result<ApkRepository, VaggaError> {
         let branch = repo.branch.as_deref().unwrap_or(&self.version);
         let tag_is_plain = repo.tag.as_deref().is_none_or(repository::is_valid_url_component);
         if !repository::is_valid_url_component(branch)
@@ -461,7 +462,7 @@ impl AlpineSystem {
     }
 }
 
-impl BaseDistribution for AlpineSystem {
+impl DistroPackageManager for AlpinePackageManager {
     fn name(&self) -> String {
         format!("Alpine {}", self.version)
     }
@@ -489,7 +490,7 @@ impl BaseDistribution for AlpineSystem {
         let repo = repo.to_string();
         self.add_repository(
             b,
-            &AlpineRepo {
+            &AlpineRepoStep {
                 url: None,
                 branch,
                 repo,
@@ -500,7 +501,7 @@ impl BaseDistribution for AlpineSystem {
         )
     }
 
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
         self.prepare(b)?;
         let (repositories, keys) = (sources::repositories(&b.root, &self.arch)?, self.all_keys(b)?);
         let mut cache = self.cache(b)?;
@@ -534,8 +535,8 @@ impl BaseDistribution for AlpineSystem {
             .extend(packages.iter().map(|p| bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<SavedDistributionState> {
-        Some(SavedDistributionState::Alpine(SavedAlpineState {
+    fn save(&self) -> Option<SavedDistroPackageState> {
+        Some(SavedDistroPackageState::Alpine(SavedAlpinePackageState {
             version: self.version.clone(),
             arch: self.arch.clone(),
             prepared: self.prepared,
@@ -545,7 +546,7 @@ impl BaseDistribution for AlpineSystem {
         }))
     }
 
-    fn as_alpine(&mut self) -> Option<&mut AlpineSystem> {
+    fn as_alpine(&mut self) -> Option<&mut AlpinePackageManager> {
         Some(self)
     }
 }

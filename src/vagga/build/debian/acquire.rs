@@ -16,7 +16,7 @@ use super::resolve;
 use super::selection::{self, SelectedDebianPackage};
 use super::store::{self, DebianDownloadCache, ExpectedFileDigest, MirrorFetchError};
 use super::variant::DebianBootstrapVariant;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::{self, digest};
 use crate::vagga::signature::{self, armor, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError};
 
@@ -228,7 +228,7 @@ fn verify_signature(
 
 /// Specifies which packages to select for a Debian or Ubuntu base system.
 #[derive(Debug, Clone)]
-pub struct PackageSelectionRequest<'a> {
+pub struct BasePackageSelectionRequest<'a> {
     pub arch: &'a str,
     pub components: &'a [String],
     pub variant: DebianBootstrapVariant,
@@ -241,7 +241,7 @@ pub struct PackageSelectionRequest<'a> {
 pub fn select_packages(
     store: &mut DebianDownloadCache<'_>,
     suites: &[VerifiedDebianSuite],
-    request: &PackageSelectionRequest<'_>,
+    request: &BasePackageSelectionRequest<'_>,
 ) -> Result<Vec<SelectedDebianPackage>, VaggaError> {
     let indexes = list_indexes(suites, request)?;
     let cached_path = store.plan_path(&selection_cache_key(&indexes, request));
@@ -284,7 +284,7 @@ type PackageIndexLocation = (u16, String, release::ReleaseIndexChecksum);
 /// Lists the `Packages` files of all suites and components, choosing the best available compression for each.
 fn list_indexes(
     suites: &[VerifiedDebianSuite],
-    request: &PackageSelectionRequest<'_>,
+    request: &BasePackageSelectionRequest<'_>,
 ) -> Result<Vec<PackageIndexLocation>, VaggaError> {
     let mut all = Vec::new();
     for (suite_index, suite) in (0u16..).zip(suites) {
@@ -349,7 +349,10 @@ fn fetch_index(
     })
 }
 
-fn selection_cache_key(indexes: &[PackageIndexLocation], request: &PackageSelectionRequest<'_>) -> String {
+fn selection_cache_key(
+    indexes: &[PackageIndexLocation],
+    request: &BasePackageSelectionRequest<'_>,
+) -> String {
     let indexes: Vec<String> = indexes
         .iter()
         .map(|(suite_index, path, listed)| format!("{suite_index} {path} {}", listed.sha256))

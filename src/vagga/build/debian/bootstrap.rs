@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::acquire::{self, PackageSelectionRequest, ReleaseSignaturePolicy, VerifiedDebianSuite};
+use super::acquire::{self, BasePackageSelectionRequest, ReleaseSignaturePolicy, VerifiedDebianSuite};
 use super::apt_conf;
 use super::apt_files;
 use super::host::{self, HostAptConfig};
@@ -16,13 +16,13 @@ use super::release_quirks::{self, DebianReleaseQuirks};
 use super::selection::SelectedDebianPackage;
 use super::sources::{self, AptSourceEntry};
 use super::store::{DebianDownloadCache, HttpMirrorTransport};
-use super::system::AptSystem;
+use super::system::AptPackageManager;
 use super::system_cache;
 use super::variant::DebianBootstrapVariant;
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::fetch::ProxyMode;
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::fetch::ProxySettingsSource;
 use crate::vagga::signature::armor;
 
 /// The Debian or Ubuntu base system that a build step requests.
@@ -99,7 +99,7 @@ impl DebianBootstrapSpec {
 /// Installs the base system and makes it the active distribution.
 pub fn bootstrap(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
-        .set_distribution(Box::new(AptSystem::new(release.clone())))?;
+        .set_distribution(Box::new(AptPackageManager::new(release.clone())))?;
     validate_spec(release)?;
     let suites = install_base_system(b, release)?;
     let archives: Vec<AptSuiteLocation> = suites.into_iter().map(|s| s.archive).collect();
@@ -115,7 +115,7 @@ fn prepare(b: &mut ImageBuilder) -> Result<(), VaggaError> {
 /// distribution.
 pub fn adopt(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
-        .set_distribution(Box::new(AptSystem::new(release.clone())))?;
+        .set_distribution(Box::new(AptPackageManager::new(release.clone())))?;
     let archives = archives(b, release);
     b.root
         .remove_all("/etc/apt/sources.list")
@@ -159,7 +159,7 @@ fn check_emulation(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Resul
     if release.arch == native {
         return Ok(());
     }
-    let mut command = GuestCommand::new(["/bin/true"]);
+    let mut command = InContainerBuildCommand::new(["/bin/true"]);
     command.work_dir = "/".into();
     b.run(&command).map_err(|e| {
         VaggaError::new(format!(
@@ -187,8 +187,10 @@ fn install_base_system(
     release: &DebianBootstrapSpec,
 ) -> Result<Vec<VerifiedDebianSuite>, VaggaError> {
     let proxies = match b.project.settings.proxy_env_vars {
-        true => ProxyMode::EnvironmentWithFallback(apt_conf::proxies(Path::new(host::APT_CONFIG_DIR))),
-        false => ProxyMode::None,
+        true => {
+            ProxySettingsSource::EnvironmentWithFallback(apt_conf::proxies(Path::new(host::APT_CONFIG_DIR)))
+        }
+        false => ProxySettingsSource::None,
     };
     let keyring = release
         .keyring
@@ -217,7 +219,7 @@ fn install_base_system(
                 .map(ToString::to_string),
         );
     }
-    let request = PackageSelectionRequest {
+    let request = BasePackageSelectionRequest {
         arch: &release.arch,
         components: &release.components,
         variant: release.variant,
@@ -302,7 +304,7 @@ fn configure(b: &mut ImageBuilder, release: &DebianBootstrapSpec, script: &str) 
          exit $code\n"
     );
     write(b, "/run/vagga/configure", &wrapper_script)?;
-    let mut command = GuestCommand::new(["/bin/sh", "/run/vagga/configure"]);
+    let mut command = InContainerBuildCommand::new(["/bin/sh", "/run/vagga/configure"]);
     command.work_dir = "/".into();
     command.environ = [
         ("DEBIAN_FRONTEND", "noninteractive"),

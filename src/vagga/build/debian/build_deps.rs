@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::deb822;
-use super::system::{AptSystem, UNIVERSE_SOURCES_PATH};
+use super::system::{AptPackageManager, UNIVERSE_SOURCES_PATH};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 const DPKG_STATUS_PATH: &str = "/var/lib/dpkg/status";
 
@@ -18,7 +18,7 @@ const STRICT_AUTOREMOVE_OPTIONS: [&str; 4] = [
     "APT::AutoRemove::SuggestsImportant=false",
 ];
 
-impl AptSystem {
+impl AptPackageManager {
     /// Returns the names of the installed packages from dpkg's database.
     pub(super) fn installed(b: &ImageBuilder) -> Result<BTreeSet<String>, VaggaError> {
         let file = b

@@ -2,7 +2,7 @@
 
 use super::mirror::AptDistroFamily;
 use super::release_quirks;
-use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::distro::BaseDistroFeature;
 use crate::vagga::failure::VaggaError;
 
 /// The Debian or Ubuntu packages that provide a feature, such as Python or a compiler.
@@ -33,16 +33,16 @@ const RENAMED_PACKAGES: [(&str, &[&str], (&str, &str)); 7] = [
 /// Returns the packages that provide `feature` in a release. Fails if the release no longer supports the
 /// feature.
 pub fn packages(
-    feature: BaseSystemFeature,
+    feature: BaseDistroFeature,
     family: AptDistroFamily,
     codename: &str,
 ) -> Result<DebianFeaturePackages, VaggaError> {
     let (runtime, build): (&[&str], &[&str]) = match feature {
-        BaseSystemFeature::BuildTools => (&[], &["build-essential", "ca-certificates"]),
-        BaseSystemFeature::Https => (&[], &["ca-certificates"]),
-        BaseSystemFeature::Python3 => (&["python3"], &[]),
-        BaseSystemFeature::Python3Dev => (&[], &["python3-dev"]),
-        BaseSystemFeature::Python2 | BaseSystemFeature::Python2Dev
+        BaseDistroFeature::BuildTools => (&[], &["build-essential", "ca-certificates"]),
+        BaseDistroFeature::Https => (&[], &["ca-certificates"]),
+        BaseDistroFeature::Python3 => (&["python3"], &[]),
+        BaseDistroFeature::Python3Dev => (&[], &["python3-dev"]),
+        BaseDistroFeature::Python2 | BaseDistroFeature::Python2Dev
             if !release_quirks::is_at_most(family, codename, LAST_PYTHON2_RELEASES) =>
         {
             return Err(
@@ -51,23 +51,23 @@ pub fn packages(
                 ),
             )
         }
-        BaseSystemFeature::Python2 => (&["python"], &[]),
-        BaseSystemFeature::Python2Dev => (
+        BaseDistroFeature::Python2 => (&["python"], &[]),
+        BaseDistroFeature::Python2Dev => (
             &[],
             &["build-essential", "ca-certificates", "python-dev", "python-pip"],
         ),
-        BaseSystemFeature::Pip3 => (&[], &["python3-pip"]),
-        BaseSystemFeature::Node => (&["nodejs", "npm"], &[]),
-        BaseSystemFeature::NodeDev => (&[], &["libnode-dev"]),
-        BaseSystemFeature::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
-        BaseSystemFeature::PhpDev => (&[], &["php-dev"]),
-        BaseSystemFeature::Composer => (&[], &["composer"]),
-        BaseSystemFeature::ComposerToKeep => (&["composer"], &[]),
-        BaseSystemFeature::Ruby => (&["ruby"], &[]),
-        BaseSystemFeature::RubyDev => (&[], &["ruby-dev"]),
-        BaseSystemFeature::Bundler => (&["bundler"], &[]),
-        BaseSystemFeature::Git => (&[], &["git", "ca-certificates"]),
-        BaseSystemFeature::Mercurial => (&[], &["mercurial", "ca-certificates"]),
+        BaseDistroFeature::Pip3 => (&[], &["python3-pip"]),
+        BaseDistroFeature::Node => (&["nodejs", "npm"], &[]),
+        BaseDistroFeature::NodeDev => (&[], &["libnode-dev"]),
+        BaseDistroFeature::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
+        BaseDistroFeature::PhpDev => (&[], &["php-dev"]),
+        BaseDistroFeature::Composer => (&[], &["composer"]),
+        BaseDistroFeature::ComposerToKeep => (&["composer"], &[]),
+        BaseDistroFeature::Ruby => (&["ruby"], &[]),
+        BaseDistroFeature::RubyDev => (&[], &["ruby-dev"]),
+        BaseDistroFeature::Bundler => (&["bundler"], &[]),
+        BaseDistroFeature::Git => (&[], &["git", "ca-certificates"]),
+        BaseDistroFeature::Mercurial => (&[], &["mercurial", "ca-certificates"]),
     };
     let in_release = |names: &[&str]| -> Vec<String> {
         let named = names.iter().flat_map(|name| {
@@ -95,26 +95,26 @@ mod tests {
             Ok::<_, String>([found.runtime, found.build].concat().join(" "))
         };
         assert_eq!(
-            packages_for(BaseSystemFeature::Node, "xenial").unwrap(),
+            packages_for(BaseDistroFeature::Node, "xenial").unwrap(),
             "nodejs nodejs-legacy npm"
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Node, "noble").unwrap(),
+            packages_for(BaseDistroFeature::Node, "noble").unwrap(),
             "nodejs npm"
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::NodeDev, "bionic").unwrap(),
+            packages_for(BaseDistroFeature::NodeDev, "bionic").unwrap(),
             "nodejs-dev"
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Php, "trusty").unwrap(),
+            packages_for(BaseDistroFeature::Php, "trusty").unwrap(),
             "php5-cli php5-common"
         );
         assert_eq!(
-            packages_for(BaseSystemFeature::Python2, "bionic").unwrap(),
+            packages_for(BaseDistroFeature::Python2, "bionic").unwrap(),
             "python"
         );
-        assert!(packages_for(BaseSystemFeature::Python2, "focal")
+        assert!(packages_for(BaseDistroFeature::Python2, "focal")
             .unwrap_err()
             .contains("Python 2"));
     }

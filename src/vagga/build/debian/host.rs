@@ -10,7 +10,7 @@ use super::apt_conf;
 use super::keyrings;
 use super::mirror::AptDistroFamily;
 use super::sources::{self, AptSourceEntry};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The host's apt configuration directory.
 pub const APT_CONFIG_DIR: &str = "/etc/apt";
@@ -40,7 +40,7 @@ enum OfficialArchiveEvidence {
 impl HostAptConfig {
     /// Reads the host's apt sources and `/etc/os-release`.
     pub fn read() -> HostAptConfig {
-        let Ok(root) = ConfinedRoot::open("/") else {
+        let Ok(root) = ConfinedRootDir::open("/") else {
             return HostAptConfig::default();
         };
         let mut sources = sources::read(&root);

@@ -10,10 +10,10 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::selection::SelectedDebianPackage;
 use super::unpack::{DebPackageUnpacker, UnpackedDebPackage, DPKG_ADMIN_DIR};
-use crate::sys::path::ConfinedRoot;
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::vagga::archive::TarHeaderSizeGuard;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Maximum number of unpacking processes. Additional workers would only wait for disk I/O.
 const MAX_WORKERS: usize = 4;
@@ -27,7 +27,7 @@ const MERGED_USR_DIRS: [&str; 3] = ["bin", "sbin", "lib"];
 /// is set, files get the owners recorded in the package. `temp_dir` must be an existing directory. The
 /// calling process must be single-threaded.
 pub fn unpack(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     choices: &[SelectedDebianPackage],
     files: &[PathBuf],
     merged_usr: bool,
@@ -70,7 +70,7 @@ fn worker_count() -> usize {
 }
 
 /// Creates the directories and initial files of dpkg's database.
-fn create_dpkg_layout(root: &ConfinedRoot) -> io::Result<()> {
+fn create_dpkg_layout(root: &ConfinedRootDir) -> io::Result<()> {
     for dir in ["info", "triggers", "updates", "parts", "alternatives"] {
         root.mkdir_all(format!("{DPKG_ADMIN_DIR}/{dir}"), 0o755)?;
     }
@@ -85,7 +85,7 @@ fn create_dpkg_layout(root: &ConfinedRoot) -> io::Result<()> {
 /// Creates `/bin` and similar directories as symlinks into `/usr`, unless `base-files` already contains those
 /// symlinks.
 fn merge_usr(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     base_files: &Path,
     choices: &[SelectedDebianPackage],
 ) -> Result<(), VaggaError> {
@@ -143,7 +143,7 @@ enum UnpackWorkerReport {
 }
 
 fn run_workers(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     queues: &[Vec<usize>],
     files: &[PathBuf],
     preserve_owners: bool,
@@ -171,7 +171,7 @@ fn run_workers(
     }
     let mut result = Ok(());
     for (pid, read) in running {
-        let outcome = process::wait(Some(pid), WaitOptions::default())
+        let outcome = process::wait(Some(pid), ChildWaitOptions::default())
             .map_err(|e| {
                 VaggaError::new(format!(
                     "cannot wait for a process that unpacks packages: {e}; run the build again"
@@ -207,7 +207,7 @@ fn collect_report(
 /// Runs in a forked worker. Unpacks the packages in `queue`, writes the result to `report` and returns the
 /// exit code.
 fn worker(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     queue: &[usize],
     files: &[PathBuf],
     preserve_owners: bool,
@@ -234,7 +234,7 @@ fn worker(
 
 /// Writes dpkg's `status` and trigger files, and apt's list of automatically installed packages.
 fn write_database(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     choices: &[SelectedDebianPackage],
     unpacked: &[UnpackedDebPackage],
 ) -> io::Result<()> {

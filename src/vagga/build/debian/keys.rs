@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use super::bootstrap;
 use super::fingerprint;
-use super::system::AptSystem;
+use super::system::AptPackageManager;
 use crate::sys::fs::{replace, LockedTempDir};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::fetch::{DownloadClient, ProxyMode};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::fetch::{DownloadClient, ProxySettingsSource};
 use crate::vagga::signature::armor;
 
 /// The documented default key server.
@@ -26,7 +26,7 @@ const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 /// a project file (recognized by its `/`).
 pub fn trust(
     b: &mut ImageBuilder,
-    system: &AptSystem,
+    system: &AptPackageManager,
     server: Option<&str>,
     keys: &[String],
 ) -> Result<(), VaggaError> {
@@ -48,7 +48,7 @@ pub fn trust(
 
 /// Implements `!UbuntuPPA`, which adds the PPA's repository and the signing key that Launchpad reports for
 /// it.
-pub fn add_ppa(b: &mut ImageBuilder, system: &mut AptSystem, ppa: &str) -> Result<(), VaggaError> {
+pub fn add_ppa(b: &mut ImageBuilder, system: &mut AptPackageManager, ppa: &str) -> Result<(), VaggaError> {
     let invalid_name =
         || VaggaError::new(format!("invalid PPA name {ppa:?}")).with_hint("use !UbuntuPPA owner/name");
     let (owner, name) = ppa.split_once('/').ok_or_else(invalid_name)?;
@@ -165,7 +165,7 @@ fn server_url(server: &str) -> String {
 }
 
 fn download(b: &ImageBuilder, url: &str) -> Result<Vec<u8>, VaggaError> {
-    let proxies = ProxyMode::from_setting(b.project.settings.proxy_env_vars);
+    let proxies = ProxySettingsSource::from_setting(b.project.settings.proxy_env_vars);
     let dir = keys_dir(b)?;
     let scratch = LockedTempDir::new(&dir, "answer").with_path("create a temporary directory in", &dir)?;
     let part = scratch.path().join("key");
@@ -176,7 +176,12 @@ fn download(b: &ImageBuilder, url: &str) -> Result<Vec<u8>, VaggaError> {
 }
 
 /// Writes a key to `trusted.gpg.d`, which apt uses for sources without `signed-by`.
-fn install(b: &mut ImageBuilder, system: &AptSystem, name: &str, bytes: &[u8]) -> Result<(), VaggaError> {
+fn install(
+    b: &mut ImageBuilder,
+    system: &AptPackageManager,
+    name: &str,
+    bytes: &[u8],
+) -> Result<(), VaggaError> {
     let name: String = name
         .chars()
         .map(|c| {

@@ -4,10 +4,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{lock_waiting, FileKind, FileLock, TreeCopyOptions};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{lock_waiting, DirTreeCopyOptions, FileKind, FileLock};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// The directory in which apt stores its package lists.
 pub const APT_LISTS_DIR: &str = "/var/lib/apt/lists";
@@ -20,7 +20,7 @@ pub fn load(b: &mut ImageBuilder, codename: &str) -> Result<(), VaggaError> {
         .mkdir_all(&partial, 0o755)
         .with_path("create directory", &partial)?;
     let _lock = lock(&cache)?;
-    let cache_root = ConfinedRoot::open(&cache).with_path("open", &cache)?;
+    let cache_root = ConfinedRootDir::open(&cache).with_path("open", &cache)?;
     copy_lists(&cache_root, Path::new("/"), &b.root, Path::new(APT_LISTS_DIR))
         .with_path("copy package lists from", &cache)
 }
@@ -29,7 +29,7 @@ pub fn load(b: &mut ImageBuilder, codename: &str) -> Result<(), VaggaError> {
 pub fn save(b: &mut ImageBuilder, codename: &str) -> Result<(), VaggaError> {
     let cache = dir(b, codename)?;
     let _lock = lock(&cache)?;
-    let cache_root = ConfinedRoot::open(&cache).with_path("open", &cache)?;
+    let cache_root = ConfinedRootDir::open(&cache).with_path("open", &cache)?;
     copy_lists(&b.root, Path::new(APT_LISTS_DIR), &cache_root, Path::new("/"))
         .with_path("copy package lists to", &cache)
 }
@@ -43,15 +43,15 @@ fn lock(cache: &Path) -> Result<FileLock, VaggaError> {
 }
 
 /// Copies apt's list files and preserves their timestamps. Skips the lock file and partial downloads.
-fn copy_lists(from: &ConfinedRoot, source: &Path, to: &ConfinedRoot, target: &Path) -> io::Result<()> {
+fn copy_lists(from: &ConfinedRootDir, source: &Path, to: &ConfinedRootDir, target: &Path) -> io::Result<()> {
     for entry in from.read_dir(source)? {
         if entry.kind != FileKind::File || entry.name == "lock" {
             continue;
         }
-        let options = TreeCopyOptions {
+        let options = DirTreeCopyOptions {
             ignore_chown_errors: true,
             skip_xattrs: true,
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         };
         crate::sys::fs::copy_tree(
             from,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::mirror::local_path;
 use super::sources::{self, AptSourceEntry};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::failure::VaggaError;
 
@@ -19,7 +19,7 @@ pub fn mount_all(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     if dirs.is_empty() {
         return Ok(());
     }
-    let host = ConfinedRoot::open("/")
+    let host = ConfinedRootDir::open("/")
         .map(|root| sources::read(&root))
         .unwrap_or_default();
     for dir in dirs.into_iter().filter(|dir| dir.is_dir()) {

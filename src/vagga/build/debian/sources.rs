@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::deb822;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of bytes read from a sources file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -28,7 +28,7 @@ pub struct AptSourceEntry {
 /// Reads `/etc/apt/sources.list` and `sources.list.d` under `root`, which may be the host or an image.
 /// Missing, unreadable, malformed or oversized files are skipped, because the result is only used to find
 /// defaults.
-pub fn read(root: &ConfinedRoot) -> Vec<AptSourceEntry> {
+pub fn read(root: &ConfinedRootDir) -> Vec<AptSourceEntry> {
     let dir = Path::new("/etc/apt/sources.list.d");
     let mut files: Vec<_> = root
         .read_dir(dir)
@@ -43,7 +43,7 @@ pub fn read(root: &ConfinedRoot) -> Vec<AptSourceEntry> {
 
 /// Reads one sources file, choosing the format by its extension. Returns an empty list if the file cannot be
 /// read.
-pub fn read_file(root: &ConfinedRoot, file: &Path) -> Vec<AptSourceEntry> {
+pub fn read_file(root: &ConfinedRootDir, file: &Path) -> Vec<AptSourceEntry> {
     let mut bytes = Vec::new();
     let open = root.open_read(file);
     if open

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use super::mirror;
 use crate::sys::fs::{lock, lock_waiting, FileLock, LockedTempDir};
 use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::{self, digest, DownloadClient, FetchError, ProxyMode};
+use crate::vagga::fetch::{self, digest, DownloadClient, FileFetchError, ProxySettingsSource};
 use crate::vagga::storage::lock::archive_lock;
 
 /// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
@@ -35,7 +35,7 @@ pub trait MirrorTransport {
     /// only the caller uses.
     fn get_all(
         &mut self,
-        files: &[fetch::BatchDownload],
+        files: &[fetch::BatchDownloadItem],
         scratch: &Path,
         progress: fetch::DownloadProgressCallback,
     ) -> Result<(), MirrorTransportError>;
@@ -43,13 +43,13 @@ pub trait MirrorTransport {
 
 /// Downloads from package mirrors with vagga's HTTP client, which fetches several files in parallel.
 pub struct HttpMirrorTransport {
-    proxies: ProxyMode,
+    proxies: ProxySettingsSource,
     client: Option<DownloadClient>,
 }
 
 impl HttpMirrorTransport {
     /// Creates a transport that uses `proxies`, as determined by the `proxy-env-vars` setting.
-    pub fn new(proxies: ProxyMode) -> HttpMirrorTransport {
+    pub fn new(proxies: ProxySettingsSource) -> HttpMirrorTransport {
         HttpMirrorTransport {
             proxies,
             client: None,
@@ -76,7 +76,7 @@ impl MirrorTransport for HttpMirrorTransport {
 
     fn get_all(
         &mut self,
-        files: &[fetch::BatchDownload],
+        files: &[fetch::BatchDownloadItem],
         scratch: &Path,
         progress: fetch::DownloadProgressCallback,
     ) -> Result<(), MirrorTransportError> {
@@ -86,7 +86,7 @@ impl MirrorTransport for HttpMirrorTransport {
 }
 
 /// Distinguishes missing files from other download errors. Some servers return HTTP 403 for a missing file.
-fn classify(error: FetchError) -> MirrorTransportError {
+fn classify(error: FileFetchError) -> MirrorTransportError {
     let missing = ["returned HTTP 404", "returned HTTP 403", "returned HTTP 410"];
     match missing.iter().any(|m| error.0.contains(m)) {
         true => MirrorTransportError::NotFound,
@@ -234,7 +234,7 @@ impl<'t> DebianDownloadCache<'t> {
                 self.fetch_by_digest(url, *expected, url)?;
                 continue;
             }
-            remote.push(fetch::BatchDownload {
+            remote.push(fetch::BatchDownloadItem {
                 url: url.clone(),
                 sha256: Some(expected.sha256.to_ascii_lowercase()),
                 size: expected.size,
@@ -349,7 +349,7 @@ mod tests {
 
         fn get_all(
             &mut self,
-            _: &[fetch::BatchDownload],
+            _: &[fetch::BatchDownloadItem],
             _: &Path,
             _: fetch::DownloadProgressCallback,
         ) -> Result<(), MirrorTransportError> {

@@ -22,10 +22,10 @@ use super::mirror::AptDistroFamily;
 use super::sources::{self, AptSourceEntry};
 use crate::sys::fs::{lock_waiting, FileLock};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::{BaseDistribution, BaseSystemFeature, SavedDistributionState};
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::{BaseDistroFeature, DistroPackageManager, SavedDistroPackageState};
 use crate::vagga::build::finish;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::FallbackProxies;
 
 const POLICY_RC_D_PATH: &str = "/usr/sbin/policy-rc.d";
@@ -52,7 +52,7 @@ const LEFTOVER_PATHS: [&str; 12] = [
 
 /// The package management state of a build that uses Debian or Ubuntu.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct AptSystem {
+pub struct AptPackageManager {
     pub(super) release: DebianBootstrapSpec,
     /// Whether this build has mounted the caches and written the build-time apt configuration.
     prepared: bool,
@@ -74,11 +74,11 @@ pub struct AptSystem {
     eatmydata_logged: bool,
 }
 
-impl AptSystem {
+impl AptPackageManager {
     /// Creates the initial state for `release` without installing anything.
-    pub fn new(release: DebianBootstrapSpec) -> AptSystem {
+    pub fn new(release: DebianBootstrapSpec) -> AptPackageManager {
         let universe = release.components.iter().any(|c| c == "universe");
-        AptSystem {
+        AptPackageManager {
             release,
             prepared: false,
             stale: true,
@@ -93,7 +93,7 @@ impl AptSystem {
 
     /// Resumes from the state that an earlier build saved with a cached layer. The package lists in that
     /// layer are treated as stale.
-    pub fn resume(mut self, b: &mut ImageBuilder) -> Result<AptSystem, VaggaError> {
+    pub fn resume(mut self, b: &mut ImageBuilder) -> Result<AptPackageManager, VaggaError> {
         self.stale = true;
         self.updated = false;
         if self.prepared {
@@ -185,8 +185,8 @@ impl AptSystem {
         Ok(())
     }
 
-    pub(super) fn apt_command<S: AsRef<str>>(&self, args: &[S]) -> GuestCommand {
-        let mut command = GuestCommand::new(args.iter().map(|w| w.as_ref().to_string()));
+    pub(super) fn apt_command<S: AsRef<str>>(&self, args: &[S]) -> InContainerBuildCommand {
+        let mut command = InContainerBuildCommand::new(args.iter().map(|w| w.as_ref().to_string()));
         command.work_dir = "/".into();
         command.skip_sync = self.release.eatmydata;
         command
@@ -363,7 +363,7 @@ impl AptSystem {
     }
 }
 
-impl BaseDistribution for AptSystem {
+impl DistroPackageManager for AptPackageManager {
     fn name(&self) -> String {
         format!("{} {}", self.family().name(), self.codename())
     }
@@ -395,7 +395,7 @@ impl BaseDistribution for AptSystem {
         self.add_source(b, None, suite, &[component.to_string()], self.release.trusted)
     }
 
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
         self.enable_universe(b)?;
         let packages = features::packages(feature, self.family(), self.codename())?;
         if !packages.runtime.is_empty() {
@@ -432,10 +432,10 @@ impl BaseDistribution for AptSystem {
             .extend(packages.iter().map(|p| apt_files::bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<SavedDistributionState> {
+    fn save(&self) -> Option<SavedDistroPackageState> {
         // Reset the fields that are specific to this run, so that two builds at the same step save identical
         // state.
-        Some(SavedDistributionState::Apt(AptSystem {
+        Some(SavedDistroPackageState::Apt(AptPackageManager {
             stale: true,
             updated: false,
             eatmydata_logged: false,
@@ -443,7 +443,7 @@ impl BaseDistribution for AptSystem {
         }))
     }
 
-    fn as_apt(&mut self) -> Option<&mut AptSystem> {
+    fn as_apt(&mut self) -> Option<&mut AptPackageManager> {
         Some(self)
     }
 }

@@ -13,7 +13,8 @@ use sha2::Sha256;
 use super::bootstrap::DebianBootstrapSpec;
 use super::selection::{self, SelectedDebianPackage};
 use crate::vagga::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions, UnpackOwnership,
+    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
+    UnpackedFileOwnership,
 };
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::fetch::digest;
@@ -63,14 +64,14 @@ pub(super) fn restore(b: &mut ImageBuilder, path: &Path) -> bool {
         return false;
     };
     b.set_checkpoint();
-    let options = UnpackOptions {
+    let options = ArchiveUnpackOptions {
         owners: match b.ids.is_single_id() {
-            true => UnpackOwnership::Root,
-            false => UnpackOwnership::Keep,
+            true => UnpackedFileOwnership::Root,
+            false => UnpackedFileOwnership::Keep,
         },
         is_layer: true,
         apply_root_metadata: true,
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     let run = || -> Result<(), ArchiveError> {
         let writer = ArchiveEntryWriter::new(&b.root, Path::new("/"), &options)?;

@@ -12,9 +12,9 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::deb::DebPackageFile;
 use super::deb822;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::archive::{
-    self, ArchiveEntryWriter, ArchiveError, DebUnpackOptions, UnpackOptions, UnpackOwnership,
+    self, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, DebUnpackOptions, UnpackedFileOwnership,
 };
 use crate::vagga::failure::VaggaError;
 
@@ -37,20 +37,20 @@ pub struct UnpackedDebPackage {
 
 /// Unpacks `.deb` files into a root filesystem.
 pub struct DebPackageUnpacker<'a> {
-    root: &'a ConfinedRoot,
-    owners: UnpackOwnership,
+    root: &'a ConfinedRootDir,
+    owners: UnpackedFileOwnership,
 }
 
 impl<'a> DebPackageUnpacker<'a> {
     /// Creates an unpacker. If `preserve_owners` is set, files get the owners recorded in the package. The
     /// caller must have set the umask to 0.
-    pub fn new(root: &'a ConfinedRoot, preserve_owners: bool) -> DebPackageUnpacker<'a> {
+    pub fn new(root: &'a ConfinedRootDir, preserve_owners: bool) -> DebPackageUnpacker<'a> {
         DebPackageUnpacker {
             root,
             owners: if preserve_owners {
-                UnpackOwnership::Keep
+                UnpackedFileOwnership::Keep
             } else {
-                UnpackOwnership::Root
+                UnpackedFileOwnership::Root
             },
         }
     }
@@ -119,10 +119,10 @@ impl<'a> DebPackageUnpacker<'a> {
         let package = DebUnpackOptions {
             conffiles: conffiles.iter().map(PathBuf::from).collect(),
         };
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             owners: self.owners,
             package: Some(package),
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
         let writer = ArchiveEntryWriter::new(self.root, Path::new("/"), &options)?;
         Ok(archive::unpack_tar(deb.data()?, writer)?.package_file_list)
@@ -239,7 +239,7 @@ mod tests {
                 ("./etc/a.conf", 0o640, Some("conf")),
             ],
         );
-        let root = ConfinedRoot::open(&root_dir).unwrap();
+        let root = ConfinedRootDir::open(&root_dir).unwrap();
         let unpacked = DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap();
         assert_eq!(unpacked.info_name, "a:amd64");
         assert!(unpacked.preinst);
@@ -298,7 +298,7 @@ mod tests {
                 ("./var/stale/y", 0o644, Some("y")),
             ],
         );
-        let root = ConfinedRoot::open(&root_dir).unwrap();
+        let root = ConfinedRootDir::open(&root_dir).unwrap();
         DebPackageUnpacker::new(&root, false).unpack(&deb).unwrap();
         assert!(root_dir.join("var/run").is_symlink() && root_dir.join("run/x").is_file());
         let lock = fs::symlink_metadata(root_dir.join("run/lock")).unwrap();
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn package_cannot_write_outside_root() {
         let dir = temp("inside");
-        let root = ConfinedRoot::open(dir.join("root")).unwrap();
+        let root = ConfinedRootDir::open(dir.join("root")).unwrap();
         let control = &[("./control", "Package: a\nVersion: 1\nArchitecture: all\n")];
         let deb = build(&dir, "a.deb", control, &[("./../evil", 0o644, Some("x"))]);
         assert!(DebPackageUnpacker::new(&root, false)

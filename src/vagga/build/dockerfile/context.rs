@@ -4,8 +4,8 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 use crate::sys::fs::FileKind;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
-use crate::vagga::selection::{compile_path_glob, DockerignoreFile, FileSelection};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::selection::{compile_path_glob, CompiledFileFilter, DockerignoreFile};
 
 /// Maximum size of a Dockerfile or `.dockerignore` file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -24,7 +24,7 @@ pub struct DockerBuildContext {
 
 /// A file or directory that a `COPY` source pattern matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResolvedCopySource {
+pub struct ResolvedDockerCopySource {
     /// The path relative to the build context.
     pub name: PathBuf,
     /// The path relative to the project, with symlinks resolved.
@@ -32,7 +32,7 @@ pub struct ResolvedCopySource {
 }
 
 /// Reads a small text file from the project. Error messages do not include the path.
-pub fn read(project: &ConfinedRoot, path: &Path) -> io::Result<String> {
+pub fn read(project: &ConfinedRootDir, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
     if file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_FILE_BYTES {
@@ -46,7 +46,11 @@ pub fn read(project: &ConfinedRoot, path: &Path) -> io::Result<String> {
 impl DockerBuildContext {
     /// Opens the build context `dir`. A `NAME.dockerignore` file next to the Dockerfile takes precedence over
     /// `.dockerignore`.
-    pub fn open(project: &ConfinedRoot, dir: &Path, dockerfile: &Path) -> Result<DockerBuildContext, String> {
+    pub fn open(
+        project: &ConfinedRootDir,
+        dir: &Path,
+        dockerfile: &Path,
+    ) -> Result<DockerBuildContext, String> {
         let unreadable = |path: &Path, e: &io::Error| match is_escape_error(e) {
             true => format!(
                 "{path:?} points outside the project; copy the files that the build needs into the \
@@ -92,22 +96,22 @@ impl DockerBuildContext {
     /// patterns.
     pub fn selection(
         &self,
-        source: &ResolvedCopySource,
+        source: &ResolvedDockerCopySource,
         exclude: &[String],
-    ) -> Result<FileSelection, String> {
+    ) -> Result<CompiledFileFilter, String> {
         let prefix = source.name.to_string_lossy();
         // An instruction's exclude patterns are relative to its source.
         let extra: Vec<String> = exclude.iter().map(|line| format!("{prefix}/{line}")).collect();
-        FileSelection::unless_ignored(&self.ignored, &extra, &prefix)
+        CompiledFileFilter::unless_ignored(&self.ignored, &extra, &prefix)
     }
 
     /// Returns the context paths that match `source_pattern`, which may contain wildcards. Fails if nothing
     /// matches or a match is outside the project.
     pub fn find(
         &self,
-        project: &ConfinedRoot,
+        project: &ConfinedRootDir,
         source_pattern: &str,
-    ) -> Result<Vec<ResolvedCopySource>, String> {
+    ) -> Result<Vec<ResolvedDockerCopySource>, String> {
         let mut names = vec![PathBuf::new()];
         for component in Path::new(source_pattern).components() {
             match component {
@@ -128,7 +132,7 @@ impl DockerBuildContext {
         let mut found = Vec::new();
         for name in names {
             let source = match self.resolve_path(project, &name) {
-                Ok(resolved) => ResolvedCopySource { name, resolved_path: resolved },
+                Ok(resolved) => ResolvedDockerCopySource { name, resolved_path: resolved },
                 Err(e) if is_escape_error(&e) => {
                     return Err(format!(
                         "{source_pattern:?} points outside the project; copy the files that the build needs into \
@@ -161,7 +165,7 @@ impl DockerBuildContext {
         }
     }
 
-    fn resolve_path(&self, project: &ConfinedRoot, name: &Path) -> io::Result<PathBuf> {
+    fn resolve_path(&self, project: &ConfinedRootDir, name: &Path) -> io::Result<PathBuf> {
         let path = self.dir.join(name);
         let path = if path.as_os_str().is_empty() {
             Path::new(".")
@@ -180,7 +184,7 @@ impl DockerBuildContext {
     /// replaced by its matching entries.
     fn expand_component(
         &self,
-        project: &ConfinedRoot,
+        project: &ConfinedRootDir,
         names: Vec<PathBuf>,
         part: &str,
         source_pattern: &str,
@@ -215,7 +219,10 @@ impl DockerBuildContext {
 }
 
 /// Returns the paths in `image` that match `source_pattern`, which is relative to the image's root.
-pub fn find_in_image(image: &ConfinedRoot, source_pattern: &str) -> Result<Vec<ResolvedCopySource>, String> {
+pub fn find_in_image(
+    image: &ConfinedRootDir,
+    source_pattern: &str,
+) -> Result<Vec<ResolvedDockerCopySource>, String> {
     let mut names = vec![PathBuf::from("/")];
     for component in Path::new(source_pattern).components() {
         let Component::Normal(part) = component else {
@@ -238,7 +245,7 @@ pub fn find_in_image(image: &ConfinedRoot, source_pattern: &str) -> Result<Vec<R
         names = entries.filter(is_match).collect();
         names.sort();
     }
-    let found: Vec<ResolvedCopySource> = names
+    let found: Vec<ResolvedDockerCopySource> = names
         .into_iter()
         .filter_map(|name| follow_symlinks(image, name))
         .collect();
@@ -252,13 +259,13 @@ pub fn find_in_image(image: &ConfinedRoot, source_pattern: &str) -> Result<Vec<R
 }
 
 /// Follows symlinks in the last component of `name` inside `image`.
-fn follow_symlinks(image: &ConfinedRoot, name: PathBuf) -> Option<ResolvedCopySource> {
+fn follow_symlinks(image: &ConfinedRootDir, name: PathBuf) -> Option<ResolvedDockerCopySource> {
     let mut resolved = name.clone();
     for _ in 0..MAX_LINKS {
         match image.lstat(&resolved).ok()?.kind() {
             FileKind::Symlink => resolved = resolved.parent()?.join(image.read_link(&resolved).ok()?),
             _ => {
-                return Some(ResolvedCopySource {
+                return Some(ResolvedDockerCopySource {
                     name,
                     resolved_path: resolved,
                 })

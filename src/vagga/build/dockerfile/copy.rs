@@ -5,20 +5,20 @@ use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 
 use crate::sys::fs::{
-    copy_selected, CopyFilterDecision, FileKind, FileStatus, PermissionPolicy, TreeCopyOptions,
+    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind, FileStatMetadata,
 };
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
-use crate::vagga::archive::UnpackOptions;
+use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::files::copy::{warn_about_skipped, FIXED_TIME};
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::selection::{is_transient, walk, FileSelection, SelectionWalkError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::selection::{is_transient, walk, CompiledFileFilter, FilteredDirWalkError};
 use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
-use crate::vagga::version::{VersionEncoder, VersionHashError};
+use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
-use super::context::{find_in_image, DockerBuildContext, ResolvedCopySource};
+use super::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
 use super::instruction::DockerfileCopyInstruction;
 
 /// Permission bits that are cleared on files copied from the project. These bits depend on the umask of the
@@ -31,7 +31,7 @@ const ARCHIVE_EXTENSIONS: [&str; 8] = [
 
 /// Adds the names, contents and executable bits of the files that `copy` reads to the version hash.
 pub fn hash(
-    e: &mut VersionEncoder,
+    e: &mut VersionHashInputEncoder,
     copy: &DockerfileCopyInstruction,
     context: &DockerBuildContext,
 ) -> Result<(), VersionHashError> {
@@ -46,7 +46,7 @@ pub fn hash(
 
 /// Adds the files that match one source pattern to the version hash.
 pub fn hash_source(
-    e: &mut VersionEncoder,
+    e: &mut VersionHashInputEncoder,
     pattern: &str,
     context: &DockerBuildContext,
     exclude: &[String],
@@ -81,7 +81,7 @@ fn is_url(source: &str) -> bool {
 }
 
 /// The destination path and owner of a `COPY` or `ADD` instruction.
-struct CopyDestination {
+struct DockerfileCopyDestination {
     path: PathBuf,
     /// Whether the instruction requires `path` to be a directory, regardless of what exists there.
     is_dir: bool,
@@ -89,9 +89,9 @@ struct CopyDestination {
     gid: u32,
 }
 
-impl CopyDestination {
+impl DockerfileCopyDestination {
     /// Returns the destination path for a source file called `name`.
-    fn path_for(&self, root: &ConfinedRoot, name: &OsString) -> PathBuf {
+    fn path_for(&self, root: &ConfinedRootDir, name: &OsString) -> PathBuf {
         let is_dir = || {
             root.stat(&self.path)
                 .is_ok_and(|stat| stat.kind() == FileKind::Dir)
@@ -103,13 +103,13 @@ impl CopyDestination {
     }
 
     /// Creates `dir` and its missing parents, owned by the owner of the copied files.
-    fn make_dir(&self, root: &ConfinedRoot, dir: &Path) -> Result<(), VaggaError> {
+    fn make_dir(&self, root: &ConfinedRootDir, dir: &Path) -> Result<(), VaggaError> {
         make_dir(root, dir, self.uid, self.gid)
     }
 }
 
 /// Creates `dir` and its missing parents, owned by `uid` and `gid`.
-pub fn make_dir(root: &ConfinedRoot, dir: &Path, uid: u32, gid: u32) -> Result<(), VaggaError> {
+pub fn make_dir(root: &ConfinedRootDir, dir: &Path, uid: u32, gid: u32) -> Result<(), VaggaError> {
     let all: Vec<&Path> = dir.ancestors().collect();
     let missing: Vec<&Path> = all
         .into_iter()
@@ -168,7 +168,7 @@ pub fn copy(
         None => (0, 0),
     };
     let has_multiple_sources = copy.sources.len() + copy.documents.len() > 1;
-    let target = CopyDestination {
+    let target = DockerfileCopyDestination {
         path: absolute_path(&b.state.startup.work_dir, &text)?,
         is_dir: has_multiple_sources
             || text.ends_with('/')
@@ -195,7 +195,7 @@ pub fn copy(
     Ok(())
 }
 
-fn resolve_owner(root: &ConfinedRoot, text: &str) -> Result<(u32, u32), VaggaError> {
+fn resolve_owner(root: &ConfinedRootDir, text: &str) -> Result<(u32, u32), VaggaError> {
     let account = ImageUserAccount::find(root, text)
         .map_err(|reason| VaggaError::new(format!("--chown={text}: {reason}")))?;
     // A numeric user ID without a group is also used as the group ID.
@@ -208,7 +208,7 @@ fn resolve_owner(root: &ConfinedRoot, text: &str) -> Result<(u32, u32), VaggaErr
 
 fn write(
     b: &mut ImageBuilder,
-    target: &CopyDestination,
+    target: &DockerfileCopyDestination,
     path: &Path,
     content: &[u8],
     mode: u32,
@@ -229,7 +229,7 @@ fn fetch(
     b: &mut ImageBuilder,
     copy: &DockerfileCopyInstruction,
     url: &str,
-    target: &CopyDestination,
+    target: &DockerfileCopyDestination,
 ) -> Result<(), VaggaError> {
     let name = url
         .split(['?', '#'])
@@ -253,19 +253,19 @@ fn from_container(
     copy: &DockerfileCopyInstruction,
     container: &str,
     pattern: &str,
-    target: &CopyDestination,
+    target: &DockerfileCopyDestination,
 ) -> Result<(), VaggaError> {
     let image = b.image(container)?;
     let _image_guard = b.storage.use_image(&image);
-    let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
+    let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
     let sources = find_in_image(&root, pattern).map_err(VaggaError::new)?;
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         uid: Some(target.uid),
         gid: Some(target.gid),
         ignore_chown_errors: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
-    let selection = FileSelection::from_rules(&[]).map_err(VaggaError::new)?;
+    let selection = CompiledFileFilter::from_rules(&[]).map_err(VaggaError::new)?;
     for source in sources {
         copy_source(b, copy, (&root, &source, &selection), target, &options)?;
     }
@@ -277,18 +277,18 @@ fn from_context(
     copy: &DockerfileCopyInstruction,
     context: &DockerBuildContext,
     pattern: &str,
-    target: &CopyDestination,
+    target: &DockerfileCopyDestination,
 ) -> Result<(), VaggaError> {
-    let project = ConfinedRoot::open(&b.project.root).with_path("open", &b.project.root)?;
-    let options = TreeCopyOptions {
-        mode: PermissionPolicy::Umask(UMASK),
+    let project = ConfinedRootDir::open(&b.project.root).with_path("open", &b.project.root)?;
+    let options = DirTreeCopyOptions {
+        mode: CopyPermissionPolicy::Umask(UMASK),
         uid: Some(target.uid),
         gid: Some(target.gid),
         ignore_chown_errors: true,
         times: Some(FIXED_TIME),
         skip_xattrs: true,
         reject_special_files: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     for source in context.find(&project, pattern).map_err(VaggaError::new)? {
         let name = source.name.to_string_lossy().into_owned();
@@ -299,7 +299,7 @@ fn from_context(
         {
             target.make_dir(&b.root, &target.path)?;
             let file = b.project.resolve_path(&source.resolved_path)?;
-            unpack::tar(b, &file, &target.path, &UnpackOptions::default())?;
+            unpack::tar(b, &file, &target.path, &ArchiveUnpackOptions::default())?;
             continue;
         }
         let selection = context
@@ -314,9 +314,9 @@ fn from_context(
 fn copy_source(
     b: &mut ImageBuilder,
     copy: &DockerfileCopyInstruction,
-    (from, source, selection): (&ConfinedRoot, &ResolvedCopySource, &FileSelection),
-    target: &CopyDestination,
-    options: &TreeCopyOptions,
+    (from, source, selection): (&ConfinedRootDir, &ResolvedDockerCopySource, &CompiledFileFilter),
+    target: &DockerfileCopyDestination,
+    options: &DirTreeCopyOptions,
 ) -> Result<(), VaggaError> {
     let stat = from
         .lstat(&source.resolved_path)
@@ -331,7 +331,7 @@ fn copy_source(
         true => target.make_dir(&b.root, &path)?,
         false => target.make_dir(&b.root, path.parent().unwrap_or(Path::new("/")))?,
     }
-    let mut select = |path: &Path, stat: &FileStatus| {
+    let mut select = |path: &Path, stat: &FileStatMetadata| {
         if options.reject_special_files && is_transient(path, stat) {
             return Ok(CopyFilterDecision::NONE);
         }
@@ -352,7 +352,7 @@ fn copy_source(
 
 fn set_mode(
     b: &ImageBuilder,
-    (from, source, selection): (&ConfinedRoot, &ResolvedCopySource, &FileSelection),
+    (from, source, selection): (&ConfinedRootDir, &ResolvedDockerCopySource, &CompiledFileFilter),
     path: &Path,
     mode: u32,
 ) -> Result<(), VaggaError> {
@@ -367,10 +367,10 @@ fn set_mode(
             _ => b
                 .root
                 .chmod(&copied, mode)
-                .map_err(|error| SelectionWalkError { path: copied, error }),
+                .map_err(|error| FilteredDirWalkError { path: copied, error }),
         }
     })
-    .map_err(|e: SelectionWalkError| {
+    .map_err(|e: FilteredDirWalkError| {
         VaggaError::new(format!("cannot set permissions of {:?}: {}", e.path, e.error))
     })
 }

@@ -5,7 +5,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
 use super::words;
-use crate::vagga::expansion::ExpansionBudget;
+use crate::vagga::expansion::InputExpansionByteBudget;
 
 /// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
 /// `LABEL`, are not represented.
@@ -266,7 +266,7 @@ fn parse_arg(rest: &str, escape: char) -> Result<DockerfileOperation, String> {
         None => (word.as_str(), None),
     };
     Ok(DockerfileOperation::Arg {
-        name: words::expand(name, escape, &ExpansionBudget::default(), &mut |_| None)?,
+        name: words::expand(name, escape, &InputExpansionByteBudget::default(), &mut |_| None)?,
         default,
         supplied: None,
     })

@@ -20,11 +20,11 @@ mod words;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::{is_escape_error, ConfinedRoot};
-use crate::vagga::build::step::containers::container::Container as Base;
-use crate::vagga::build::step::containers::dockerfile::{Dockerfile, Instruction};
-use crate::vagga::build::step::Step;
-use crate::vagga::config::{ContainerConfig, ProjectConfig};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::build::step::containers::container::BaseContainerStep as Base;
+use crate::vagga::build::step::containers::dockerfile::{DockerfileInstructionStep, DockerfileStep};
+use crate::vagga::build::step::SetupStep;
+use crate::vagga::config::{ProjectConfig, VaggaContainerConfig};
 use crate::vagga::oci::OciPlatform;
 
 pub use context::DockerBuildContext;
@@ -44,9 +44,9 @@ const STAGE_SEPARATOR: char = '@';
 /// If expansion fails, the step is left in place and reports the error when its version is computed. This
 /// keeps the other containers usable.
 pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
-    let is_dockerfile = |container: &ContainerConfig| {
+    let is_dockerfile = |container: &VaggaContainerConfig| {
         let mut steps = container.setup.iter();
-        steps.any(|step| matches!(step, Step::Dockerfile(_)))
+        steps.any(|step| matches!(step, SetupStep::Dockerfile(_)))
     };
     let names: Vec<String> = config
         .containers
@@ -59,7 +59,7 @@ pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
             continue;
         };
         let (template, first) = (container.clone(), container.setup.first());
-        let Some(Step::Dockerfile(step)) = first else {
+        let Some(SetupStep::Dockerfile(step)) = first else {
             continue;
         };
         let file = step.path.to_string_lossy().replace('/', "_");
@@ -100,8 +100,8 @@ pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
 
 /// Creates a helper container that only provides files. It inherits the ID mappings of `template`, but none
 /// of its runtime configuration.
-fn stage_container(template: &ContainerConfig, setup: Vec<Step>) -> ContainerConfig {
-    ContainerConfig {
+fn stage_container(template: &VaggaContainerConfig, setup: Vec<SetupStep>) -> VaggaContainerConfig {
+    VaggaContainerConfig {
         setup,
         environ: BTreeMap::new(),
         environ_file: None,
@@ -117,18 +117,22 @@ fn stage_container(template: &ContainerConfig, setup: Vec<Step>) -> ContainerCon
 
 /// The build steps of a Dockerfile's target stage, and of the helper containers that it depends on.
 struct ExpandedDockerfile {
-    steps: Vec<Step>,
-    dependencies: Vec<(String, Vec<Step>)>,
+    steps: Vec<SetupStep>,
+    dependencies: Vec<(String, Vec<SetupStep>)>,
 }
 
 /// Returns a one-line error message with the file position if the Dockerfile cannot be built.
-pub fn find_error(step: &Dockerfile, project: &Path) -> Option<String> {
+pub fn find_error(step: &DockerfileStep, project: &Path) -> Option<String> {
     expand_dockerfile(step, "", project).err()
 }
 
-fn expand_dockerfile(step: &Dockerfile, prefix: &str, project: &Path) -> Result<ExpandedDockerfile, String> {
+fn expand_dockerfile(
+    step: &DockerfileStep,
+    prefix: &str,
+    project: &Path,
+) -> Result<ExpandedDockerfile, String> {
     let path = &step.path;
-    let project = ConfinedRoot::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
+    let project = ConfinedRootDir::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
     let text = context::read(&project, path).map_err(|e| match is_escape_error(&e) {
         true => format!("{path:?} is a symlink that points outside the project; replace it with a copy"),
         false => format!("cannot read {path:?}: {e}"),
@@ -150,7 +154,7 @@ fn expand_dockerfile(step: &Dockerfile, prefix: &str, project: &Path) -> Result<
     let container_name = |key: &str| format!("{prefix}{STAGE_SEPARATOR}{key}");
     let to_steps = |all: Vec<LocatedDockerInstruction>| {
         let instruction = |planned: LocatedDockerInstruction| {
-            Step::Instruction(Instruction {
+            SetupStep::Instruction(DockerfileInstructionStep {
                 location: format!("{}:{}", path.display(), planned.line),
                 op: with_container_names(planned.op, &container_name),
                 title: planned.title,
@@ -160,14 +164,14 @@ fn expand_dockerfile(step: &Dockerfile, prefix: &str, project: &Path) -> Result<
         };
         let to_step = |planned: LocatedDockerInstruction| match &planned.op {
             DockerfileOperation::From { image, .. } if step.images.contains_key(image) => {
-                Step::Container(Base(step.images.get(image).cloned().unwrap_or_default()))
+                SetupStep::Container(Base(step.images.get(image).cloned().unwrap_or_default()))
             }
             _ => instruction(planned),
         };
         all.into_iter()
             .flat_map(|planned| extra_dependency_steps(&planned).into_iter().chain([planned]))
             .map(to_step)
-            .collect::<Vec<Step>>()
+            .collect::<Vec<SetupStep>>()
     };
     Ok(ExpandedDockerfile {
         steps: to_steps(steps),

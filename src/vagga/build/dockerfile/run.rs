@@ -7,18 +7,18 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use crate::sys::fs::{
-    copy_selected, CopyFilterDecision, FileKind, FileStatus, LockedTempDir, TreeCopyOptions,
+    copy_selected, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata, LockedTempDir,
 };
 use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::{mounts, source_mtimes};
-use crate::vagga::failure::{IoContext, VaggaError};
-use crate::vagga::version::{VersionEncoder, VersionHashError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
-use super::context::{find_in_image, DockerBuildContext, ResolvedCopySource};
+use super::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
 use super::copy::{absolute_path, hash_source};
 use super::instruction::{DockerfileMountKind, DockerfileRunInstruction, DockerfileRunMount};
 
@@ -27,7 +27,7 @@ const MOUNT_CACHE_DIR: &str = "dockerfile";
 
 /// Adds the files of the instruction's bind mounts to the version hash.
 pub fn hash(
-    e: &mut VersionEncoder,
+    e: &mut VersionHashInputEncoder,
     run: &DockerfileRunInstruction,
     context: &DockerBuildContext,
 ) -> Result<(), VersionHashError> {
@@ -56,14 +56,14 @@ pub fn run(
 ) -> Result<(), VaggaError> {
     let user = b.state.startup.user.clone();
     let account = ImageUserAccount::find(&b.root, &user).map_err(VaggaError::new)?;
-    let mut command = GuestCommand {
+    let mut command = InContainerBuildCommand {
         work_dir: absolute_path(&b.state.startup.work_dir, "")?,
         user_id: account.uid,
         group_id: account.gid,
         supplementary_gids: account.groups,
         isolate_network: run.isolated,
         without_project: true,
-        ..GuestCommand::new(argv)
+        ..InContainerBuildCommand::new(argv)
     };
     if b.ids.is_single_id() {
         command.external_user_id = (account.uid != 0).then_some(0);
@@ -77,7 +77,7 @@ pub fn run(
         let home = account.home.unwrap_or_else(|| "/".into());
         command.environ.insert("HOME".into(), home);
     }
-    let mut mounted = ActiveRunMounts::default();
+    let mut mounted = ActiveDockerfileRunMounts::default();
     let mount_result = run.mounts.iter().try_for_each(|mount| {
         let target = expand_word(b, &mount.target)?;
         let target = absolute_path(&b.state.startup.work_dir, &target)?;
@@ -93,7 +93,7 @@ pub fn run(
 
 /// The mounts of one `RUN` instruction, tracked so that they can be removed afterwards.
 #[derive(Default)]
-struct ActiveRunMounts {
+struct ActiveDockerfileRunMounts {
     targets: Vec<PathBuf>,
     /// Mount points that had to be created, with parents before their children.
     created_mount_points: Vec<PathBuf>,
@@ -101,7 +101,7 @@ struct ActiveRunMounts {
     copies: Vec<LockedTempDir>,
 }
 
-impl ActiveRunMounts {
+impl ActiveDockerfileRunMounts {
     fn add(
         &mut self,
         b: &mut ImageBuilder,
@@ -116,7 +116,7 @@ impl ActiveRunMounts {
             }
             DockerfileMountKind::Cache(cache) => {
                 let dir = b.cache_dir(&Path::new(MOUNT_CACHE_DIR).join(cache_dir_name(&cache.id)))?;
-                let cache_root = ConfinedRoot::open(&dir).with_path("open", &dir)?;
+                let cache_root = ConfinedRootDir::open(&dir).with_path("open", &dir)?;
                 // Set the owner of the cache directory on every mount, because commands may use the same
                 // cache as different users.
                 cache_root
@@ -130,16 +130,16 @@ impl ActiveRunMounts {
                 source,
             } => {
                 let image = b.image_root(container)?;
-                let root = ConfinedRoot::open(&image).with_path("open", &image)?;
+                let root = ConfinedRootDir::open(&image).with_path("open", &image)?;
                 for found in find_in_image(&root, source).map_err(VaggaError::new)? {
                     self.bind(b, &root, &found.resolved_path, target, false)?;
                 }
             }
             DockerfileMountKind::Bind { from: None, source } => {
-                let project = ConfinedRoot::open(&b.project.root).with_path("open", &b.project.root)?;
+                let project = ConfinedRootDir::open(&b.project.root).with_path("open", &b.project.root)?;
                 for found in context.find(&project, source).map_err(VaggaError::new)? {
                     let copy = copy_context_source(b, &project, context, &found)?;
-                    let root = ConfinedRoot::open(copy.path()).with_path("open", copy.path())?;
+                    let root = ConfinedRootDir::open(copy.path()).with_path("open", copy.path())?;
                     self.copies.push(copy);
                     self.bind(b, &root, Path::new("/it"), target, true)?;
                 }
@@ -153,7 +153,7 @@ impl ActiveRunMounts {
     fn bind(
         &mut self,
         b: &ImageBuilder,
-        from: &ConfinedRoot,
+        from: &ConfinedRootDir,
         source: &Path,
         target: &Path,
         write: bool,
@@ -212,27 +212,27 @@ impl ActiveRunMounts {
 /// keeps the command from modifying the project or seeing files that `.dockerignore` excludes.
 fn copy_context_source(
     b: &ImageBuilder,
-    project: &ConfinedRoot,
+    project: &ConfinedRootDir,
     context: &DockerBuildContext,
-    source: &ResolvedCopySource,
+    source: &ResolvedDockerCopySource,
 ) -> Result<LockedTempDir, VaggaError> {
     let dir = &b.image_dir;
     let scratch = LockedTempDir::new(dir, "context").with_path("create a temporary directory in", dir)?;
-    let to = ConfinedRoot::open(scratch.path()).with_path("open", scratch.path())?;
+    let to = ConfinedRootDir::open(scratch.path()).with_path("open", scratch.path())?;
     let selection = context.selection(source, &[]).map_err(VaggaError::new)?;
-    let mut select = |path: &Path, stat: &FileStatus| {
+    let mut select = |path: &Path, stat: &FileStatMetadata| {
         let decision = selection.decide(&path.to_string_lossy(), stat.kind() == FileKind::Dir);
         Ok(CopyFilterDecision {
             select: decision.select,
             descend: decision.descend,
         })
     };
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         uid: Some(0),
         gid: Some(0),
         ignore_chown_errors: true,
         skip_xattrs: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     copy_selected(project, &source.resolved_path, &to, "/it", &options, &mut select)
         .map_err(|e| VaggaError::io("copy", &source.name, &e))?;

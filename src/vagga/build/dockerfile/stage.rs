@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::instruction::{parse, DockerfileMountKind, DockerfileOperation};
 use super::lexer::{self, DockerfileSyntaxError};
 use super::words;
-use crate::vagga::expansion::ExpansionBudget;
+use crate::vagga::expansion::InputExpansionByteBudget;
 
 /// Maximum number of stages in a file. Stages that copy from one another are planned recursively.
 const MAX_STAGES: usize = 256;
@@ -64,7 +64,7 @@ pub fn plan(
         global_args: BTreeMap::new(),
         request,
         escape: text.escape,
-        budget: ExpansionBudget::default(),
+        budget: InputExpansionByteBudget::default(),
     };
     for line in &text.lines {
         if let Some(op) = parse(line, text.escape)? {
@@ -101,7 +101,7 @@ struct DockerfileStagePlanner<'a> {
     global_args: BTreeMap<String, String>,
     request: DockerfileBuildRequest<'a>,
     escape: char,
-    budget: ExpansionBudget,
+    budget: InputExpansionByteBudget,
 }
 
 impl DockerfileStagePlanner<'_> {
@@ -409,7 +409,7 @@ impl DockerfileStagePlanner<'_> {
 struct StaticDockerVariables<'a> {
     args: BTreeMap<String, Option<String>>,
     environ: BTreeMap<String, Option<String>>,
-    budget: &'a ExpansionBudget,
+    budget: &'a InputExpansionByteBudget,
 }
 
 impl StaticDockerVariables<'_> {

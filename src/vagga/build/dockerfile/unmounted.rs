@@ -7,7 +7,7 @@ use crate::sys::mount;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::finish::ensure_dir;
 use crate::vagga::build::mounts;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Runs `work` while `/work` and `/run` are unmounted.
 pub fn without_project_mounts<T>(

@@ -3,7 +3,7 @@
 
 use regex::Regex;
 
-use crate::vagga::expansion::{nest, ExpansionBudget};
+use crate::vagga::expansion::{nest, InputExpansionByteBudget};
 
 /// A callback that returns the value of a variable, or `None` if it is not set.
 pub type DockerVariableLookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
@@ -45,7 +45,7 @@ pub fn split(text: &str) -> Vec<String> {
 pub fn expand(
     text: &str,
     escape: char,
-    budget: &ExpansionBudget,
+    budget: &InputExpansionByteBudget,
     lookup: DockerVariableLookup<'_>,
 ) -> Result<String, String> {
     let mut reader = DockerWordExpander {
@@ -63,7 +63,7 @@ pub fn expand(
 pub fn expand_document(
     text: &str,
     escape: char,
-    budget: &ExpansionBudget,
+    budget: &InputExpansionByteBudget,
     lookup: DockerVariableLookup<'_>,
 ) -> Result<String, String> {
     let mut reader = DockerWordExpander {
@@ -95,7 +95,7 @@ struct DockerWordExpander<'a, 'b> {
     /// Current nesting depth of `${…}` expressions.
     depth: u32,
     escape: char,
-    budget: &'b ExpansionBudget,
+    budget: &'b InputExpansionByteBudget,
     lookup: &'b mut (dyn FnMut(&str) -> Option<String> + 'a),
 }
 
@@ -323,7 +323,7 @@ mod tests {
             ("$1", "$1"),
         ] {
             assert_eq!(
-                expand(text, '\\', &ExpansionBudget::default(), &mut lookup).as_deref(),
+                expand(text, '\\', &InputExpansionByteBudget::default(), &mut lookup).as_deref(),
                 Ok(expected),
                 "{text}"
             );
@@ -337,7 +337,7 @@ mod tests {
             ("\"a", "double quote"),
             ("${}", "missing"),
         ] {
-            let error = expand(text, '\\', &ExpansionBudget::default(), &mut lookup).unwrap_err();
+            let error = expand(text, '\\', &InputExpansionByteBudget::default(), &mut lookup).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }
@@ -351,7 +351,7 @@ mod tests {
         let text = expand_document(
             "'$A' \\$A \\n \"x\"",
             '\\',
-            &ExpansionBudget::default(),
+            &InputExpansionByteBudget::default(),
             &mut lookup,
         );
         assert_eq!(text.as_deref(), Ok("'one.two.three' $A \\n \"x\""));

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use super::{fail, ContainerBuildCoordinator};
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::ContainerConfig;
+use crate::vagga::config::VaggaContainerConfig;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
 use crate::vagga::image;
 use crate::vagga::sandbox;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::version::ContainerVersion;
+use crate::vagga::version::ContainerVersionHash;
 
 impl ContainerBuildCoordinator<'_> {
     /// Moves a finished build to its final directory. If the settings enable file sharing, first replaces
@@ -21,7 +21,7 @@ impl ContainerBuildCoordinator<'_> {
     pub(super) fn share_and_commit(
         &self,
         name: &str,
-        version: &ContainerVersion,
+        version: &ContainerVersionHash,
         dir: &Path,
     ) -> Result<CommittedImage, VaggaError> {
         let target = self.storage.image_dir(name, &version.short());
@@ -34,7 +34,7 @@ impl ContainerBuildCoordinator<'_> {
     pub(super) fn activate_image(
         &self,
         image: &ContainerImage,
-        config: &ContainerConfig,
+        config: &VaggaContainerConfig,
     ) -> Result<(), VaggaError> {
         let clean = config.auto_clean && !self.project.settings.disable_auto_clean;
         let previous = if clean {
@@ -86,7 +86,7 @@ pub(super) struct CommittedImage {
 fn commit(
     storage: &ProjectStorage,
     name: &str,
-    version: &ContainerVersion,
+    version: &ContainerVersionHash,
     dir: &Path,
 ) -> Result<CommittedImage, VaggaError> {
     let target = storage.image_dir(name, &version.short());

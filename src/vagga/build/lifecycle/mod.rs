@@ -13,19 +13,19 @@ use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
 use super::pull;
-use super::step::containers::sub_config::{SubConfig, SubConfigSource};
+use super::step::containers::sub_config::{SubConfigSource, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
 use super::step::repositories::tracked::{is_tracked_image, with_untracked_cache};
-use super::step::Step;
+use super::step::SetupStep;
 use crate::cli::units;
 use crate::sys::fs::FileLock;
 use crate::vagga::clean;
-use crate::vagga::config::{ContainerConfig, VaggaProject};
+use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::options::BuildMode;
+use crate::vagga::options::ContainerBuildMode;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::version::{ContainerVersion, VersionCache, VersionHasher};
+use crate::vagga::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
 
 /// Builds or downloads the current version of `container` if necessary, including its dependencies, and
 /// points `.vagga/NAME` to the image. Prints nothing if the image is up to date.
@@ -36,7 +36,7 @@ pub fn ensure(
     project: &VaggaProject,
     storage: &ProjectStorage,
     container: &str,
-    mode: BuildMode,
+    mode: ContainerBuildMode,
     force: bool,
 ) -> Result<ContainerImage, VaggaError> {
     ContainerBuildCoordinator::new(project, storage, mode, force).ensure_up_to_date(container)
@@ -47,7 +47,7 @@ pub fn ensure_for_commands(
     project: &VaggaProject,
     storage: &ProjectStorage,
     containers: &[String],
-    mode: BuildMode,
+    mode: ContainerBuildMode,
 ) -> Result<(), VaggaError> {
     let mut lifecycle = ContainerBuildCoordinator::new(project, storage, mode, false);
     lifecycle.wait_for_lock = true;
@@ -63,12 +63,12 @@ struct ContainerBuildCoordinator<'a> {
     /// The project storage with a cache directory that git does not track. It is initialized only when the
     /// first build starts, because checking the cache requires running git.
     build_storage: OnceCell<ProjectStorage>,
-    mode: BuildMode,
+    mode: ContainerBuildMode,
     force: bool,
     /// Whether to wait for a concurrent build by another vagga process instead of failing.
     wait_for_lock: bool,
     /// Cached information about the containers' input files. It is cleared after each build.
-    version_cache: VersionCache,
+    version_cache: VersionHashCache,
     /// For each container, the digest of its extra inputs. These are files that affect the image but not its
     /// version, such as local archives.
     extra_input_digests: RefCell<BTreeMap<String, Option<String>>>,
@@ -76,7 +76,7 @@ struct ContainerBuildCoordinator<'a> {
     /// The containers currently being updated, outermost first. Used to detect dependency cycles.
     in_progress: Vec<String>,
     /// For each container, the version digest before each step and after the last one.
-    step_digests: RefCell<BTreeMap<String, Vec<VersionHasher>>>,
+    step_digests: RefCell<BTreeMap<String, Vec<ContainerVersionHasher>>>,
     /// Containers whose input files changed during their build, so that the new image is already outdated.
     outdated: RefCell<BTreeSet<String>>,
 }
@@ -85,7 +85,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn new(
         project: &'a VaggaProject,
         storage: &'a ProjectStorage,
-        mode: BuildMode,
+        mode: ContainerBuildMode,
         force: bool,
     ) -> ContainerBuildCoordinator<'a> {
         ContainerBuildCoordinator {
@@ -95,7 +95,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             mode,
             force,
             wait_for_lock: project.settings.build_lock_wait,
-            version_cache: VersionCache::default(),
+            version_cache: VersionHashCache::default(),
             extra_input_digests: RefCell::default(),
             up_to_date: BTreeMap::new(),
             in_progress: Vec::new(),
@@ -138,9 +138,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// Returns the currently linked image if version checks are disabled, either by `--no-version-check` or
     /// by the setting `version-check: false`.
     fn unchecked_image(&self, name: &str) -> Result<Option<ContainerImage>, VaggaError> {
-        let by_flag = self.mode == BuildMode::NoVersionCheck;
+        let by_flag = self.mode == ContainerBuildMode::NoVersionCheck;
         let by_setting =
-            !self.project.settings.version_check && self.mode == BuildMode::Normal && !self.force;
+            !self.project.settings.version_check && self.mode == ContainerBuildMode::Normal && !self.force;
         if !by_flag && !by_setting {
             return Ok(None);
         }
@@ -157,7 +157,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn check_and_build(
         &mut self,
         name: &str,
-        config: &ContainerConfig,
+        config: &VaggaContainerConfig,
     ) -> Result<ContainerImage, VaggaError> {
         let ids = ids::maps_for(&config.uids, &config.gids)?;
         if self.force {
@@ -176,7 +176,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             self.activate_image(&image, config)?;
             return Ok(image);
         }
-        if self.mode == BuildMode::NoBuild {
+        if self.mode == ContainerBuildMode::NoBuild {
             let reason = match version {
                 Some(_) if self.storage.current_image(name).is_none() => "is not built",
                 Some(_) => "is not up to date",
@@ -228,7 +228,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
 
     /// Brings all containers that `steps` refer to up to date, in order, including the references inside
     /// `!SubConfig` steps.
-    fn dependencies(&mut self, steps: &[Step]) -> Result<BTreeMap<String, ContainerImage>, VaggaError> {
+    fn dependencies(&mut self, steps: &[SetupStep]) -> Result<BTreeMap<String, ContainerImage>, VaggaError> {
         let mut images = BTreeMap::new();
         self.add_dependencies(steps, &mut images, 0)?;
         Ok(images)
@@ -236,7 +236,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
 
     fn add_dependencies(
         &mut self,
-        steps: &[Step],
+        steps: &[SetupStep],
         images: &mut BTreeMap<String, ContainerImage>,
         depth: u32,
     ) -> Result<(), VaggaError> {
@@ -247,7 +247,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
                 images.insert(name.to_string(), image);
             }
             self.fetch_sub_config(step, false)?;
-            if let (Step::SubConfig(s), true) = (step, depth < MAX_DEPTH) {
+            if let (SetupStep::SubConfig(s), true) = (step, depth < MAX_DEPTH) {
                 let included = self.included_steps(s, images);
                 self.add_dependencies(&included, images, depth + 1)?;
             }
@@ -257,8 +257,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
 
     /// Fetches the git repository of a `!SubConfig` step, if it has one. An existing checkout is updated only
     /// if `refresh` is set.
-    fn fetch_sub_config(&self, step: &Step, refresh: bool) -> Result<(), VaggaError> {
-        let Step::SubConfig(SubConfig {
+    fn fetch_sub_config(&self, step: &SetupStep, refresh: bool) -> Result<(), VaggaError> {
+        let SetupStep::SubConfig(SubConfigStep {
             source: SubConfigSource::Git(git),
             ..
         }) = step
@@ -271,19 +271,23 @@ impl<'a> ContainerBuildCoordinator<'a> {
 
     /// Returns the steps that a `!SubConfig` includes. Returns an empty list if the file cannot be read,
     /// because the build reports that error later.
-    fn included_steps(&self, s: &SubConfig, images: &BTreeMap<String, ContainerImage>) -> Vec<Step> {
+    fn included_steps(&self, s: &SubConfigStep, images: &BTreeMap<String, ContainerImage>) -> Vec<SetupStep> {
         let root = match &s.source {
             SubConfigSource::Directory => Some(self.project.root.clone()),
             SubConfigSource::Container(name) => images.get(name).map(ContainerImage::root),
             SubConfigSource::Git(git) => Some(self.active_storage().checkout(git)),
         };
-        root.and_then(|root| crate::sys::path::ConfinedRoot::open(&root).ok())
+        root.and_then(|root| crate::sys::path::ConfinedRootDir::open(&root).ok())
             .and_then(|root| s.steps(&root).ok())
             .unwrap_or_default()
     }
 
     /// Takes the build lock, and returns the build directory together with the lock.
-    fn lock(&self, name: &str, version: Option<ContainerVersion>) -> Result<(PathBuf, FileLock), VaggaError> {
+    fn lock(
+        &self,
+        name: &str,
+        version: Option<ContainerVersionHash>,
+    ) -> Result<(PathBuf, FileLock), VaggaError> {
         let (settings, storage) = (&self.project.settings, self.active_storage());
         storage.create_dir(&storage.roots())?;
         if settings.cache_dir.is_none() {
@@ -302,14 +306,17 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn pull(
         &self,
         name: &str,
-        config: &ContainerConfig,
+        config: &VaggaContainerConfig,
         ids: &ContainerIdMaps,
-        version: Option<ContainerVersion>,
+        version: Option<ContainerVersionHash>,
     ) -> Result<Option<ContainerImage>, VaggaError> {
         let (Some(template), Some(version)) = (&config.image_cache_url, version) else {
             return Ok(None);
         };
-        if self.force || self.mode == BuildMode::NoImageDownload || self.extra_inputs_changed(name, version) {
+        if self.force
+            || self.mode == ContainerBuildMode::NoImageDownload
+            || self.extra_inputs_changed(name, version)
+        {
             return Ok(None);
         }
         let (dir, _lock) = self.lock(name, Some(version))?;
@@ -335,7 +342,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn job<'b>(
         &'b self,
         name: &'b str,
-        config: &'b ContainerConfig,
+        config: &'b VaggaContainerConfig,
         ids: &'b ContainerIdMaps,
         dir: &'b Path,
         images: BTreeMap<String, ContainerImage>,
@@ -357,9 +364,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn build(
         &self,
         name: &str,
-        config: &ContainerConfig,
+        config: &VaggaContainerConfig,
         ids: &ContainerIdMaps,
-        version: Option<ContainerVersion>,
+        version: Option<ContainerVersionHash>,
         images: BTreeMap<String, ContainerImage>,
     ) -> Result<ContainerImage, VaggaError> {
         let storage = self.storage;

@@ -7,10 +7,12 @@ use std::path::Path;
 use super::{fail, ContainerBuildCoordinator};
 use crate::vagga::build::input_tracking::BuildInputState;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
-use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{metadata, ContainerImage};
-use crate::vagga::version::{self, ContainerVersion, RecordedVersion, VersionHashError, VersionHasher};
+use crate::vagga::version::{
+    self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
+};
 
 /// Name of the file that holds the digest of an image's extra inputs, which are files that affect the image
 /// but not its version. The file is next to the image's root directory. An image without this file is assumed
@@ -50,7 +52,7 @@ impl ContainerBuildCoordinator<'_> {
         &self,
         name: &str,
         ids: &ContainerIdMaps,
-    ) -> Result<Option<ContainerVersion>, VaggaError> {
+    ) -> Result<Option<ContainerVersionHash>, VaggaError> {
         let (version, step_digests) = version::version_by_steps(
             &self.version_cache,
             self.project,
@@ -58,7 +60,7 @@ impl ContainerBuildCoordinator<'_> {
             ids,
             name,
         );
-        let extra_inputs = step_digests.last().and_then(VersionHasher::extra_hash);
+        let extra_inputs = step_digests.last().and_then(ContainerVersionHasher::extra_hash);
         self.extra_input_digests
             .borrow_mut()
             .insert(name.to_string(), extra_inputs.clone());
@@ -67,7 +69,7 @@ impl ContainerBuildCoordinator<'_> {
             .insert(name.to_string(), step_digests);
         match version {
             Ok(version) => {
-                let cached = RecordedVersion {
+                let cached = RecordedContainerHashes {
                     version,
                     extra_hash: extra_inputs,
                 };
@@ -88,7 +90,7 @@ impl ContainerBuildCoordinator<'_> {
     pub(super) fn reusable_image(
         &self,
         name: &str,
-        version: Option<ContainerVersion>,
+        version: Option<ContainerVersionHash>,
         ids: &ContainerIdMaps,
     ) -> Option<ContainerImage> {
         let dir = self
@@ -116,7 +118,7 @@ impl ContainerBuildCoordinator<'_> {
     pub(super) fn explain_rebuild(
         &self,
         name: &str,
-        version: Option<ContainerVersion>,
+        version: Option<ContainerVersionHash>,
         ids: &ContainerIdMaps,
     ) {
         let Some(dir) = version.map(|v| self.storage.image_dir(name, &v.short())) else {
@@ -151,7 +153,7 @@ impl ContainerBuildCoordinator<'_> {
 
     /// Returns whether a local image of `version` exists and its extra inputs (files that are not part of the
     /// version) have changed since it was built. A downloaded prebuilt image could then be stale too.
-    pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersion) -> bool {
+    pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersionHash) -> bool {
         !self.extra_inputs_match(name, &self.storage.image_dir(name, &version.short()))
     }
 
@@ -161,10 +163,10 @@ impl ContainerBuildCoordinator<'_> {
         &self,
         name: &str,
         ids: &ContainerIdMaps,
-        before: Option<ContainerVersion>,
+        before: Option<ContainerVersionHash>,
         input_state: BuildInputState,
         dependencies: &[String],
-    ) -> Result<ContainerVersion, VaggaError> {
+    ) -> Result<ContainerVersionHash, VaggaError> {
         let after = self.version(name, ids)?;
         if before.or(after).is_none() {
             let (recomputed, _) = version::version_by_steps(
@@ -196,7 +198,7 @@ impl ContainerBuildCoordinator<'_> {
         }
         match version {
             Some(version) => Ok(version),
-            None => ContainerVersion::random().map_err(|e| {
+            None => ContainerVersionHash::random().map_err(|e| {
                 fail(format!(
                     "cannot generate a name for the image of {name:?}: {e}; check that no seccomp filter or sandbox blocks getrandom(2)"
                 ))

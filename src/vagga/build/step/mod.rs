@@ -120,20 +120,20 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::{self as declared, HasConfigSchema};
 use crate::config::redact::redact_url_credentials;
-use crate::config::schema::{variant, ValueSchema, YamlTagSchema};
+use crate::config::schema::{variant, ConfigValueSchema, YamlTagSchema};
 
 // Re-exports that most step modules need.
 pub use super::builder::ImageBuilder;
 pub(crate) use crate::config::keys::keys;
-pub use crate::vagga::failure::{IoContext, VaggaError};
-pub use crate::vagga::version::{VersionEncoder, VersionHashError};
+pub use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+pub use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
 /// The behaviour of a build step. The step's YAML keys are the fields of the implementing type, declared with
 /// `keys!`.
 pub trait BuildStep {
     /// Adds the step's inputs to the version hash. Images are looked up by this hash, so the encoding of an
     /// existing step must never change.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError>;
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError>;
 
     /// Runs the step.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError>;
@@ -186,52 +186,52 @@ pub trait BuildStep {
     }
 }
 
-/// Generates the `Step` enum from three lists of step types: steps with a value, steps without a value, and
+/// Generates the `SetupStep` enum from three lists of `YAML tag => type`: steps with a value, steps without a value, and
 /// internal steps that cannot be written in YAML.
 macro_rules! steps {
     (
-        [$($folder:ident::$file:ident::$step:ident,)*],
-        [$($word_folder:ident::$word_file:ident::$word:ident,)*],
-        [$($inner_folder:ident::$inner_file:ident::$inner:ident,)*]
+        [$($tag:ident => $folder:ident::$file:ident::$step:ident,)*],
+        [$($word_tag:ident => $word_folder:ident::$word_file:ident::$word:ident,)*],
+        [$($inner_tag:ident => $inner_folder:ident::$inner_file:ident::$inner:ident,)*]
     ) => {
         $(pub use $folder::$file::$step;)*
         $(pub use $inner_folder::$inner_file::$inner;)*
 
         /// A step in a container's `setup` list, with one variant for each YAML tag.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-        pub enum Step {
-            $($step($step),)*
-            $($word,)*
-            $($inner($inner),)*
+        pub enum SetupStep {
+            $($tag($step),)*
+            $($word_tag,)*
+            $($inner_tag($inner),)*
         }
 
-        impl Step {
+        impl SetupStep {
             /// Returns the step's YAML tag, which is also its name in the version hash.
             pub fn name(&self) -> &'static str {
                 match self {
-                    $(Step::$step(_) => stringify!($step),)*
-                    $(Step::$word => stringify!($word),)*
-                    $(Step::$inner(_) => stringify!($inner),)*
+                    $(SetupStep::$tag(_) => stringify!($tag),)*
+                    $(SetupStep::$word_tag => stringify!($word_tag),)*
+                    $(SetupStep::$inner_tag(_) => stringify!($inner_tag),)*
                 }
             }
         }
 
-        impl std::ops::Deref for Step {
+        impl std::ops::Deref for SetupStep {
             type Target = dyn BuildStep;
 
             fn deref(&self) -> &(dyn BuildStep + 'static) {
                 match self {
-                    $(Step::$step(step) => step,)*
-                    $(Step::$word => &$word_folder::$word_file::$word,)*
-                    $(Step::$inner(step) => step,)*
+                    $(SetupStep::$tag(step) => step,)*
+                    $(SetupStep::$word_tag => &$word_folder::$word_file::$word,)*
+                    $(SetupStep::$inner_tag(step) => step,)*
                 }
             }
         }
 
         const TAGS: &[YamlTagSchema] = &[
-            $(variant(stringify!($step), $step::KIND, $step::ABOUT),)*
+            $(variant(stringify!($tag), $step::KIND, $step::ABOUT),)*
             $(variant(
-                stringify!($word),
+                stringify!($word_tag),
                 $word_folder::$word_file::$word::KIND,
                 $word_folder::$word_file::$word::ABOUT,
             ),)*
@@ -241,69 +241,69 @@ macro_rules! steps {
 
 steps!(
     [
-        systems::alpine::Alpine,
-        systems::alpine_repo::AlpineRepo,
-        systems::debian::Debian,
-        systems::debian_release::DebianRelease,
-        containers::from_image::FromImage,
-        containers::dockerfile::Dockerfile,
-        systems::ubuntu::Ubuntu,
-        systems::ubuntu_release::UbuntuRelease,
-        systems::ubuntu_repo::UbuntuRepo,
-        systems::ubuntu_ppa::UbuntuPPA,
-        systems::apt_trust::AptTrust,
-        packages::repo::Repo,
-        packages::install::Install,
-        packages::build_deps::BuildDeps,
-        repositories::git::Git,
-        repositories::git_install::GitInstall,
-        repositories::git_describe::GitDescribe,
-        python::pip_config::PipConfig,
-        python::py2_install::Py2Install,
-        python::py2_requirements::Py2Requirements,
-        python::py3_install::Py3Install,
-        python::py3_requirements::Py3Requirements,
-        node::npm_config::NpmConfig,
-        node::npm_install::NpmInstall,
-        node::npm_dependencies::NpmDependencies,
-        node::yarn_dependencies::YarnDependencies,
-        ruby::gem_config::GemConfig,
-        ruby::gem_install::GemInstall,
-        ruby::gem_bundle::GemBundle,
-        php::composer_config::ComposerConfig,
-        php::composer_install::ComposerInstall,
-        php::composer_dependencies::ComposerDependencies,
-        archives::tar::Tar,
-        archives::tar_install::TarInstall,
-        archives::unzip::Unzip,
-        archives::download::Download,
-        files::text::Text,
-        files::copy::Copy,
-        files::depends::Depends,
-        files::ensure_dir::EnsureDir,
-        files::empty_dir::EmptyDir,
-        files::remove::Remove,
-        files::cache_dirs::CacheDirs,
-        programs::sh::Sh,
-        programs::cmd::Cmd,
-        programs::run_as::RunAs,
-        programs::env::Env,
-        containers::container::Container,
-        containers::build::Build,
-        containers::sub_config::SubConfig,
+        Alpine => systems::alpine::AlpineStep,
+        AlpineRepo => systems::alpine_repo::AlpineRepoStep,
+        Debian => systems::debian::DebianStep,
+        DebianRelease => systems::debian_release::DebianReleaseStep,
+        FromImage => containers::from_image::FromImageStep,
+        Dockerfile => containers::dockerfile::DockerfileStep,
+        Ubuntu => systems::ubuntu::UbuntuStep,
+        UbuntuRelease => systems::ubuntu_release::UbuntuReleaseStep,
+        UbuntuRepo => systems::ubuntu_repo::UbuntuRepoStep,
+        UbuntuPPA => systems::ubuntu_ppa::UbuntuPPAStep,
+        AptTrust => systems::apt_trust::AptTrustStep,
+        Repo => packages::repo::RepoStep,
+        Install => packages::install::InstallStep,
+        BuildDeps => packages::build_deps::BuildDepsStep,
+        Git => repositories::git::GitStep,
+        GitInstall => repositories::git_install::GitInstallStep,
+        GitDescribe => repositories::git_describe::GitDescribeStep,
+        PipConfig => python::pip_config::PipConfigStep,
+        Py2Install => python::py2_install::Py2InstallStep,
+        Py2Requirements => python::py2_requirements::Py2RequirementsStep,
+        Py3Install => python::py3_install::Py3InstallStep,
+        Py3Requirements => python::py3_requirements::Py3RequirementsStep,
+        NpmConfig => node::npm_config::NpmConfigStep,
+        NpmInstall => node::npm_install::NpmInstallStep,
+        NpmDependencies => node::npm_dependencies::NpmDependenciesStep,
+        YarnDependencies => node::yarn_dependencies::YarnDependenciesStep,
+        GemConfig => ruby::gem_config::GemConfigStep,
+        GemInstall => ruby::gem_install::GemInstallStep,
+        GemBundle => ruby::gem_bundle::GemBundleStep,
+        ComposerConfig => php::composer_config::ComposerConfigStep,
+        ComposerInstall => php::composer_install::ComposerInstallStep,
+        ComposerDependencies => php::composer_dependencies::ComposerDependenciesStep,
+        Tar => archives::tar::TarStep,
+        TarInstall => archives::tar_install::TarInstallStep,
+        Unzip => archives::unzip::UnzipStep,
+        Download => archives::download::DownloadStep,
+        Text => files::text::TextStep,
+        Copy => files::copy::CopyStep,
+        Depends => files::depends::DependsStep,
+        EnsureDir => files::ensure_dir::EnsureDirStep,
+        EmptyDir => files::empty_dir::EmptyDirStep,
+        Remove => files::remove::RemoveStep,
+        CacheDirs => files::cache_dirs::CacheDirsStep,
+        Sh => programs::sh::ShStep,
+        Cmd => programs::cmd::CmdStep,
+        RunAs => programs::run_as::RunAsStep,
+        Env => programs::env::EnvStep,
+        Container => containers::container::BaseContainerStep,
+        Build => containers::build::CopyFromContainerStep,
+        SubConfig => containers::sub_config::SubConfigStep,
     ],
-    [systems::ubuntu_universe::UbuntuUniverse,],
-    [containers::dockerfile::Instruction,]
+    [UbuntuUniverse => systems::ubuntu_universe::UbuntuUniverseStep,],
+    [Instruction => containers::dockerfile::DockerfileInstructionStep,]
 );
 
-impl HasConfigSchema for Step {
-    const KIND: ValueSchema = ValueSchema::Tagged {
+impl HasConfigSchema for SetupStep {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Tagged {
         variants: TAGS,
         default: None,
     };
 }
 
-impl Step {
+impl SetupStep {
     /// Runs the step. If the step runs programs, first installs the base system packages whose installation
     /// was deferred by earlier steps.
     pub(super) fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
@@ -322,7 +322,7 @@ impl Step {
             .collect::<Vec<_>>()
             .join(" ");
         let mut text = match self {
-            Step::Instruction(_) => line,
+            SetupStep::Instruction(_) => line,
             _ => format!("!{} {line}", self.name()),
         };
         if let Some((cut, _)) = text.char_indices().nth(MAX_CHARS) {
@@ -334,7 +334,7 @@ impl Step {
 }
 
 /// Replays the steps of a base container in order, to restore the build state.
-pub fn replay_all(b: &mut ImageBuilder, steps: &[Step]) -> Result<(), VaggaError> {
+pub fn replay_all(b: &mut ImageBuilder, steps: &[SetupStep]) -> Result<(), VaggaError> {
     steps.iter().try_for_each(|step| step.replay(b))
 }
 

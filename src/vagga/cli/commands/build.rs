@@ -1,24 +1,24 @@
 //! The `vagga _build` command, which builds a container.
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
-    VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::build;
 
-const FORCE: VaggaFlag = flag(&["--force"], "Rebuild even if the container is up to date");
+const FORCE: VaggaCliOptionSpec = flag(&["--force"], "Rebuild even if the container is up to date");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_build",
     "Build a container unless it is up to date",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _build app", "vagga _build --force app"])
 .flags(&[FORCE])
 // The name is optional for the parser, so that a missing name is reported in the same way as an unknown one.
 .positionals(&[PositionalArg {
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     ..CONTAINER
 }]);
 

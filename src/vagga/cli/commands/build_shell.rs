@@ -1,12 +1,12 @@
 //! The `vagga _build_shell` command, which opens a shell with access to the project and vagga's storage.
 
-use super::{BuiltinCommand, BuiltinHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler};
 use crate::vagga::run::planning::build_shell;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_build_shell",
     "Open a BusyBox shell with access to the project and vagga's storage",
-    BuiltinHandler::Project(|project, globals, _| build_shell::run(project, globals)),
+    BuiltinCommandHandler::Project(|project, globals, _| build_shell::run(project, globals)),
 )
 .examples(&["vagga _build_shell"])
 .ignore_arguments();

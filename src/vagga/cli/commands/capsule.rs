@@ -8,35 +8,35 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::{
-    names, output, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
+    names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::build;
 use crate::vagga::build::step::repositories::tracked::with_untracked_cache;
 use crate::vagga::cli::{dispatch, run};
 use crate::vagga::failure::exit;
-use crate::vagga::fetch::{self, DownloadClient, FetchRequest, ProxyMode};
-use crate::vagga::options::BuildMode;
+use crate::vagga::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
+use crate::vagga::options::ContainerBuildMode;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_capsule",
     "Build, run or download from inside a !CapsuleCommand",
-    BuiltinHandler::RawArgs(run_subcommand),
+    BuiltinCommandHandler::RawArgs(run_subcommand),
 )
 .examples(&["vagga _capsule build app", "vagga _capsule run app make test"])
 .positionals(&[
     PositionalArg {
         name: "subcommand",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
-        completion: CompletionSource::Words(&["build", "run", "download", "script"]),
+        completion: ShellCompletionSource::Words(&["build", "run", "download", "script"]),
     },
     PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Arguments of the subcommand; download and script accept --sha256 HASH and --refresh",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ])
 .stop_at_positional()
@@ -44,7 +44,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 /// The options of a `_capsule` subcommand, which precede its positional arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct CapsuleOptions {
+struct CapsuleSubcommandOptions {
     force: bool,
     print_version: bool,
     refresh: bool,
@@ -84,8 +84,8 @@ fn usage(message: &str) -> VaggaError {
 fn parse_options<'a>(
     args: &'a [String],
     allowed: &[&str],
-) -> Result<(CapsuleOptions, &'a [String]), VaggaError> {
-    let mut options = CapsuleOptions::default();
+) -> Result<(CapsuleSubcommandOptions, &'a [String]), VaggaError> {
+    let mut options = CapsuleSubcommandOptions::default();
     let mut rest = args;
     while let Some((word, after)) = rest.split_first().filter(|(word, _)| word.starts_with("--")) {
         if !allowed.contains(&word.as_str()) {
@@ -116,7 +116,13 @@ fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError
     let project = dispatch::checked_project(globals)?;
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(&project)?;
-    let image = build::ensure(&project, &storage, container, BuildMode::Normal, options.force)?;
+    let image = build::ensure(
+        &project,
+        &storage,
+        container,
+        ContainerBuildMode::Normal,
+        options.force,
+    )?;
     match options.print_version {
         true => output::out(&format!(
             "{}\n",
@@ -159,18 +165,22 @@ fn script(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaErro
 
 /// Downloads `url` into the cache, unless it is already there and `--refresh` is not given. Returns the
 /// file's path.
-fn fetch_cached(project: &VaggaProject, url: &str, options: &CapsuleOptions) -> Result<PathBuf, VaggaError> {
+fn fetch_cached(
+    project: &VaggaProject,
+    url: &str,
+    options: &CapsuleSubcommandOptions,
+) -> Result<PathBuf, VaggaError> {
     let storage = with_untracked_cache(&ProjectStorage::open(project)?)?;
-    let fail = |e: fetch::FetchError| VaggaError::new(e.to_string());
+    let fail = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
     let urls = [url.to_string()];
-    let request = FetchRequest {
+    let request = FileFetchRequest {
         urls: &urls,
         sha256: options.sha256.as_deref(),
         cache: &storage.cache,
         project: &project.root,
         external_volumes: &project.settings.external_volumes,
     };
-    let proxies = ProxyMode::from_setting(project.settings.proxy_env_vars);
+    let proxies = ProxySettingsSource::from_setting(project.settings.proxy_env_vars);
     let client = || DownloadClient::new(&proxies);
     let fetched = match options.refresh {
         true => fetch::refresh(&mut None, &request, client, &mut |_, _| ()),

@@ -2,27 +2,29 @@
 
 use std::path::Path;
 
-use super::{flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{
+    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::check::{self, ProjectCheckReport};
 use crate::vagga::cli::dispatch;
 use crate::vagga::failure::exit;
 
-const STRICT: VaggaFlag = flag(&["--strict"], "Treat warnings as errors");
+const STRICT: VaggaCliOptionSpec = flag(&["--strict"], "Treat warnings as errors");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_check",
     "Validate the configuration; exits with code 126 on errors",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _check", "vagga _check --strict vagga.yaml"])
 .flags(&[STRICT])
 .positionals(&[PositionalArg {
     name: "file",
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     help: "Check only this file and its mixins (default: all files of the project)",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 }])
 .uncommon();
 

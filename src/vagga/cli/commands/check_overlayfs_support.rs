@@ -1,12 +1,12 @@
 //! The `vagga _check_overlayfs_support` command, which tests for rootless overlayfs.
 
-use super::{output, BuiltinCommand, BuiltinHandler};
+use super::{output, BuiltinCommand, BuiltinCommandHandler};
 use crate::vagga::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_check_overlayfs_support",
     "Check whether this host supports rootless overlayfs",
-    BuiltinHandler::Project(|_, _, _| match doctor::overlay_support()? {
+    BuiltinCommandHandler::Project(|_, _, _| match doctor::overlay_support()? {
         true => output::out("supported\n"),
         false => output::out("unsupported\n").map(|_| 1),
     }),

@@ -1,85 +1,85 @@
 //! The `vagga _clean` command, which frees disk space.
 
 use super::{
-    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::config::number;
-use crate::vagga::clean::{self, CleanAction, CleanOptions};
+use crate::vagga::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::parser::VaggaParseOutcome;
+use crate::vagga::cli::parser::VaggaArgParseOutcome;
 
-const TMP: VaggaFlag = flag(
+const TMP: VaggaCliOptionSpec = flag(
     &["--tmp", "--tmp-folders"],
     "Remove temporary files left by failed or interrupted builds",
 );
-const OLD: VaggaFlag = flag(
+const OLD: VaggaCliOptionSpec = flag(
     &["--old", "--old-containers"],
     "Remove all images except the latest build of each container",
 );
-const UNUSED: VaggaFlag = flag(
+const UNUSED: VaggaCliOptionSpec = flag(
     &["--unused"],
     "Remove images that do not match the current configuration",
 );
-const AT_LEAST: VaggaFlag = flag(
+const AT_LEAST: VaggaCliOptionSpec = flag(
     &["--at-least"],
     "Minimum time since the last use, such as 10days or \"2h 30m\". With --unused, select images by this age instead of by the configuration. Also applies to --layers and --cache (default for --cache: 30days)",
 )
 .takes("DURATION")
 .once();
-const TRANSIENT: VaggaFlag = flag(
+const TRANSIENT: VaggaCliOptionSpec = flag(
     &["--transient"],
     "Remove writable container copies whose process has exited",
 );
-const VOLUMES: VaggaFlag = flag(&["--volumes"], "Remove all persistent volumes and their data");
-const UNUSED_VOLUMES: VaggaFlag = flag(
+const VOLUMES: VaggaCliOptionSpec = flag(&["--volumes"], "Remove all persistent volumes and their data");
+const UNUSED_VOLUMES: VaggaCliOptionSpec = flag(
     &["--unused-volumes"],
     "Remove persistent volumes that the configuration no longer uses",
 );
-const LAYERS: VaggaFlag = flag(
+const LAYERS: VaggaCliOptionSpec = flag(
     &["--layers"],
     "Remove cached build layers that no image uses; with --at-least or --max-size, remove the layers that exceed that limit",
 );
-const MAX_SIZE: VaggaFlag = flag(
+const MAX_SIZE: VaggaCliOptionSpec = flag(
     &["--max-size"],
     "With --layers, remove the least recently used layers until the rest fit in this size, such as 10G",
 )
 .takes("SIZE")
 .once();
-const CACHE: VaggaFlag = flag(
+const CACHE: VaggaCliOptionSpec = flag(
     &["--cache"],
     "Remove cached packages and downloads that have not been used recently",
 );
-const EVERYTHING: VaggaFlag = flag(
+const EVERYTHING: VaggaCliOptionSpec = flag(
     &["--everything"],
     "Remove all of the project's images and volumes, and the .vagga directory",
 );
-const GLOBAL: VaggaFlag = flag(
+const GLOBAL: VaggaCliOptionSpec = flag(
     &["--global"],
     "Clean all projects in storage-dir; requires --everything, or --unused with --at-least",
 );
-const DRY_RUN: VaggaFlag = flag(
+const DRY_RUN: VaggaCliOptionSpec = flag(
     &["-n", "--dry-run"],
     "List the files to remove without removing them",
 );
 
 /// Maps each flag that selects something to remove to its action.
-const ACTIONS: &[(VaggaFlag, CleanAction)] = &[
-    (TMP, CleanAction::Tmp),
-    (OLD, CleanAction::Old),
-    (UNUSED, CleanAction::Unused),
-    (TRANSIENT, CleanAction::Transient),
-    (VOLUMES, CleanAction::Volumes),
-    (UNUSED_VOLUMES, CleanAction::UnusedVolumes),
-    (LAYERS, CleanAction::Layers),
-    (CACHE, CleanAction::Cache),
-    (EVERYTHING, CleanAction::Everything),
+const ACTIONS: &[(VaggaCliOptionSpec, StorageCleanupCategory)] = &[
+    (TMP, StorageCleanupCategory::Tmp),
+    (OLD, StorageCleanupCategory::Old),
+    (UNUSED, StorageCleanupCategory::Unused),
+    (TRANSIENT, StorageCleanupCategory::Transient),
+    (VOLUMES, StorageCleanupCategory::Volumes),
+    (UNUSED_VOLUMES, StorageCleanupCategory::UnusedVolumes),
+    (LAYERS, StorageCleanupCategory::Layers),
+    (CACHE, StorageCleanupCategory::Cache),
+    (EVERYTHING, StorageCleanupCategory::Everything),
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_clean",
     "Free disk space by removing images, volumes, caches or temporary files",
-    BuiltinHandler::RawArgs(run),
+    BuiltinCommandHandler::RawArgs(run),
 )
 .examples(&[
     "vagga _clean --unused --tmp",
@@ -105,11 +105,11 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 /// Runs `_clean`. `--everything` also works in a project whose configuration file is missing.
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
-        VaggaParseOutcome::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
+        VaggaArgParseOutcome::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
             clean(&dispatch::project_to_remove(globals)?, globals, &parsed)
         }
         _ => {
-            let work = BuiltinHandler::Project(clean);
+            let work = BuiltinCommandHandler::Project(clean);
             BuiltinCommand {
                 handler: work,
                 ..COMMAND
@@ -124,13 +124,13 @@ fn clean(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArg
 }
 
 /// Converts the parsed command line to clean options.
-fn clean_options(parsed: &ParsedVaggaArgs) -> Result<CleanOptions, VaggaError> {
+fn clean_options(parsed: &ParsedVaggaArgs) -> Result<StorageCleanupOptions, VaggaError> {
     let invalid_value =
         |text: &str, reason: &str| COMMAND.usage_failure(&format!("Invalid value {text:?}: {reason}"));
-    let mut actions = CleanOptions {
+    let mut actions = StorageCleanupOptions {
         global: parsed.has(GLOBAL.key),
         dry_run: parsed.has(DRY_RUN.key),
-        ..CleanOptions::default()
+        ..StorageCleanupOptions::default()
     };
     for (key, _) in &parsed.options {
         let action = ACTIONS.iter().find(|(flag, _)| flag.key == *key);
@@ -160,14 +160,14 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn parse_line(line: &str) -> Result<CleanOptions, VaggaError> {
+    fn parse_line(line: &str) -> Result<StorageCleanupOptions, VaggaError> {
         let args: Vec<String> = line
             .split(' ')
             .filter(|w| !w.is_empty())
             .map(|w| w.replace('~', " "))
             .collect();
         match COMMAND.parse(&args) {
-            VaggaParseOutcome::Success(parsed) => clean_options(&parsed),
+            VaggaArgParseOutcome::Success(parsed) => clean_options(&parsed),
             other => panic!("{other:?}"),
         }
     }
@@ -177,7 +177,11 @@ mod tests {
         let a = parse_line("--volumes --tmp-folders --unused --at-least 2h~30m -n --global --tmp").unwrap();
         assert_eq!(
             a.actions,
-            [CleanAction::Volumes, CleanAction::Tmp, CleanAction::Unused]
+            [
+                StorageCleanupCategory::Volumes,
+                StorageCleanupCategory::Tmp,
+                StorageCleanupCategory::Unused
+            ]
         );
         assert_eq!(a.at_least, Some(Duration::from_secs(9000)));
         assert!(a.global && a.dry_run);

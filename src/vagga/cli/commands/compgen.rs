@@ -1,6 +1,6 @@
 //! The `vagga _compgen` command, which prints shell completion candidates.
 
-use super::{output, BuiltinCommand, BuiltinHandler};
+use super::{output, BuiltinCommand, BuiltinCommandHandler};
 use crate::vagga::cli::{completion, dispatch};
 
 /// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports
@@ -8,7 +8,7 @@ use crate::vagga::cli::{completion, dispatch};
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_compgen",
     "Print completion candidates (used by the shell completion scripts)",
-    BuiltinHandler::RawArgs(|_, args| {
+    BuiltinCommandHandler::RawArgs(|_, args| {
         let config = dispatch::project().map(|p| p.config).unwrap_or_default();
         output::out(&completion::candidates(&config, args))
     }),

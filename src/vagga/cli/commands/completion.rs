@@ -1,20 +1,20 @@
 //! The `vagga _completion` command, which prints a shell completion script.
 
-use super::{output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::cli::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_completion",
     "Print a shell completion script",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _completion bash > ~/.local/share/bash-completion/completions/vagga"])
 .positionals(&[PositionalArg {
     name: "shell",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "bash, zsh or fish",
-    completion: CompletionSource::Words(&["bash", "zsh", "fish"]),
+    completion: ShellCompletionSource::Words(&["bash", "zsh", "fish"]),
 }])
 .uncommon();
 

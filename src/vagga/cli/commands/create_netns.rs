@@ -1,11 +1,11 @@
 //! The `vagga _create_netns` command, which creates the gateway network namespace.
 
-use super::{flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaFlag};
-use crate::vagga::network::gateway::{self, GatewayOptions};
+use super::{flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec};
+use crate::vagga::network::gateway::{self, NetworkGatewayOptions};
 
-const DRY_RUN: VaggaFlag = flag(&["-n", "--dry-run"], "Print the commands without running them");
-const NO_IPTABLES: VaggaFlag = flag(&["--no-iptables"], "Do not change the host's firewall rules");
-const HOST_PART: VaggaFlag = flag(
+const DRY_RUN: VaggaCliOptionSpec = flag(&["-n", "--dry-run"], "Print the commands without running them");
+const NO_IPTABLES: VaggaCliOptionSpec = flag(&["--no-iptables"], "Do not change the host's firewall rules");
+const HOST_PART: VaggaCliOptionSpec = flag(
     &["--host-part"],
     "Internal: run only the privileged steps, for this process and directory",
 )
@@ -14,19 +14,19 @@ const HOST_PART: VaggaFlag = flag(
 .suggest_first(0);
 
 /// The flags that `_create_netns` and `_destroy_netns` share.
-pub const FLAGS: &[VaggaFlag] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
+pub const FLAGS: &[VaggaCliOptionSpec] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_create_netns",
     "Create the gateway network namespace (uses sudo)",
-    BuiltinHandler::Standalone(|parsed| gateway::create(&options(parsed))),
+    BuiltinCommandHandler::Standalone(|parsed| gateway::create(&options(parsed))),
 )
 .examples(&["vagga _create_netns --dry-run"])
 .flags(FLAGS);
 
 /// Converts the parsed flags to gateway options.
-pub fn options(parsed: &ParsedVaggaArgs) -> GatewayOptions {
-    GatewayOptions {
+pub fn options(parsed: &ParsedVaggaArgs) -> NetworkGatewayOptions {
+    NetworkGatewayOptions {
         dry_run: parsed.has(DRY_RUN.key),
         no_iptables: parsed.has(NO_IPTABLES.key),
         host_part: parsed.last(HOST_PART.key).map(String::from),

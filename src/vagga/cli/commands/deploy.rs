@@ -11,63 +11,63 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{
-    flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage,
-    VaggaError, VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
+    ProjectStorage, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::daemon::executable;
-use crate::sys::process::{spawn, wait, ChildWaitStatus, SpawnOptions, WaitOptions};
+use crate::sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::sandbox;
 use crate::vagga::storage::lock::lock_path;
-use crate::vagga::to_lithos::{self, LithosExport};
+use crate::vagga::to_lithos::{self, LithosExportResult};
 
-const TO: VaggaFlag = flag(
+const TO: VaggaCliOptionSpec = flag(
     &["--to"],
     "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting)",
 )
 .takes("ADDRESS");
-const KEY: VaggaFlag = flag(
+const KEY: VaggaCliOptionSpec = flag(
     &["--key"],
     "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting)",
 )
 .takes("FILE")
 .once();
-const APPLICATION: VaggaFlag = flag(
+const APPLICATION: VaggaCliOptionSpec = flag(
     &["--application"],
     "Name of the application's sandbox (default: the container name)",
 )
 .takes("NAME")
 .once();
-const VERSION: VaggaFlag = flag(
+const VERSION: VaggaCliOptionSpec = flag(
     &["--version"],
     "Version name, starting with v and a digit (default: v followed by a timestamp)",
 )
 .takes("NAME")
 .once();
-const SET: VaggaFlag = flag(
+const SET: VaggaCliOptionSpec = flag(
     &["--set"],
     "Pass a variable to the scheduler, in addition to image, daemons and commit",
 )
 .takes("NAME=VALUE");
-const SIGN_KEY: VaggaFlag = flag(
+const SIGN_KEY: VaggaCliOptionSpec = flag(
     &["--sign-key"],
     "Sign the image with this key, for sandboxes that set image-keys",
 )
 .takes("FILE")
 .once();
-const WAIT: VaggaFlag = flag(
+const WAIT: VaggaCliOptionSpec = flag(
     &["--wait"],
     "How long to wait for the rollout (default: 15m); 0 waits only until a second node has the image",
 )
 .takes("DURATION")
 .once();
-const RATE: VaggaFlag = flag(
+const RATE: VaggaCliOptionSpec = flag(
     &["--rate"],
     "Limit the upload to this many bytes per second, such as 2M",
 )
 .takes("SIZE")
 .once();
-const FLAGS: &[VaggaFlag] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
+const FLAGS: &[VaggaCliOptionSpec] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
 
 /// Exit code of `verwalter_ctl` for a usage error.
 const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
@@ -75,7 +75,7 @@ const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
     "Deploy a container to a cluster and wait for the rollout or rollback",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&[
     "vagga _deploy app --to alpha --key ~/.ssh/deploy",
@@ -188,7 +188,7 @@ fn head_commit(project: &Path) -> Option<String> {
 fn run_verwalter_ctl(
     program: &Path,
     mut argv: Vec<OsString>,
-    exported: &LithosExport,
+    exported: &LithosExportResult,
 ) -> Result<ChildWaitStatus, VaggaError> {
     for note in &exported.notes {
         log::warn!("{note}");
@@ -199,7 +199,7 @@ fn run_verwalter_ctl(
     // Duplicate stdout now, because it is redirected to stderr inside the sandbox.
     let out = io::stdout().as_fd().try_clone_to_owned();
     let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
-    let start = SpawnOptions {
+    let start = ProcessSpawnOptions {
         program,
         argv: &argv,
         env: &Vec::from_iter(std::env::vars_os()),
@@ -207,7 +207,7 @@ fn run_verwalter_ctl(
         signals_to_reset: 0,
     };
     sandbox::run(&exported.ids, || {
-        match spawn(&start).and_then(|child| wait(Some(child.pid), WaitOptions::default())) {
+        match spawn(&start).and_then(|child| wait(Some(child.pid), ChildWaitOptions::default())) {
             Ok(Some((_, ChildWaitStatus::Exited(code)))) => code,
             Ok(_) => 1,
             Err(e) => {

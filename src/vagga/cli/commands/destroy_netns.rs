@@ -1,13 +1,13 @@
 //! The `vagga _destroy_netns` command, which removes the gateway network namespace.
 
 use super::create_netns::{options, FLAGS};
-use super::{BuiltinCommand, BuiltinHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler};
 use crate::vagga::network::gateway;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_destroy_netns",
     "Remove the gateway network namespace (uses sudo)",
-    BuiltinHandler::Standalone(|parsed| gateway::destroy(&options(parsed))),
+    BuiltinCommandHandler::Standalone(|parsed| gateway::destroy(&options(parsed))),
 )
 .examples(&["vagga _destroy_netns --dry-run"])
 .flags(FLAGS);

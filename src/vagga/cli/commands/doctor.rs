@@ -1,13 +1,13 @@
 //! The `vagga _doctor` command, which checks that the host can run vagga.
 
-use super::{BuiltinCommand, BuiltinHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler};
 use crate::vagga::cli::dispatch;
 use crate::vagga::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_doctor",
     "Check that this host can run vagga, and suggest fixes",
-    BuiltinHandler::Standalone(|_| {
+    BuiltinCommandHandler::Standalone(|_| {
         let storage = match dispatch::project() {
             Ok(p) => p.settings.storage_dir.unwrap_or_else(|| p.root.join(".vagga")),
             Err(_) => std::env::current_dir().unwrap_or_default(),

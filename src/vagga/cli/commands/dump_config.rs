@@ -1,16 +1,16 @@
 //! The `vagga _dump_config` command, which prints the configuration as JSON.
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 
-const PRETTY: VaggaFlag = flag(&["--pretty"], "Indent the output");
+const PRETTY: VaggaCliOptionSpec = flag(&["--pretty"], "Indent the output");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_dump_config",
     "Print the configuration, including mixins, as JSON",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _dump_config --pretty"])
 .flags(&[PRETTY])

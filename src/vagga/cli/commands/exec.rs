@@ -1,35 +1,37 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
-use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::RunningGroups;
+use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::supervision::container_exec;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_exec",
     "Run a program inside a running service or command, as its user",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _exec web sh", "vagga _exec run/db psql"])
 .positionals(&[
     PositionalArg {
         name: "child",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "The running command or service: COMMAND, CHILD or GROUP/CHILD",
         completion: RUNNING,
     },
     PositionalArg {
         name: "command",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "Program to run",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
     PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ])
 .stop_at_positional()
@@ -38,7 +40,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let name = parsed.positionals.get(..1).unwrap_or_default();
-    let groups = RunningGroups::for_project(project)?;
+    let groups = RunningServiceGroups::for_project(project)?;
     let targets = groups.targets(name)?;
     let Some(target) = targets
         .first()

@@ -3,29 +3,29 @@
 use std::path::PathBuf;
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
-    VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::vagga::build;
-use crate::vagga::oci::export::{LayerCompression, OciExport};
+use crate::vagga::oci::export::{OciExportParams, OciLayerCompression};
 use crate::vagga::run::planning::environ::DEFAULT_PATH;
 use crate::vagga::storage::metadata;
 
-const OUTPUT: VaggaFlag = flag(
+const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],
     "Directory to create, or an archive if the name ends in .tar (default: CONTAINER.oci)",
 )
 .takes("PATH")
 .once();
-const TAG: VaggaFlag = flag(&["--tag"], "Image tag (default: the version hash)")
+const TAG: VaggaCliOptionSpec = flag(&["--tag"], "Image tag (default: the version hash)")
     .takes("TAG")
     .once();
-const ZSTD: VaggaFlag = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
+const ZSTD: VaggaCliOptionSpec = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_export_oci",
     "Export a container's image in OCI format, for Podman, skopeo or Docker",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _export_oci app --output app.tar --tag v1"])
 .flags(&[OUTPUT, TAG, ZSTD])
@@ -57,15 +57,15 @@ fn run(
     }
     let version = image.dir.extension().unwrap_or_default().to_string_lossy();
     let target = parsed.last(OUTPUT.key).map(PathBuf::from);
-    let export = OciExport {
+    let export = OciExportParams {
         image: &image,
         layers: &storage.layers(),
         tag: parsed.last(TAG.key).unwrap_or(&version),
         environ,
         epoch: image.max_mtime(project.settings.source_date_epoch),
         compression: match parsed.has(ZSTD.key) {
-            true => LayerCompression::Zstd,
-            false => LayerCompression::Gzip,
+            true => OciLayerCompression::Zstd,
+            false => OciLayerCompression::Gzip,
         },
     };
     let target = target.unwrap_or_else(|| PathBuf::from(format!("{container}.oci")));

@@ -1,14 +1,14 @@
 //! The `vagga _hardlink` command, which deduplicates files across images.
 
-use super::{flag, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaFlag};
+use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec};
 use crate::vagga::image::dedup;
 
-const GLOBAL: VaggaFlag = flag(&["--global"], "Include all projects in storage-dir");
+const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_hardlink",
     "Save disk space by hard-linking identical files across images",
-    BuiltinHandler::Project(|project, _, parsed| {
+    BuiltinCommandHandler::Project(|project, _, parsed| {
         dedup::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
     }),
 )

@@ -1,21 +1,21 @@
 //! The `vagga _help` command, which shows the help of a project command or built-in command.
 
-use super::{names, output, BuiltinCommand, BuiltinHandler, VaggaError, VaggaGlobalOptions};
-use crate::cli::{PositionalArg, PositionalArity};
+use super::{names, output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::config::problem::sanitize_for_terminal;
-use crate::vagga::cli::parser::VaggaParseOutcome;
+use crate::vagga::cli::parser::VaggaArgParseOutcome;
 use crate::vagga::cli::table::COMMANDS;
 use crate::vagga::cli::{arguments, dispatch};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_help",
     "Show the help of a project command or built-in command",
-    BuiltinHandler::RawArgs(run),
+    BuiltinCommandHandler::RawArgs(run),
 )
 .examples(&["vagga _help test", "vagga _help _run"])
 .positionals(&[PositionalArg {
     name: "name",
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     help: "Name of the command (default: list the project's commands)",
     completion: COMMANDS,
 }])
@@ -27,9 +27,9 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
     let is_help = |a: &String| a == "-h" || a == "--help";
     let rest: Vec<String> = args.iter().filter(|a| !is_help(a)).cloned().collect();
     let parsed = match COMMAND.parse(if rest.is_empty() { args } else { &rest }) {
-        VaggaParseOutcome::Help(text) => return output::out(&text),
-        VaggaParseOutcome::UsageError(text) => return Err(arguments::usage_error(text)),
-        VaggaParseOutcome::Success(parsed) => parsed,
+        VaggaArgParseOutcome::Help(text) => return output::out(&text),
+        VaggaArgParseOutcome::UsageError(text) => return Err(arguments::usage_error(text)),
+        VaggaArgParseOutcome::Success(parsed) => parsed,
     };
     let Some(name) = parsed.positionals.first() else {
         return dispatch::overview(&dispatch::checked_project(globals)?);

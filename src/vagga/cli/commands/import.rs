@@ -1,7 +1,7 @@
 //! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
-use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::cli::dispatch;
 use crate::vagga::cli::import::{write_or_print, STDOUT};
 use crate::vagga::import;
@@ -9,15 +9,15 @@ use crate::vagga::import;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_import",
     "Create vagga.yaml from a Docker Compose file or a Procfile",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _import", "vagga _import --stdout compose.yaml compose.dev.yaml"])
 .flags(&[STDOUT])
 .positionals(&[PositionalArg {
     name: "file",
-    arity: PositionalArity::Rest,
+    arity: PositionalArgArity::Rest,
     help: "Compose files, where later files override earlier ones, or a Procfile (default: search the current directory)",
-    completion: CompletionSource::Files,
+    completion: ShellCompletionSource::Files,
 }])
 .uncommon()
 .overridable();

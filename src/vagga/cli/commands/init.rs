@@ -1,6 +1,6 @@
 //! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
-use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
 use crate::vagga::cli::dispatch;
 use crate::vagga::cli::import::{write_or_print, STDOUT};
 use crate::vagga::import;
@@ -8,7 +8,7 @@ use crate::vagga::import;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_init",
     "Create a starter vagga.yaml for the project's language",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _init", "vagga _init --stdout"])
 .flags(&[STDOUT])

@@ -1,10 +1,10 @@
 //! The `vagga _init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
 
-use super::{flag, BuiltinCommand, BuiltinHandler, VaggaFlag};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::storage;
 
-const ALLOW_MULTIPLE: VaggaFlag = flag(
+const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
     &["--allow-multiple"],
     "Allow several projects to share the directory",
 );
@@ -12,7 +12,7 @@ const ALLOW_MULTIPLE: VaggaFlag = flag(
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_init_storage_dir",
     "Store the project's images in a named directory under storage-dir",
-    BuiltinHandler::Project(|project, _, parsed| {
+    BuiltinCommandHandler::Project(|project, _, parsed| {
         storage::init_storage_dir(project, parsed.positional(0), parsed.has(ALLOW_MULTIPLE.key)).map(|()| 0)
     }),
 )
@@ -20,7 +20,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .flags(&[ALLOW_MULTIPLE])
 .positionals(&[PositionalArg {
     name: "name",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Name of the directory, which is created if necessary",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 }]);

@@ -3,23 +3,23 @@
 use std::io;
 
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError,
-    VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
+    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::layers;
 
-const JSON: VaggaFlag = flag(&["--json"], "Print JSON");
+const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_layers",
     "List cached build layers with their size and last use",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _layers", "vagga _layers --json app"])
 .flags(&[JSON])
 .positionals(&[PositionalArg {
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     help: "List only layers that were built for this container or that its images use",
     ..CONTAINER
 }])

@@ -1,25 +1,25 @@
 //! The `vagga _list` command, which lists the project's commands or containers.
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::vagga::cli::listing::{self, CommandListOptions};
 
-const CONTAINERS: VaggaFlag = flag(&["--containers"], "List containers instead of commands");
-const ALL: VaggaFlag = flag(
+const CONTAINERS: VaggaCliOptionSpec = flag(&["--containers"], "List containers instead of commands");
+const ALL: VaggaCliOptionSpec = flag(
     &["-A", "--all", "--hidden"],
     "Include built-in commands and hidden commands, whose names start with an underscore",
 );
-const BUILT_INS: VaggaFlag = flag(&["--builtin"], "List built-in commands only");
-const ZSH: VaggaFlag = flag(&["--zsh"], "Print NAME:DESCRIPTION lines for zsh completion");
-const NO_ALIASES: VaggaFlag = flag(&["--no-aliases"], "Omit aliases");
-const VERBOSE: VaggaFlag = flag(&["-v", "--verbose"], "Show the file that defines each command");
+const BUILT_INS: VaggaCliOptionSpec = flag(&["--builtin"], "List built-in commands only");
+const ZSH: VaggaCliOptionSpec = flag(&["--zsh"], "Print NAME:DESCRIPTION lines for zsh completion");
+const NO_ALIASES: VaggaCliOptionSpec = flag(&["--no-aliases"], "Omit aliases");
+const VERBOSE: VaggaCliOptionSpec = flag(&["-v", "--verbose"], "Show the file that defines each command");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_list",
     "List the project's commands or containers",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _list", "vagga _list --containers"])
 .flags(&[CONTAINERS, ALL, BUILT_INS, ZSH, NO_ALIASES, VERBOSE]);

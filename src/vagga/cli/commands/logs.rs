@@ -5,37 +5,37 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
 use super::{
-    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::cli::output::print_colored;
-use crate::cli::{PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::sys::poll;
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::{ControlTarget, RunningGroups};
-use crate::vagga::run::setup::registry::RegisteredGroup;
-use crate::vagga::run::supervision::control::{self, GroupControlRequest};
+use crate::vagga::run::running_groups::{RunningServiceGroups, ServiceControlTarget};
+use crate::vagga::run::setup::registry::RegisteredServiceGroup;
+use crate::vagga::run::supervision::control::{self, ServiceGroupControlRequest};
 use crate::vagga::run::supervision::line_prefix::ServiceLinePrefixer;
 use crate::vagga::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
-const FOLLOW: VaggaFlag = flag(
+const FOLLOW: VaggaCliOptionSpec = flag(
     &["-f", "--follow"],
     "Keep printing new output until the groups exit",
 );
-const TAIL: VaggaFlag = flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
+const TAIL: VaggaCliOptionSpec = flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
     .takes("NUMBER")
     .once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_logs",
     "Show the output of running services",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _logs", "vagga _logs --follow --tail 20 web"])
 .flags(&[FOLLOW, TAIL])
 .positionals(&[PositionalArg {
     name: "name",
-    arity: PositionalArity::Rest,
+    arity: PositionalArgArity::Rest,
     help: "Service groups or services (default: all)",
     completion: RUNNING,
 }])
@@ -44,7 +44,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 /// A pending log request to one running service group.
 struct PendingLogRequest<'a> {
-    group: &'a RegisteredGroup,
+    group: &'a RegisteredServiceGroup,
     query: ServiceLogQuery,
     /// The connection on which the response arrives.
     connection: UnixStream,
@@ -57,7 +57,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         text.parse::<usize>().map_err(invalid_value)
     });
     let last = last.transpose()?;
-    let groups = RunningGroups::for_project(project)?;
+    let groups = RunningServiceGroups::for_project(project)?;
     let mut sources: Vec<PendingLogRequest<'_>> = Vec::new();
     for (group, children) in by_group(&groups.targets(&parsed.positionals)?) {
         let query = ServiceLogQuery {
@@ -109,8 +109,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
 
 /// Groups `targets` by service group. Returns each group with the names of its selected services. An empty
 /// list of names stands for all services of the group.
-fn by_group<'a>(targets: &[ControlTarget<'a>]) -> Vec<(&'a RegisteredGroup, Vec<String>)> {
-    let mut groups: Vec<(&RegisteredGroup, Vec<String>)> = Vec::new();
+fn by_group<'a>(targets: &[ServiceControlTarget<'a>]) -> Vec<(&'a RegisteredServiceGroup, Vec<String>)> {
+    let mut groups: Vec<(&RegisteredServiceGroup, Vec<String>)> = Vec::new();
     for target in targets {
         let existing = groups
             .iter_mut()
@@ -127,10 +127,10 @@ fn by_group<'a>(targets: &[ControlTarget<'a>]) -> Vec<(&'a RegisteredGroup, Vec<
 
 /// Sends a log request to `group`. Returns `None` if the group has just exited.
 fn send_log_request(
-    group: &RegisteredGroup,
+    group: &RegisteredServiceGroup,
     query: ServiceLogQuery,
 ) -> Result<Option<PendingLogRequest<'_>>, VaggaError> {
-    match group.send_request(&GroupControlRequest::Log(query.clone())) {
+    match group.send_request(&ServiceGroupControlRequest::Log(query.clone())) {
         Ok(connection) => Ok(Some(PendingLogRequest {
             group,
             query,
@@ -164,7 +164,7 @@ impl ServiceLogPrinter {
         }
     }
 
-    fn print(&mut self, group: &RegisteredGroup, lines: &[ServiceLogLine]) -> io::Result<()> {
+    fn print(&mut self, group: &RegisteredServiceGroup, lines: &[ServiceLogLine]) -> io::Result<()> {
         let mut text = Vec::new();
         for line in lines {
             let name = label(group, &line.child, self.has_multiple_groups);
@@ -179,7 +179,7 @@ impl ServiceLogPrinter {
     }
 }
 
-fn label(group: &RegisteredGroup, child: &str, has_multiple_groups: bool) -> String {
+fn label(group: &RegisteredServiceGroup, child: &str, has_multiple_groups: bool) -> String {
     match has_multiple_groups {
         true => format!("{}/{child}", group.name()),
         false => child.to_string(),

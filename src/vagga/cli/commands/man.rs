@@ -1,20 +1,20 @@
 //! The `vagga _man` command, which prints a man page.
 
-use super::{output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::cli::{manual, manual_config};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_man",
     "Print a manual page in roff format",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _man | man -l -", "vagga _man vagga.yaml | man -l -"])
 .positionals(&[PositionalArg {
     name: "page",
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     help: "vagga (the default) or vagga.yaml",
-    completion: CompletionSource::Words(&["vagga", "vagga.yaml"]),
+    completion: ShellCompletionSource::Words(&["vagga", "vagga.yaml"]),
 }])
 .uncommon();
 

@@ -4,12 +4,12 @@
 //! parser, help, shell completion, man page and listings are generated from these tables.
 
 use super::table::CONTAINERS;
-use crate::cli::{help_section, PositionalArg, PositionalArity};
+use crate::cli::{help_section, PositionalArg, PositionalArgArity};
 
 // Shared imports for the command modules.
-use super::builtin::{BuiltinCommand, BuiltinHandler};
+use super::builtin::{BuiltinCommand, BuiltinCommandHandler};
 use super::parser::ParsedVaggaArgs;
-use super::table::{flag, VaggaFlag};
+use super::table::{flag, VaggaCliOptionSpec};
 use super::{names, output};
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
@@ -186,7 +186,7 @@ pub fn help_sections() -> String {
 /// The container name argument that many commands share.
 const CONTAINER: PositionalArg = PositionalArg {
     name: "container",
-    arity: PositionalArity::Required,
+    arity: PositionalArgArity::Required,
     help: "Name of the container",
     completion: CONTAINERS,
 };
@@ -198,7 +198,7 @@ pub fn is_help_request(args: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parser::VaggaParseOutcome;
+    use super::super::parser::VaggaArgParseOutcome;
     use super::*;
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
             assert_eq!(rows.count(), 1, "{}", b.name);
             let help = b.parse(&["--help".to_string()]);
             assert!(
-                matches!(help, VaggaParseOutcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
+                matches!(help, VaggaArgParseOutcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
                 "{}",
                 b.name
             );
@@ -230,7 +230,7 @@ mod tests {
                 let words: Vec<String> = words.map(String::from).collect();
                 assert_eq!(words[..2], ["vagga", builtin.name]);
                 assert!(
-                    matches!(builtin.parse(&words[2..]), VaggaParseOutcome::Success(_)),
+                    matches!(builtin.parse(&words[2..]), VaggaArgParseOutcome::Success(_)),
                     "{example}"
                 );
             }

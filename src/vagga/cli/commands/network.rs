@@ -1,27 +1,27 @@
 //! The `vagga _network` command, which simulates network partitions between services.
 
-use super::{output, BuiltinCommand, BuiltinHandler, VaggaError, VaggaGlobalOptions};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::network::partition;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_network",
     "Simulate network partitions between the services of a group",
-    BuiltinHandler::RawArgs(run),
+    BuiltinCommandHandler::RawArgs(run),
 )
 .examples(&["vagga _network isolate db", "vagga _network fullmesh"])
 .positionals(&[
     PositionalArg {
         name: "kind",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "fullmesh, isolate, disjoint or split sets which services can reach each other; run executes a program in the network of a service",
-        completion: CompletionSource::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
+        completion: ShellCompletionSource::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
     },
     PositionalArg {
         name: "nodes",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Service names, with `--` between the sets of disjoint and split; for run: NODE CMD ARG...",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ])
 .stop_at_positional()

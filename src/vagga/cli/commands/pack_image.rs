@@ -6,37 +6,37 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
-    VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::sys::fs::FileLock;
 use crate::vagga::build;
 use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::failure::exit;
-use crate::vagga::image::pack::{pack, PackCompression};
-use crate::vagga::options::BuildMode;
+use crate::vagga::image::pack::{pack, PackedImageCompression};
+use crate::vagga::options::ContainerBuildMode;
 use crate::vagga::storage::ContainerImage;
 
-const FILE: VaggaFlag = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
+const FILE: VaggaCliOptionSpec = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
     .takes("FILE")
     .once();
-const GZIP: VaggaFlag = flag(&["-z", "--gzip"], "Compress with gzip");
-const BZIP2: VaggaFlag = flag(&["-j", "--bzip2"], "Compress with bzip2");
-const XZ: VaggaFlag = flag(&["-J", "--xz"], "Compress with xz");
-const ZSTD: VaggaFlag = flag(&["--zstd"], "Compress with zstd");
+const GZIP: VaggaCliOptionSpec = flag(&["-z", "--gzip"], "Compress with gzip");
+const BZIP2: VaggaCliOptionSpec = flag(&["-j", "--bzip2"], "Compress with bzip2");
+const XZ: VaggaCliOptionSpec = flag(&["-J", "--xz"], "Compress with xz");
+const ZSTD: VaggaCliOptionSpec = flag(&["--zstd"], "Compress with zstd");
 
-const COMPRESSIONS: &[(VaggaFlag, PackCompression)] = &[
-    (GZIP, PackCompression::Gzip),
-    (BZIP2, PackCompression::Bzip2),
-    (XZ, PackCompression::Xz),
-    (ZSTD, PackCompression::Zstd),
+const COMPRESSIONS: &[(VaggaCliOptionSpec, PackedImageCompression)] = &[
+    (GZIP, PackedImageCompression::Gzip),
+    (BZIP2, PackedImageCompression::Bzip2),
+    (XZ, PackedImageCompression::Xz),
+    (ZSTD, PackedImageCompression::Zstd),
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_pack_image",
     "Write a container's image as a tar archive",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _pack_image --zstd --file app.tar.zst app"])
 .flags(&[
@@ -68,7 +68,7 @@ fn run(
     let container = parsed.positional(0);
     let (image, _image_guard) =
         image_to_pack(project, &globals::with_build_mode(globals, parsed), container)?;
-    if compression != PackCompression::None {
+    if compression != PackedImageCompression::None {
         crate::tell!("Packing and compressing the image of {container}, this may take a while...");
     }
     let epoch = image.max_mtime(project.settings.source_date_epoch);
@@ -84,7 +84,7 @@ fn run(
 }
 
 /// Returns the compression selected by the last compression flag.
-fn compression(parsed: &ParsedVaggaArgs) -> PackCompression {
+fn compression(parsed: &ParsedVaggaArgs) -> PackedImageCompression {
     let find_flag = |key| COMPRESSIONS.iter().find(|(flag, _)| flag.key == key);
     let mut options = parsed.options.iter().rev();
     options
@@ -105,7 +105,7 @@ pub fn image_to_pack(
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(project)?;
     let mode = match globals.build_mode {
-        BuildMode::Normal => BuildMode::NoImageDownload,
+        ContainerBuildMode::Normal => ContainerBuildMode::NoImageDownload,
         mode => mode,
     };
     let image = build::ensure(project, &storage, container, mode, false)?;

@@ -4,19 +4,20 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::{
-    output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
+    VaggaProject,
 };
 use crate::cli::columns::table;
 use crate::config::problem::sanitize_for_terminal;
-use crate::sys::proc::{ProcReader, ProcessStat};
+use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
 use crate::sys::{clock, listeners};
-use crate::vagga::run::running_groups::RunningGroups;
+use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::supervision::control::ServiceStatusResponse;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",
     "List running commands and services with their state and ports",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _ps"])
 .uncommon()
@@ -27,7 +28,7 @@ const TABLE_HEADER: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let mut rows = vec![TABLE_HEADER.map(String::from)];
     let mut first_failure = None;
-    for group in RunningGroups::for_project(project)?.iter() {
+    for group in RunningServiceGroups::for_project(project)?.iter() {
         let children = match group.service_statuses() {
             Ok(children) => children.into_iter(),
             Err(failure) => {
@@ -71,7 +72,7 @@ fn row(command: &str, child: ServiceStatusResponse) -> [String; 6] {
 /// Returns the listening ports of the container whose init process is `init_pid`. Ports that the user has no
 /// permission to see are omitted.
 fn listening_ports(init_pid: i32) -> String {
-    let sockets = ProcReader::open(Path::new("/proc")).and_then(|mut proc| {
+    let sockets = ProcfsReader::open(Path::new("/proc")).and_then(|mut proc| {
         let pids = process_tree(&mut proc, init_pid.unsigned_abs())?;
         listeners::addresses_of_processes(&proc, &pids)
     });
@@ -86,10 +87,10 @@ fn listening_ports(init_pid: i32) -> String {
 }
 
 /// Returns `init_pid` and the PIDs of all its descendants.
-fn process_tree(proc: &mut ProcReader, init_pid: u32) -> std::io::Result<Vec<u32>> {
+fn process_tree(proc: &mut ProcfsReader, init_pid: u32) -> std::io::Result<Vec<u32>> {
     let mut parents = Vec::new();
     for pid in proc.pids()? {
-        let stat = proc.read(pid, "stat").ok().and_then(ProcessStat::parse);
+        let stat = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse);
         parents.extend(stat.map(|stat| (pid, stat.parent_pid)));
     }
     let mut tree = vec![init_pid];

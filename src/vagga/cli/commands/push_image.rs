@@ -2,21 +2,21 @@
 
 use super::pack_image::image_to_pack;
 use super::{
-    BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject, CONTAINER,
 };
 use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::ids;
 use crate::vagga::image::push;
-use crate::vagga::options::BuildMode;
+use crate::vagga::options::ContainerBuildMode;
 use crate::vagga::storage::ContainerImage;
 use crate::vagga::version;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_push_image",
     "Upload a container's image using the push-image-script setting",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _push_image app"])
 .flags(&[NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
@@ -48,7 +48,8 @@ fn check_is_current(
     container: &str,
     image: &ContainerImage,
 ) -> Result<(), VaggaError> {
-    let unchecked = globals.build_mode == BuildMode::NoVersionCheck || !project.settings.version_check;
+    let unchecked =
+        globals.build_mode == ContainerBuildMode::NoVersionCheck || !project.settings.version_check;
     let (Some(config), false) = (project.config.containers.get(container), unchecked) else {
         return Ok(());
     };

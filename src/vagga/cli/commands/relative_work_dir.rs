@@ -1,11 +1,11 @@
 //! The `vagga _relative_work_dir` command, which prints the current directory relative to the project root.
 
-use super::{output, BuiltinCommand, BuiltinHandler};
+use super::{output, BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_relative_work_dir",
     "Print the current directory relative to the project's root",
-    BuiltinHandler::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
+    BuiltinCommandHandler::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
 )
 .examples(&["vagga _relative_work_dir"])
 .ignore_arguments();

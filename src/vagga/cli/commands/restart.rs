@@ -1,20 +1,22 @@
 //! The `vagga _restart` command, which restarts running services.
 
-use super::{BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject};
-use crate::cli::{PositionalArg, PositionalArity};
+use super::{
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::supervision::control::GroupControlRequest;
+use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",
     "Restart running services",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _restart web"])
 .positionals(&[PositionalArg {
     name: "name",
-    arity: PositionalArity::Rest,
+    arity: PositionalArgArity::Rest,
     help: "Services or service groups (default: all running services)",
     completion: RUNNING,
 }])
@@ -23,7 +25,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 /// Restarts the named services and waits until they are ready.
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let groups = RunningGroups::for_project(project)?;
+    let groups = RunningServiceGroups::for_project(project)?;
     for target in groups.targets(&parsed.positionals)? {
         let all = || target.group.record.children.keys().map(String::as_str).collect();
         let children: Vec<&str> = match target.child {
@@ -36,7 +38,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         for child in children {
             let response = target
                 .group
-                .call(&GroupControlRequest::Restart(child.to_string()))?;
+                .call(&ServiceGroupControlRequest::Restart(child.to_string()))?;
             let states = response.map(|response| response.children).unwrap_or_default();
             let reason = match states.iter().find(|state| state.name == child) {
                 Some(state) if !state.is_down => continue,

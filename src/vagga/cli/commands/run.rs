@@ -1,14 +1,14 @@
 //! The `vagga _run` command, which runs a program in a container.
 
 use super::{
-    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject, CONTAINER,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
 use crate::vagga::cli::{globals, run};
 
-const WRITABLE: VaggaFlag = flag(
+const WRITABLE: VaggaCliOptionSpec = flag(
     &["-W", "--writable", "--writeable"],
     "Use a writable copy of the container, which is discarded on exit",
 )
@@ -17,7 +17,7 @@ const WRITABLE: VaggaFlag = flag(
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run",
     "Run a program in a container",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&[
     "vagga _run app sh",
@@ -35,15 +35,15 @@ pub const POSITIONALS: &[PositionalArg] = &[
     },
     PositionalArg {
         name: "command",
-        arity: PositionalArity::Required,
+        arity: PositionalArgArity::Required,
         help: "Program to run",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
     PositionalArg {
         name: "args",
-        arity: PositionalArity::Rest,
+        arity: PositionalArgArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        completion: CompletionSource::Nothing,
+        completion: ShellCompletionSource::Nothing,
     },
 ];
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::MetadataExt;
 
 use super::run::POSITIONALS;
 use super::{
-    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
-use crate::sys::namespace::{self, IdMap, IdMapping};
+use crate::sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::cli::{globals, run};
 use crate::vagga::ids;
@@ -18,9 +18,9 @@ use crate::vagga::network::dns;
 use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::namespaces::NetworkNamespaces;
 use crate::vagga::run::planning::spec::NameResolutionFiles;
-use crate::vagga::run::setup::spawner::TargetNetwork;
+use crate::vagga::run::setup::spawner::NetworkToJoin;
 
-const PID: VaggaFlag = flag(
+const PID: VaggaCliOptionSpec = flag(
     &["--pid"],
     "Use the network namespace of this process instead of the gateway",
 )
@@ -30,7 +30,7 @@ const PID: VaggaFlag = flag(
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run_in_netns",
     "Run a program in a container, inside the gateway network namespace",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _run_in_netns app ping 172.23.0.2"])
 .flags(&[PID, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
@@ -64,14 +64,14 @@ fn run(
     )
 }
 
-fn gateway_namespaces() -> Result<TargetNetwork, VaggaError> {
+fn gateway_namespaces() -> Result<NetworkToJoin, VaggaError> {
     let opened = NetworkGateway::for_current_user().open().ok_or_else(|| {
         VaggaError::new("the gateway network namespace does not exist")
             .with_hint("create it with `vagga _create_netns`")
     })?;
     let maps = ids::maximal_maps()?;
     let hosts = || std::fs::read("/etc/hosts").unwrap_or_default();
-    Ok(TargetNetwork {
+    Ok(NetworkToJoin {
         namespaces: NetworkNamespaces {
             user: Some(opened.user),
             net: opened.net,
@@ -86,7 +86,7 @@ fn gateway_namespaces() -> Result<TargetNetwork, VaggaError> {
 }
 
 /// Opens the network namespace of a process, together with the user namespace that owns it.
-fn process_namespaces(pid: &str) -> io::Result<TargetNetwork> {
+fn process_namespaces(pid: &str) -> io::Result<NetworkToJoin> {
     let pid: u32 = pid
         .parse()
         .map_err(|_| io::Error::other("the PID is not a number"))?;
@@ -95,7 +95,7 @@ fn process_namespaces(pid: &str) -> io::Result<TargetNetwork> {
     let current_user_ns = File::open("/proc/self/ns/user")?;
     let is_current_user_ns = owner.metadata()?.ino() == current_user_ns.metadata()?.ino();
     let identity_map = || {
-        IdMap(vec![IdMapping {
+        UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside: 0,
             count: u32::MAX,
@@ -111,7 +111,7 @@ fn process_namespaces(pid: &str) -> io::Result<TargetNetwork> {
         uts: None,
         outer_id_maps: outer,
     };
-    Ok(TargetNetwork {
+    Ok(NetworkToJoin {
         namespaces,
         name_resolution: None,
     })

@@ -1,21 +1,21 @@
 //! The `vagga _schema` command, which prints a JSON Schema.
 
-use super::{output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::config::json_schema::json_schema;
 use crate::vagga::config::schema::{CONFIG, USER_SETTINGS};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_schema",
     "Print a JSON Schema for editor validation and completion",
-    BuiltinHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga _schema > vagga.schema.json"])
 .positionals(&[PositionalArg {
     name: "of",
-    arity: PositionalArity::Optional,
+    arity: PositionalArgArity::Optional,
     help: "vagga.yaml (the default) or settings",
-    completion: CompletionSource::Words(&["vagga.yaml", "settings"]),
+    completion: ShellCompletionSource::Words(&["vagga.yaml", "settings"]),
 }])
 .uncommon();
 

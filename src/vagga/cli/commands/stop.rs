@@ -1,22 +1,23 @@
 //! The `vagga _stop` command, which stops running service groups, services or commands.
 
 use super::{
-    output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
+    VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::RunningGroups;
-use crate::vagga::run::supervision::control::GroupControlRequest;
+use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_stop",
     "Stop running service groups, services or commands",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _stop", "vagga _stop web"])
 .positionals(&[PositionalArg {
     name: "name",
-    arity: PositionalArity::Rest,
+    arity: PositionalArgArity::Rest,
     help: "Service groups, services or commands (default: all groups)",
     completion: RUNNING,
 }])
@@ -25,7 +26,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 /// Stops the named targets and waits until they have exited.
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let groups = RunningGroups::for_project(project)?;
+    let groups = RunningServiceGroups::for_project(project)?;
     if parsed.positionals.is_empty() && !groups.has_group() {
         output::err("vagga: no service groups are running in this project\n");
         if let Some(command) = groups.iter().next() {
@@ -40,8 +41,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     let mut first_failure = None;
     for target in groups.targets(&parsed.positionals)? {
         let request = match target.child {
-            Some(child) => GroupControlRequest::Stop(child.to_string()),
-            None => GroupControlRequest::End,
+            Some(child) => ServiceGroupControlRequest::Stop(child.to_string()),
+            None => ServiceGroupControlRequest::End,
         };
         // If a service group is unreachable, remember the error and still stop the other groups.
         if let Err(failure) = target.group.call(&request) {

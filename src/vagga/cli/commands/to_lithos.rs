@@ -1,13 +1,13 @@
 //! The `vagga _to_lithos` command, which exports an image and its configuration for lithos.
 
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError,
-    VaggaFlag, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
+    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{CompletionSource, PositionalArg, PositionalArity};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
 use crate::vagga::to_lithos;
 
-const OUTPUT: VaggaFlag = flag(
+const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],
     "Directory to create (default: lithos-CONTAINER)",
 )
@@ -16,15 +16,15 @@ const OUTPUT: VaggaFlag = flag(
 
 pub(super) const PROCESSES: PositionalArg = PositionalArg {
     name: "process",
-    arity: PositionalArity::Rest,
+    arity: PositionalArgArity::Rest,
     help: "Commands to export, with services named GROUP-CHILD (default: all that use the container)",
-    completion: CompletionSource::Nothing,
+    completion: ShellCompletionSource::Nothing,
 };
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_to_lithos",
     "Export a container's image and configuration for lithos",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&[
     "vagga _to_lithos app",

@@ -1,22 +1,22 @@
 //! The `vagga _update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
 use super::{
-    flag, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, VaggaError, VaggaFlag, VaggaGlobalOptions,
-    VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::vagga::cli::dispatch;
-use crate::vagga::symlinks::{self, SymlinkLocations};
+use crate::vagga::symlinks::{self, CommandSymlinkDirs};
 
-const LOCAL_ONLY: VaggaFlag = flag(
+const LOCAL_ONLY: VaggaCliOptionSpec = flag(
     &["--local-only"],
     "Create links only in the project's .vagga/.cmd",
 );
-const USER_ONLY: VaggaFlag = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
+const USER_ONLY: VaggaCliOptionSpec = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_update_symlinks",
     "Create symlinks for commands that set symlink-name",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _update_symlinks", "vagga _update_symlinks --local-only"])
 .flags(&[LOCAL_ONLY, USER_ONLY]);
@@ -26,7 +26,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     if local && user {
         return Err(COMMAND.usage_failure("--local-only and --user-only cannot be used together"));
     }
-    let locations = SymlinkLocations {
+    let locations = CommandSymlinkDirs {
         project: !user,
         home: !local,
     };

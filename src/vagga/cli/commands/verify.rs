@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use super::{flag, BuiltinCommand, BuiltinHandler, ProjectStorage, VaggaFlag, CONTAINER};
+use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, CONTAINER};
 use crate::vagga::image::verify::verify;
 
-const AGAINST: VaggaFlag = flag(
+const AGAINST: VaggaCliOptionSpec = flag(
     &["--against"],
     "Compare with the index of another build, for example from another host",
 )
@@ -15,7 +15,7 @@ const AGAINST: VaggaFlag = flag(
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_verify",
     "Check a container's files against its index",
-    BuiltinHandler::Project(|project, _, parsed| {
+    BuiltinCommandHandler::Project(|project, _, parsed| {
         let against = parsed.last(AGAINST.key).map(Path::new);
         verify(&ProjectStorage::open(project)?, parsed.positional(0), against)
     }),

@@ -1,18 +1,18 @@
 //! The `vagga _version_hash` command, which prints a container's version hash.
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaFlag,
-    VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::vagga::ids;
 use crate::vagga::version::{self, VersionHashPrintOptions};
 
-const SHORT: VaggaFlag = flag(
+const SHORT: VaggaCliOptionSpec = flag(
     &["-s", "--short"],
     "Print only the 8 digits used in the image name",
 );
-const DEBUG: VaggaFlag = flag(&["--debug-versioning"], "Also print the inputs of the hash");
-const DUMP: VaggaFlag = flag(
+const DEBUG: VaggaCliOptionSpec = flag(&["--debug-versioning"], "Also print the inputs of the hash");
+const DUMP: VaggaCliOptionSpec = flag(
     &["--dump-version-data"],
     "Print the hashed bytes instead of the hash (may be binary)",
 );
@@ -20,7 +20,7 @@ const DUMP: VaggaFlag = flag(
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_version_hash",
     "Print a container's version hash; exits with code 29 if that requires a build",
-    BuiltinHandler::Project(run),
+    BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _version_hash --short app"])
 .flags(&[SHORT, DEBUG, DUMP])

@@ -6,9 +6,11 @@ mod tests;
 use super::builtin::BuiltinCommand;
 use super::commands;
 use super::names;
-use super::table::{VaggaFlag, VaggaFlagKey, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE};
-use crate::cli::{CompletionSource, OptionValueKind, PositionalArg};
-use crate::vagga::config::{MainCommand, ProjectConfig, SuperviseInfo};
+use super::table::{
+    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE,
+};
+use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionSource};
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 use crate::vagga::docopt::DocoptSpec;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
@@ -58,7 +60,7 @@ fn matching_candidates(config: &ProjectConfig, args: &[String]) -> Vec<String> {
 fn description(config: &ProjectConfig, words: &[String], name: &str) -> String {
     let builtin = words.iter().find_map(|word| BuiltinCommand::find(word));
     let builtin_flags = builtin.map_or(&[][..], |b| b.flags);
-    let flag = |flags: &[VaggaFlag]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
+    let flag = |flags: &[VaggaCliOptionSpec]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
     if let Some(help) = [builtin_flags, SUPERVISE, GLOBAL].into_iter().find_map(flag) {
         return help.to_string();
     }
@@ -91,18 +93,18 @@ fn split(args: &[String]) -> (&[String], &str) {
 }
 
 /// Tracks the options that have already been typed on the command line that is being completed.
-struct OptionScanner<'a> {
+struct CompletionOptionScanner<'a> {
     /// The options that have already been typed.
-    seen_flags: Vec<VaggaFlagKey>,
+    seen_flags: Vec<VaggaCliOptionId>,
     /// The option whose values are being typed.
-    open_flag: Option<&'a VaggaFlag>,
+    open_flag: Option<&'a VaggaCliOptionSpec>,
     /// The values typed so far for `open_flag`.
     values: Vec<&'a str>,
 }
 
-impl<'a> OptionScanner<'a> {
-    fn new() -> OptionScanner<'a> {
-        OptionScanner {
+impl<'a> CompletionOptionScanner<'a> {
+    fn new() -> CompletionOptionScanner<'a> {
+        CompletionOptionScanner {
             seen_flags: Vec::new(),
             open_flag: None,
             values: Vec::new(),
@@ -110,7 +112,7 @@ impl<'a> OptionScanner<'a> {
     }
 
     /// Consumes `word` and returns true if it is an option or an option's value.
-    fn consume(&mut self, flags: &'a [VaggaFlag], word: &'a str) -> bool {
+    fn consume(&mut self, flags: &'a [VaggaCliOptionSpec], word: &'a str) -> bool {
         if let Some(flag) = self.open_flag {
             let single = matches!(flag.value, OptionValueKind::One(_));
             if single || !word.starts_with('-') {
@@ -124,7 +126,7 @@ impl<'a> OptionScanner<'a> {
             return false;
         }
         let name = word.split('=').next().unwrap_or(word);
-        let attached = |f: &&VaggaFlag| {
+        let attached = |f: &&VaggaCliOptionSpec| {
             let short = f.names.iter().find(|n| !n.starts_with("--"));
             f.value != OptionValueKind::Flag && short.is_some_and(|n| word.starts_with(n))
         };
@@ -142,7 +144,7 @@ impl<'a> OptionScanner<'a> {
     fn expects_single_value(&self) -> bool {
         matches!(
             self.open_flag,
-            Some(VaggaFlag {
+            Some(VaggaCliOptionSpec {
                 value: OptionValueKind::One(_),
                 ..
             })
@@ -158,7 +160,7 @@ struct CommandLineCompleter<'a> {
 impl<'a> CommandLineCompleter<'a> {
     /// Returns the candidates that may follow `words`. The caller must still filter them by the current word.
     fn candidates_after(&self, words: &'a [String]) -> Vec<String> {
-        let mut scan = OptionScanner::new();
+        let mut scan = CompletionOptionScanner::new();
         let mut rest = words.iter().map(String::as_str);
         while let Some(word) = rest.next() {
             if scan.consume(GLOBAL, word) {
@@ -204,7 +206,7 @@ impl<'a> CommandLineCompleter<'a> {
 
     /// Returns the names of the options in `flags` that can still be used. If the current word is empty, `-`
     /// or `--`, returns only each option's suggested names, which every vagga version supports.
-    fn flags(&self, flags: &[VaggaFlag], seen_flags: &[VaggaFlagKey]) -> Vec<String> {
+    fn flags(&self, flags: &[VaggaCliOptionSpec], seen_flags: &[VaggaCliOptionId]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
         let mut matches = Vec::new();
         for flag in flags.iter().filter(|f| f.repeat || !seen_flags.contains(&f.key)) {
@@ -226,7 +228,7 @@ impl<'a> CommandLineCompleter<'a> {
         builtin: &'a BuiltinCommand,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
-        let mut scan = OptionScanner::new();
+        let mut scan = CompletionOptionScanner::new();
         let mut positionals = 0;
         for word in words {
             let literal = builtin.stops_at_positional && positionals > 0;
@@ -255,12 +257,12 @@ impl<'a> CommandLineCompleter<'a> {
                 let runnable = containers.filter(|(_, c)| !c.is_data_container());
                 runnable.map(|(n, _)| n.clone()).collect()
             }
-            CompletionSource::Words(words) => words.iter().map(ToString::to_string).collect(),
+            ShellCompletionSource::Words(words) => words.iter().map(ToString::to_string).collect(),
             RUNNING => {
                 let mut matches = Vec::new();
                 for (name, command) in &self.config.commands {
                     matches.push(name.clone());
-                    if let MainCommand::Supervise(group) = command {
+                    if let ProjectCommandConfig::Supervise(group) = command {
                         matches.extend(group.children.keys().cloned());
                     }
                 }
@@ -280,7 +282,7 @@ impl<'a> CommandLineCompleter<'a> {
     fn complete_command(
         &self,
         name: &str,
-        command: &'a MainCommand,
+        command: &'a ProjectCommandConfig,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
         // Invalid `options` text yields no candidates. The error is reported when the command runs.
@@ -289,7 +291,7 @@ impl<'a> CommandLineCompleter<'a> {
             .flatten()
             .map(|d| d.option_names());
         match (command, docopt_options) {
-            (MainCommand::Supervise(group), docopt_options) => {
+            (ProjectCommandConfig::Supervise(group), docopt_options) => {
                 self.complete_group(group, docopt_options, words)
             }
             (_, Some(options)) if self.current.starts_with('-') => options,
@@ -299,11 +301,11 @@ impl<'a> CommandLineCompleter<'a> {
 
     fn complete_group(
         &self,
-        group: &SuperviseInfo,
+        group: &ServiceGroupConfig,
         docopt_options: Option<Vec<String>>,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
-        let mut scan = OptionScanner::new();
+        let mut scan = CompletionOptionScanner::new();
         words.for_each(|word| {
             scan.consume(SUPERVISE, word);
         });
@@ -328,7 +330,7 @@ impl<'a> CommandLineCompleter<'a> {
                     .iter()
                     .filter(|f| !scan.seen_flags.contains(&f.key))
                     .copied();
-                matches.extend(self.flags(&unused_flags.collect::<Vec<VaggaFlag>>(), &[]));
+                matches.extend(self.flags(&unused_flags.collect::<Vec<VaggaCliOptionSpec>>(), &[]));
             }
         }
         matches

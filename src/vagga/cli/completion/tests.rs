@@ -13,11 +13,11 @@ fn sample() -> ProjectConfig {
     let mut options = command();
     options.common.options = Some("Usage: vagga opts [options]\n\nOptions:\n  -k, --keep  Keep\n".into());
     let mut c = config([
-        ("yes", MainCommand::Command(command())),
-        ("no", MainCommand::Command(command())),
+        ("yes", ProjectCommandConfig::Command(command())),
+        ("no", ProjectCommandConfig::Command(command())),
         (
             "dont_care",
-            MainCommand::Supervise(group([("yes", command()), ("no", command())])),
+            ProjectCommandConfig::Supervise(group([("yes", command()), ("no", command())])),
         ),
     ]);
     c.containers.clear();
@@ -26,8 +26,9 @@ fn sample() -> ProjectConfig {
     data.data_dirs = vec!["/data".into()];
     c.containers.insert("data".into(), data);
     c.commands
-        .insert("zz_tagged".into(), MainCommand::Supervise(with_tags));
-    c.commands.insert("zz_opts".into(), MainCommand::Command(options));
+        .insert("zz_tagged".into(), ProjectCommandConfig::Supervise(with_tags));
+    c.commands
+        .insert("zz_opts".into(), ProjectCommandConfig::Command(options));
     c
 }
 
@@ -168,7 +169,8 @@ fn descriptions_come_from_the_table_and_the_project() {
     c.commands.clear();
     let mut described = command();
     described.common.description = Some("Says\tyes\nand more".into());
-    c.commands.insert("yes".into(), MainCommand::Command(described));
+    c.commands
+        .insert("yes".into(), ProjectCommandConfig::Command(described));
     let described = |words: &[&str]| {
         let mut args = vec!["--describe".to_string()];
         args.extend(words.iter().map(ToString::to_string));

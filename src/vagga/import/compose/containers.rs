@@ -3,28 +3,28 @@
 
 use std::path::PathBuf;
 
-use super::tree::{ComposeNode, ComposeValue};
+use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::{read_project_file, ImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::{read_project_file, ConfigImportWarning};
 use crate::vagga::oci::has_registry_host;
 
 /// A generated container definition, shared by one or more services.
 #[derive(Debug, Clone, PartialEq)]
 struct ImportedContainer {
     name: String,
-    keys: Vec<YamlEntry>,
+    keys: Vec<GeneratedYamlMappingEntry>,
     /// A reference without a registry host, such as `postgres:16`, if this container uses such an image.
     unqualified_image: Option<String>,
 }
 
 /// Collects the containers that are generated for Compose services.
 pub struct ComposeContainerSet<'a> {
-    project: &'a ConfinedRoot,
-    variables: &'a dyn VariableSource,
-    services: &'a ComposeNode,
+    project: &'a ConfinedRootDir,
+    variables: &'a dyn InterpolationVariableSource,
+    services: &'a ComposeYamlNode,
     containers: Vec<ImportedContainer>,
     /// Services whose containers are being generated. Prevents infinite recursion when builds depend on each
     /// other.
@@ -34,9 +34,9 @@ pub struct ComposeContainerSet<'a> {
 impl<'a> ComposeContainerSet<'a> {
     /// Creates an empty set.
     pub fn new(
-        project: &'a ConfinedRoot,
-        variables: &'a dyn VariableSource,
-        services: &'a ComposeNode,
+        project: &'a ConfinedRootDir,
+        variables: &'a dyn InterpolationVariableSource,
+        services: &'a ComposeYamlNode,
     ) -> ComposeContainerSet<'a> {
         ComposeContainerSet {
             project,
@@ -48,9 +48,9 @@ impl<'a> ComposeContainerSet<'a> {
     }
 
     /// Returns the entries for the `containers` section.
-    pub fn entries(&self) -> Vec<YamlEntry> {
+    pub fn entries(&self) -> Vec<GeneratedYamlMappingEntry> {
         let entry = |container: &ImportedContainer| {
-            YamlEntry::new(&container.name, YamlValue::Map(container.keys.clone()))
+            GeneratedYamlMappingEntry::new(&container.name, GeneratedYamlValue::Map(container.keys.clone()))
         };
         self.containers.iter().map(entry).collect()
     }
@@ -70,14 +70,19 @@ impl<'a> ComposeContainerSet<'a> {
     pub fn add(
         &mut self,
         name: &str,
-        item: &ComposeNode,
-        (file, extra_steps): (Option<String>, Vec<YamlValue>),
-        notes: &mut Vec<ImportWarning>,
+        item: &ComposeYamlNode,
+        (file, extra_steps): (Option<String>, Vec<GeneratedYamlValue>),
+        notes: &mut Vec<ConfigImportWarning>,
     ) -> Option<String> {
         let (step, unqualified_image) = self.base_step(item, notes)?;
         let steps = std::iter::once(step).chain(extra_steps).collect();
-        let mut keys = vec![YamlEntry::new("setup", YamlValue::List(steps))];
-        keys.extend(file.map(|file| YamlEntry::new("environ-file", YamlValue::text(file))));
+        let mut keys = vec![GeneratedYamlMappingEntry::new(
+            "setup",
+            GeneratedYamlValue::List(steps),
+        )];
+        keys.extend(
+            file.map(|file| GeneratedYamlMappingEntry::new("environ-file", GeneratedYamlValue::text(file))),
+        );
         if let Some(existing) = self.containers.iter().find(|container| container.keys == keys) {
             return Some(existing.name.clone());
         }
@@ -92,12 +97,12 @@ impl<'a> ComposeContainerSet<'a> {
 
     fn base_step(
         &mut self,
-        item: &ComposeNode,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Option<(YamlValue, Option<String>)> {
+        item: &ComposeYamlNode,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Option<(GeneratedYamlValue, Option<String>)> {
         if let Some(build) = item
             .get("build")
-            .filter(|build| build.value != ComposeValue::Null)
+            .filter(|build| build.value != ComposeYamlValue::Null)
         {
             return self.dockerfile_step(build, notes);
         }
@@ -109,37 +114,37 @@ impl<'a> ComposeContainerSet<'a> {
                 ),
                 None => (&item.location, "the service has neither `image` nor `build`"),
             };
-            notes.push(ImportWarning::new(at, text));
+            notes.push(ConfigImportWarning::new(at, text));
             return None;
         };
         // If another service builds an image with this name, reuse that build.
         let built = self.services.entries().iter().find_map(|(_, other)| {
             let build = other
                 .get("build")
-                .filter(|build| build.value != ComposeValue::Null)?;
+                .filter(|build| build.value != ComposeYamlValue::Null)?;
             (other.get_text("image") == Some(image)).then_some(build)
         });
         if let Some(build) = built {
             return self.dockerfile_step(build, notes);
         }
         let step = match item.get_text("platform") {
-            Some(platform) => YamlValue::pairs([
+            Some(platform) => GeneratedYamlValue::pairs([
                 ("image".into(), image.into()),
                 ("platform".into(), platform.into()),
             ]),
-            None => YamlValue::text(image),
+            None => GeneratedYamlValue::text(image),
         };
         let unqualified_image = (!has_registry_host(image)).then(|| image.to_string());
-        Some((YamlValue::tagged("FromImage", step), unqualified_image))
+        Some((GeneratedYamlValue::tagged("FromImage", step), unqualified_image))
     }
 
     fn dockerfile_step(
         &mut self,
-        dockerfile_step: &ComposeNode,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Option<(YamlValue, Option<String>)> {
-        let note = |notes: &mut Vec<ImportWarning>, location: &str, text: String| {
-            notes.push(ImportWarning::new(location, format!("build: {text}")));
+        dockerfile_step: &ComposeYamlNode,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Option<(GeneratedYamlValue, Option<String>)> {
+        let note = |notes: &mut Vec<ConfigImportWarning>, location: &str, text: String| {
+            notes.push(ConfigImportWarning::new(location, format!("build: {text}")));
         };
         let (dir, path) = match self.build_paths(dockerfile_step) {
             Ok(found) => found,
@@ -171,15 +176,23 @@ impl<'a> ComposeContainerSet<'a> {
         if path.parent() != Some(&dir) {
             let dir = dir.to_string_lossy();
             let dir = if dir.is_empty() { ".".into() } else { dir };
-            keys.push(YamlEntry::new("context", YamlValue::text(dir)));
+            keys.push(GeneratedYamlMappingEntry::new(
+                "context",
+                GeneratedYamlValue::text(dir),
+            ));
         }
         let target = dockerfile_step
             .get_text("target")
             .filter(|target| !target.is_empty());
-        keys.extend(target.map(|target| YamlEntry::new("target", YamlValue::text(target))));
+        keys.extend(
+            target.map(|target| GeneratedYamlMappingEntry::new("target", GeneratedYamlValue::text(target))),
+        );
         let args = self.args(dockerfile_step);
         if !args.is_empty() {
-            keys.push(YamlEntry::new("args", YamlValue::pairs(args)));
+            keys.push(GeneratedYamlMappingEntry::new(
+                "args",
+                GeneratedYamlValue::pairs(args),
+            ));
         }
         let images = self.dependency_images(dockerfile_step, text.as_deref().unwrap_or_default(), notes);
         let is_built_locally = |name: &String| images.iter().any(|(image, _)| image == name);
@@ -187,17 +200,20 @@ impl<'a> ComposeContainerSet<'a> {
             .and_then(|text| first_unqualified_base_image(&text))
             .filter(|name| !is_built_locally(name));
         if !images.is_empty() {
-            keys.push(YamlEntry::new("images", YamlValue::pairs(images)));
+            keys.push(GeneratedYamlMappingEntry::new(
+                "images",
+                GeneratedYamlValue::pairs(images),
+            ));
         }
-        let path = YamlValue::text(path.to_string_lossy());
+        let path = GeneratedYamlValue::text(path.to_string_lossy());
         let value = match keys.is_empty() {
             true => path,
             false => {
-                keys.insert(0, YamlEntry::new("path", path));
-                YamlValue::Map(keys)
+                keys.insert(0, GeneratedYamlMappingEntry::new("path", path));
+                GeneratedYamlValue::Map(keys)
             }
         };
-        Some((YamlValue::tagged("Dockerfile", value), unqualified_image))
+        Some((GeneratedYamlValue::tagged("Dockerfile", value), unqualified_image))
     }
 
     /// A service's Dockerfile can use images that other services build. Adds a container for each such image,
@@ -205,12 +221,12 @@ impl<'a> ComposeContainerSet<'a> {
     /// `additional_contexts`.
     fn dependency_images(
         &mut self,
-        build: &ComposeNode,
+        build: &ComposeYamlNode,
         text: &str,
-        notes: &mut Vec<ImportWarning>,
+        notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<(String, String)> {
         let mut dependencies: Vec<(String, String)> = Vec::new();
-        let contexts = build.get("additional_contexts").map(ComposeNode::pairs);
+        let contexts = build.get("additional_contexts").map(ComposeYamlNode::pairs);
         for (name, value, item) in contexts.unwrap_or_default() {
             match value.as_deref().and_then(|value| value.strip_prefix("service:")) {
                 Some(service) => dependencies.push((name, service.into())),
@@ -219,7 +235,7 @@ impl<'a> ComposeContainerSet<'a> {
                         "build: additional_contexts: {name} is not supported; copy its files into \
                              the build context"
                     );
-                    notes.push(ImportWarning::new(&item.location, text));
+                    notes.push(ConfigImportWarning::new(&item.location, text));
                 }
             }
         }
@@ -246,7 +262,7 @@ impl<'a> ComposeContainerSet<'a> {
     }
 
     /// Returns the paths of the build context and the Dockerfile, or the reason why they cannot be used.
-    fn build_paths(&self, build: &ComposeNode) -> Result<(PathBuf, PathBuf), String> {
+    fn build_paths(&self, build: &ComposeYamlNode) -> Result<(PathBuf, PathBuf), String> {
         let context = build.text().or_else(|| build.get_text("context")).unwrap_or(".");
         if context.contains("://") || context.starts_with("git@") {
             return Err(format!(
@@ -271,13 +287,13 @@ impl<'a> ComposeContainerSet<'a> {
 
     /// Returns the build arguments. An argument without a value takes it from the environment, or is omitted
     /// if it is not set there.
-    fn args(&self, build: &ComposeNode) -> Vec<(String, String)> {
+    fn args(&self, build: &ComposeYamlNode) -> Vec<(String, String)> {
         let args = build
             .get("args")
-            .map(ComposeNode::pairs)
+            .map(ComposeYamlNode::pairs)
             .unwrap_or_default()
             .into_iter();
-        let pair = |(name, value, _): (String, Option<String>, &ComposeNode)| {
+        let pair = |(name, value, _): (String, Option<String>, &ComposeYamlNode)| {
             let value = value.or_else(|| self.variables.get(&name).map(str::to_string))?;
             Some((name, value))
         };

@@ -1,11 +1,11 @@
 //! Converts the `environment` and `env_file` keys of a Compose service.
 
-use super::tree::ComposeNode;
+use super::tree::ComposeYamlNode;
 use super::volumes::project_relative;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::dotenv::{self, DotenvAssignment};
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::{read_project_file, ImportWarning};
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::{read_project_file, ConfigImportWarning};
 use crate::vagga::run::planning::environ_file;
 
 /// Additional names of template files that users copy to `.env`.
@@ -19,17 +19,23 @@ type EnvAssignmentList = Vec<(String, Option<String>)>;
 /// A single `env_file` is referenced directly if vagga parses it the same way as Compose. Otherwise, its
 /// values are copied into the configuration.
 pub fn translate(
-    project: &ConfinedRoot,
-    variables: &dyn VariableSource,
-    item: &ComposeNode,
-    notes: &mut Vec<ImportWarning>,
+    project: &ConfinedRootDir,
+    variables: &dyn InterpolationVariableSource,
+    item: &ComposeYamlNode,
+    notes: &mut Vec<ConfigImportWarning>,
 ) -> (Option<String>, EnvAssignmentList) {
     let mut environ = EnvAssignmentList::new();
-    let files = item.get("env_file").map(ComposeNode::list).unwrap_or_default();
+    let files = item
+        .get("env_file")
+        .map(ComposeYamlNode::list)
+        .unwrap_or_default();
     let mut referenced_file = None;
     for file in &files {
         let loaded = read_env_file(project, variables, file).unwrap_or_else(|reason| {
-            notes.push(ImportWarning::new(&file.location, format!("env_file: {reason}")));
+            notes.push(ConfigImportWarning::new(
+                &file.location,
+                format!("env_file: {reason}"),
+            ));
             None
         });
         let Some((path, text, all)) = loaded else {
@@ -42,14 +48,14 @@ pub fn translate(
         let text = format!(
             "env_file: the values from {path} were copied here; if you change that file, update them too"
         );
-        notes.push(ImportWarning::new(&file.location, text));
+        notes.push(ConfigImportWarning::new(&file.location, text));
         for assignment in all {
             set(&mut environ, assignment.name, assignment.value);
         }
     }
     let mut missing = Vec::new();
     let environment = item.get("environment");
-    for (name, value, _) in environment.map(ComposeNode::pairs).unwrap_or_default() {
+    for (name, value, _) in environment.map(ComposeYamlNode::pairs).unwrap_or_default() {
         let value = value.or_else(|| variables.get(&name).map(str::to_string));
         if value.is_none() {
             missing.push(name.clone());
@@ -62,7 +68,7 @@ pub fn translate(
             "environment: no value is set for {names}; to pass one from your shell, run `vagga -e \
              {first} up`"
         );
-        notes.push(ImportWarning::new(&environment.location, text));
+        notes.push(ConfigImportWarning::new(&environment.location, text));
     }
     (referenced_file, environ)
 }
@@ -75,9 +81,9 @@ fn set(environ: &mut EnvAssignmentList, name: String, value: Option<String>) {
 /// Reads an `env_file` entry and returns its path, contents and assignments. Returns `None` if an optional
 /// file is missing.
 fn read_env_file(
-    project: &ConfinedRoot,
-    variables: &dyn VariableSource,
-    file: &ComposeNode,
+    project: &ConfinedRootDir,
+    variables: &dyn InterpolationVariableSource,
+    file: &ComposeYamlNode,
 ) -> Result<Option<(String, String, Vec<DotenvAssignment>)>, String> {
     let path = file.text().or_else(|| file.get_text("path")).unwrap_or_default();
     let relative = project_relative(path).ok_or_else(|| {
@@ -100,7 +106,7 @@ fn read_env_file(
 }
 
 /// Returns a hint for the missing environment file `path`.
-fn missing_file_hint(project: &ConfinedRoot, path: &str) -> String {
+fn missing_file_hint(project: &ConfinedRootDir, path: &str) -> String {
     match find_template(project, path) {
         Some(example) => format!("run `cp {example} {path}`, remove vagga.yaml, and import again"),
         None => format!("create it, then set `environ-file: /work/{path}` on the container"),
@@ -108,7 +114,7 @@ fn missing_file_hint(project: &ConfinedRoot, path: &str) -> String {
 }
 
 /// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.
-pub fn find_template(project: &ConfinedRoot, path: &str) -> Option<String> {
+pub fn find_template(project: &ConfinedRootDir, path: &str) -> Option<String> {
     let dir = path
         .rsplit_once('/')
         .map_or(String::new(), |(dir, _)| format!("{dir}/"));

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use super::paths::join;
-use super::tree::ComposeNode;
-use crate::vagga::expansion::ExpansionBudget;
+use super::tree::ComposeYamlNode;
+use crate::vagga::expansion::InputExpansionByteBudget;
 
 /// Maximum length of a chain of services that extend one another.
 const MAX_CHAIN: usize = 64;
@@ -17,7 +17,7 @@ pub struct ComposeServiceFile {
     /// Base directory for relative paths.
     pub dir: String,
     /// The `services` mapping.
-    pub services: ComposeNode,
+    pub services: ComposeYamlNode,
 }
 
 /// Callback that loads another Compose file of the project. Returns `None` if the file is not available.
@@ -29,10 +29,10 @@ pub type ComposeFileLoader<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<Com
 /// Errors have the form `FILE:LINE: REASON`.
 pub fn resolve(
     file: &Rc<ComposeServiceFile>,
-    service: &ComposeNode,
+    service: &ComposeYamlNode,
     open: ComposeFileLoader<'_>,
-    budget: &ExpansionBudget,
-) -> Result<ComposeNode, String> {
+    budget: &InputExpansionByteBudget,
+) -> Result<ComposeYamlNode, String> {
     let mut file = file.clone();
     let mut resolved = service.clone();
     let mut derived = Vec::new();
@@ -79,10 +79,10 @@ pub fn resolve(
 }
 
 /// Merges `service` over its `base`.
-fn inherit(mut base: ComposeNode, mut service: ComposeNode) -> ComposeNode {
+fn inherit(mut base: ComposeYamlNode, mut service: ComposeYamlNode) -> ComposeYamlNode {
     // Dependencies are not inherited.
     base.remove("depends_on");
     service.remove("extends");
-    base.merge("", ComposeNode { tag: None, ..service });
+    base.merge("", ComposeYamlNode { tag: None, ..service });
     base
 }

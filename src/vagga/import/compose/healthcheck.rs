@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use super::tree::{ComposeNode, ComposeValue};
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::ImportWarning;
+use super::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::ConfigImportWarning;
 
 /// vagga's default readiness timeout.
 const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the value of the service's `ready` key, or `None` if the service is ready as soon as it starts.
-pub fn translate(check: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Option<YamlValue> {
-    if check.get("disable").is_some_and(ComposeNode::is_true) {
+pub fn translate(
+    check: &ComposeYamlNode,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Option<GeneratedYamlValue> {
+    if check.get("disable").is_some_and(ComposeYamlNode::is_true) {
         return None;
     }
     let test = check.get("test")?;
@@ -22,19 +25,19 @@ pub fn translate(check: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Option<
         .collect();
     let words = words?;
     let command = match (&test.value, words.split_first()) {
-        (ComposeValue::Text(text), _) => YamlValue::text(text),
+        (ComposeYamlValue::Text(text), _) => GeneratedYamlValue::text(text),
         (_, Some((first, _))) if first == "NONE" => return None,
-        (_, Some((first, [text]))) if first == "CMD-SHELL" => YamlValue::text(text),
-        (_, Some((first, rest))) if first == "CMD" && !rest.is_empty() => YamlValue::texts(rest),
+        (_, Some((first, [text]))) if first == "CMD-SHELL" => GeneratedYamlValue::text(text),
+        (_, Some((first, rest))) if first == "CMD" && !rest.is_empty() => GeneratedYamlValue::texts(rest),
         _ => {
-            notes.push(ImportWarning::new(
+            notes.push(ConfigImportWarning::new(
                 &test.location,
                 "healthcheck: `test` must start with CMD or CMD-SHELL",
             ));
             return None;
         }
     };
-    let mut keys = vec![YamlEntry::new("command", command)];
+    let mut keys = vec![GeneratedYamlMappingEntry::new("command", command)];
     let duration_of = |key: &str, default_secs: u64| {
         let text = check.get_text(key);
         text.and_then(parse_duration)
@@ -48,9 +51,12 @@ pub fn translate(check: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Option<
         + (duration_of("interval", 30) + duration_of("timeout", 30)).saturating_mul(retries);
     if timeout > DEFAULT_READY_TIMEOUT && check.get("retries").is_some() {
         let seconds = timeout.as_secs().min(86_400);
-        keys.push(YamlEntry::new("timeout", YamlValue::text(format!("{seconds}s"))));
+        keys.push(GeneratedYamlMappingEntry::new(
+            "timeout",
+            GeneratedYamlValue::text(format!("{seconds}s")),
+        ));
     }
-    Some(YamlValue::Map(keys))
+    Some(GeneratedYamlValue::Map(keys))
 }
 
 /// Parses a Compose duration such as `1m30s`, `500ms` or `1.5s`.

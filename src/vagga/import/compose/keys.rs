@@ -1,8 +1,8 @@
 //! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
-use super::tree::ComposeNode;
+use super::tree::ComposeYamlNode;
 use crate::config::suggest;
-use crate::vagga::import::ImportWarning;
+use crate::vagga::import::ConfigImportWarning;
 
 /// Keys that need no warning, because they are handled elsewhere or are unnecessary in vagga.
 const IMPLICIT_KEYS: [&str; 19] = [
@@ -94,9 +94,9 @@ const CONVERTED_KEYS: [&str; 18] = [
 ];
 
 /// Adds a warning for each unsupported or unknown key of the service `item`.
-pub fn warn_unsupported(item: &ComposeNode, notes: &mut Vec<ImportWarning>) {
+pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) {
     for (key, value) in item.entries() {
-        let mut note = |text: String| notes.push(ImportWarning::new(&value.location, text));
+        let mut note = |text: String| notes.push(ConfigImportWarning::new(&value.location, text));
         match key.as_str() {
             "deploy" | "scale" => {
                 let count = value.text().or_else(|| value.get_text("replicas")).unwrap_or("1");

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use super::extends::{self, ComposeServiceFile};
 pub use super::paths::join;
 use super::paths::rebase;
-use super::tree::{ComposeInterpolator, ComposeNode};
+use super::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::config::YamlDocument;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::expansion::ExpansionBudget;
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::{dotenv, read_project_file, ImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::{dotenv, read_project_file, ConfigImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;
@@ -28,10 +28,10 @@ pub const WORKING_DIR_VARIABLE: &str = "PWD";
 #[derive(Debug, Default)]
 pub struct DotenvVariables {
     values: BTreeMap<String, String>,
-    budget: ExpansionBudget,
+    budget: InputExpansionByteBudget,
 }
 
-impl VariableSource for DotenvVariables {
+impl InterpolationVariableSource for DotenvVariables {
     fn get(&self, name: &str) -> Option<&str> {
         match name {
             // `$PWD` expands to the project root, as a relative path.
@@ -40,20 +40,20 @@ impl VariableSource for DotenvVariables {
         }
     }
 
-    fn budget(&self) -> &ExpansionBudget {
+    fn budget(&self) -> &InputExpansionByteBudget {
         &self.budget
     }
 }
 
 /// A variable source that records the name of each variable that is looked up successfully.
-pub struct RecordingVariables<'a> {
+pub struct RecordingVariableSource<'a> {
     /// The wrapped variable source.
     pub source: &'a DotenvVariables,
     /// Names of the variables that were looked up and had a value.
     pub used_names: RefCell<Vec<String>>,
 }
 
-impl VariableSource for RecordingVariables<'_> {
+impl InterpolationVariableSource for RecordingVariableSource<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         let value = self.source.get(name);
         let mut names = self.used_names.borrow_mut();
@@ -63,24 +63,24 @@ impl VariableSource for RecordingVariables<'_> {
         value
     }
 
-    fn budget(&self) -> &ExpansionBudget {
+    fn budget(&self) -> &InputExpansionByteBudget {
         self.source.budget()
     }
 }
 
 /// The variables of an included Compose file. The including file's variables take precedence over the
 /// `env_file` of the `include` entry.
-struct IncludeVariables<'a> {
-    parent: &'a dyn VariableSource,
+struct ComposeIncludeVariables<'a> {
+    parent: &'a dyn InterpolationVariableSource,
     fallback: DotenvVariables,
 }
 
-impl VariableSource for IncludeVariables<'_> {
+impl InterpolationVariableSource for ComposeIncludeVariables<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.parent.get(name).or_else(|| self.fallback.get(name))
     }
 
-    fn budget(&self) -> &ExpansionBudget {
+    fn budget(&self) -> &InputExpansionByteBudget {
         self.parent.budget()
     }
 }
@@ -89,9 +89,9 @@ impl DotenvVariables {
     /// Loads the `.env` file in `dir`, the directory of the first Compose file, or else the one in the
     /// project root. Warnings are appended to `notes`.
     pub fn open(
-        project: &ConfinedRoot,
+        project: &ConfinedRootDir,
         dir: &str,
-        notes: &mut Vec<ImportWarning>,
+        notes: &mut Vec<ConfigImportWarning>,
     ) -> Result<DotenvVariables, String> {
         let mut environment = DotenvVariables::default();
         let local_file = join(dir, ".env").unwrap_or_default();
@@ -103,9 +103,9 @@ impl DotenvVariables {
     /// Adds the variables defined in `file`. A missing file is ignored.
     fn add_file(
         &mut self,
-        project: &ConfinedRoot,
+        project: &ConfinedRootDir,
         file: &str,
-        notes: &mut Vec<ImportWarning>,
+        notes: &mut Vec<ConfigImportWarning>,
     ) -> Result<(), String> {
         let Some(text) = read_project_file(project, file)? else {
             return Ok(());
@@ -119,7 +119,10 @@ impl DotenvVariables {
                      quotes",
                     assignment.name
                 );
-                notes.push(ImportWarning::new(&format!("{file}:{}", assignment.line), text));
+                notes.push(ConfigImportWarning::new(
+                    &format!("{file}:{}", assignment.line),
+                    text,
+                ));
             }
             self.values
                 .extend(assignment.value.map(|value| (assignment.name, value)));
@@ -149,16 +152,16 @@ impl DotenvVariables {
 ///
 /// Errors have the form `FILE:LINE: REASON`.
 pub fn load(
-    project: &ConfinedRoot,
+    project: &ConfinedRootDir,
     file: &str,
     dir: &str,
     filler: &mut ComposeInterpolator<'_>,
     depth: u32,
-) -> Result<ComposeNode, String> {
+) -> Result<ComposeYamlNode, String> {
     let mut document = parse(project, file, dir, filler)?;
     extend_from_files(project, &mut document, dir, filler)?;
     let included = document.get("include").cloned();
-    for item in included.iter().flat_map(ComposeNode::list) {
+    for item in included.iter().flat_map(ComposeYamlNode::list) {
         if depth >= MAX_INCLUDE_DEPTH {
             return Err(format!(
                 "{}: include: the files include each other in a cycle; remove one `include` to break it",
@@ -174,11 +177,11 @@ pub fn load(
 
 /// Reads one file without resolving its `include` and `extends` keys.
 fn parse(
-    project: &ConfinedRoot,
+    project: &ConfinedRootDir,
     file: &str,
     dir: &str,
     filler: &mut ComposeInterpolator<'_>,
-) -> Result<ComposeNode, String> {
+) -> Result<ComposeYamlNode, String> {
     let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
     spent.map_err(|reason| format!("{file}: {reason}"))?;
@@ -192,13 +195,13 @@ fn parse(
 /// Loads one entry of `include`. An entry merges one or more files and can set its own variables and project
 /// directory.
 fn include(
-    project: &ConfinedRoot,
-    item: &ComposeNode,
+    project: &ConfinedRootDir,
+    item: &ComposeYamlNode,
     dir: &str,
     filler: &mut ComposeInterpolator<'_>,
     depth: u32,
-) -> Result<ComposeNode, String> {
-    let mut merged = ComposeNode::empty_map(&item.location);
+) -> Result<ComposeYamlNode, String> {
+    let mut merged = ComposeYamlNode::empty_map(&item.location);
     let paths = match item.text() {
         Some(path) => vec![path],
         None => string_list(item.get("path")),
@@ -209,7 +212,7 @@ fn include(
             Some(file) => files.push(file),
             None => {
                 let text = format!("include: {path} does not exist in this project");
-                filler.notes.push(ImportWarning::new(&item.location, text));
+                filler.notes.push(ConfigImportWarning::new(&item.location, text));
                 return Ok(merged);
             }
         }
@@ -220,7 +223,7 @@ fn include(
         .and_then(|path| join(dir, path))
         .or_else(first_file_dir)
         .unwrap_or_default();
-    let mut defaults = IncludeVariables {
+    let mut defaults = ComposeIncludeVariables {
         parent: filler.variables,
         fallback: DotenvVariables::default(),
     };
@@ -244,20 +247,20 @@ fn include(
     Ok(merged)
 }
 
-fn string_list(item: Option<&ComposeNode>) -> Vec<&str> {
-    let all = item.map(ComposeNode::list).unwrap_or_default();
-    all.into_iter().filter_map(ComposeNode::text).collect()
+fn string_list(item: Option<&ComposeYamlNode>) -> Vec<&str> {
+    let all = item.map(ComposeYamlNode::list).unwrap_or_default();
+    all.into_iter().filter_map(ComposeYamlNode::text).collect()
 }
 
-fn file_exists(project: &ConfinedRoot, file: &str) -> bool {
+fn file_exists(project: &ConfinedRootDir, file: &str) -> bool {
     read_project_file(project, file).is_ok_and(|text| text.is_some())
 }
 
 /// Resolves the `extends` keys that refer to another file. Each file is read once. `extends` keys without a
 /// file are resolved later, after all Compose files have been merged.
 fn extend_from_files(
-    project: &ConfinedRoot,
-    document: &mut ComposeNode,
+    project: &ConfinedRootDir,
+    document: &mut ComposeYamlNode,
     dir: &str,
     filler: &mut ComposeInterpolator<'_>,
 ) -> Result<(), String> {
@@ -265,7 +268,7 @@ fn extend_from_files(
     let origin = Rc::new(ComposeServiceFile {
         path: String::new(),
         dir: dir.into(),
-        services: ComposeNode::empty_map(&document.location),
+        services: ComposeYamlNode::empty_map(&document.location),
     });
     let mut cache: BTreeMap<String, Rc<ComposeServiceFile>> = BTreeMap::new();
     let mut open = |path: &str| {
@@ -277,7 +280,7 @@ fn extend_from_files(
                 services: other
                     .get("services")
                     .cloned()
-                    .unwrap_or_else(|| ComposeNode::empty_map(&other.location)),
+                    .unwrap_or_else(|| ComposeYamlNode::empty_map(&other.location)),
             };
             cache.insert(path.into(), Rc::new(file));
         }
@@ -286,7 +289,7 @@ fn extend_from_files(
     for service in document
         .get_mut("services")
         .into_iter()
-        .flat_map(ComposeNode::values_mut)
+        .flat_map(ComposeYamlNode::values_mut)
     {
         *service = extends::resolve(&origin, service, &mut open, budget)?;
     }

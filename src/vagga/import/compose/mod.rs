@@ -18,16 +18,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::yaml::{render_document, YamlEntry, YamlValue};
-use crate::vagga::import::{GeneratedVaggaConfig, ImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::{ConfigImportWarning, GeneratedVaggaConfig};
 
 use containers::ComposeContainerSet;
 use extends::ComposeServiceFile;
-use load::{DotenvVariables, RecordingVariables};
-use service::{ServiceTranslator, TranslatedService};
-use tree::{ComposeInterpolator, ComposeNode};
+use load::{DotenvVariables, RecordingVariableSource};
+use service::{ComposeServiceTranslator, TranslatedComposeService};
+use tree::{ComposeInterpolator, ComposeYamlNode};
 
 /// File names that Compose looks for, in order of preference.
 pub const COMPOSE_FILE_NAMES: [&str; 4] = [
@@ -50,7 +50,7 @@ pub fn with_override(dir: &Path, name: &str) -> Vec<String> {
 
 /// Returns the files that Compose loads by default: the `COMPOSE_FILE` list from `.env`, or else `name` and
 /// its override file.
-pub fn default_files(project: &ConfinedRoot, dir: &Path, name: &str) -> Result<Vec<String>, String> {
+pub fn default_files(project: &ConfinedRootDir, dir: &Path, name: &str) -> Result<Vec<String>, String> {
     let environment = DotenvVariables::open(project, "", &mut Vec::new())?;
     let separator = environment.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
     let listed = environment.list("COMPOSE_FILE", separator);
@@ -63,7 +63,7 @@ pub fn default_files(project: &ConfinedRoot, dir: &Path, name: &str) -> Result<V
 /// Generates a `vagga.yaml` from Compose `files`. Later files override earlier ones.
 ///
 /// Errors are one line and include the source location.
-pub fn translate(project: &ConfinedRoot, files: &[String]) -> Result<GeneratedVaggaConfig, String> {
+pub fn translate(project: &ConfinedRootDir, files: &[String]) -> Result<GeneratedVaggaConfig, String> {
     let first = files
         .first()
         .map(String::as_str)
@@ -87,11 +87,11 @@ pub fn translate(project: &ConfinedRoot, files: &[String]) -> Result<GeneratedVa
              (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
-    let tracked_variables = RecordingVariables {
+    let tracked_variables = RecordingVariableSource {
         source: &variables,
         used_names: RefCell::new(interpolator.used),
     };
-    let mut scope = ServiceTranslator {
+    let mut scope = ComposeServiceTranslator {
         project,
         document: &config,
         variables: &tracked_variables,
@@ -142,7 +142,7 @@ pub fn translate(project: &ConfinedRoot, files: &[String]) -> Result<GeneratedVa
 }
 
 /// Removes duplicate warnings, which occur when several services share a source line.
-fn dedup_warnings(services: &mut [TranslatedService]) {
+fn dedup_warnings(services: &mut [TranslatedComposeService]) {
     let mut seen = BTreeSet::new();
     for service in services.iter_mut().filter(|service| !service.is_skipped) {
         service.notes.retain(|note| seen.insert(note.to_line()));
@@ -151,13 +151,13 @@ fn dedup_warnings(services: &mut [TranslatedService]) {
 
 fn render_config(
     files: &[String],
-    scope: &ServiceTranslator,
-    services: Vec<TranslatedService>,
+    scope: &ComposeServiceTranslator,
+    services: Vec<TranslatedComposeService>,
     used: &[String],
-    notes: &[ImportWarning],
+    notes: &[ConfigImportWarning],
 ) -> GeneratedVaggaConfig {
     let names = files.join(" and ");
-    let (left_out, services): (Vec<TranslatedService>, Vec<TranslatedService>) =
+    let (left_out, services): (Vec<TranslatedComposeService>, Vec<TranslatedComposeService>) =
         services.into_iter().partition(|s| s.is_skipped);
     let count = notes.len() + services.iter().map(|s| s.notes.len()).sum::<usize>();
     let commands = commands(&names, services);
@@ -175,7 +175,7 @@ fn render_config(
         messages.push(format!("{text} Do not publish vagga.yaml if they are secrets."));
         header.push(text);
     }
-    header.extend(notes.iter().map(ImportWarning::to_line));
+    header.extend(notes.iter().map(ConfigImportWarning::to_line));
     for service in &left_out {
         header.push(format!("The service {} was not imported:", service.name));
         header.extend(service.notes.iter().map(|note| format!("  {}", note.to_line())));
@@ -190,14 +190,18 @@ fn render_config(
         let reason = service
             .notes
             .last()
-            .map(ImportWarning::to_line)
+            .map(ConfigImportWarning::to_line)
             .unwrap_or_default();
         messages.push(format!("The service {} was not imported: {reason}", service.name));
     }
-    let mut containers = YamlEntry::new("containers", YamlValue::Map(scope.containers.entries()));
+    let mut containers =
+        GeneratedYamlMappingEntry::new("containers", GeneratedYamlValue::Map(scope.containers.entries()));
     containers.comments = header;
     GeneratedVaggaConfig {
-        text: render_document(&[containers, YamlEntry::new("commands", YamlValue::Map(commands))]),
+        text: render_document(&[
+            containers,
+            GeneratedYamlMappingEntry::new("commands", GeneratedYamlValue::Map(commands)),
+        ]),
         notes: messages,
         first_command: first,
         unqualified_image: scope.containers.first_unqualified_image(),
@@ -205,7 +209,7 @@ fn render_config(
 }
 
 /// Returns a warning for each unknown top-level key.
-fn top_level_warnings(config: &ComposeNode) -> Vec<ImportWarning> {
+fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
     let known = [
         "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
     ];
@@ -215,43 +219,50 @@ fn top_level_warnings(config: &ComposeNode) -> Vec<ImportWarning> {
         .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"));
     unknown
         .map(|(key, item)| {
-            ImportWarning::new(&item.location, format!("{key}: unknown top-level key, ignored"))
+            ConfigImportWarning::new(&item.location, format!("{key}: unknown top-level key, ignored"))
         })
         .collect()
 }
 
 /// Generates the `up` command and one `up-PROFILE` command per profile. Each profile command also runs the
 /// services of `up`.
-fn commands(files: &str, services: Vec<TranslatedService>) -> Vec<YamlEntry> {
+fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<GeneratedYamlMappingEntry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
     let grace_period = services.iter().filter_map(|s| s.stop_grace_secs).max();
-    let group = |name: &str, description: String, children: YamlEntry| {
+    let group = |name: &str, description: String, children: GeneratedYamlMappingEntry| {
         let mut keys = vec![
-            YamlEntry::new("description", YamlValue::text(description)),
+            GeneratedYamlMappingEntry::new("description", GeneratedYamlValue::text(description)),
             // As in Compose, the other services keep running when one exits successfully.
-            YamlEntry::new("mode", YamlValue::text("wait-all-successful")),
+            GeneratedYamlMappingEntry::new("mode", GeneratedYamlValue::text("wait-all-successful")),
         ];
         if let Some(grace) = grace_period {
-            keys.push(YamlEntry::new(
+            keys.push(GeneratedYamlMappingEntry::new(
                 "kill-unresponsive-after",
-                YamlValue::text(grace.to_string()),
+                GeneratedYamlValue::text(grace.to_string()),
             ));
         }
         keys.push(children);
-        YamlEntry::new(name, YamlValue::tagged("Supervise", YamlValue::Map(keys)))
+        GeneratedYamlMappingEntry::new(
+            name,
+            GeneratedYamlValue::tagged("Supervise", GeneratedYamlValue::Map(keys)),
+        )
     };
-    let default_services: Vec<YamlEntry> = services
+    let default_services: Vec<GeneratedYamlMappingEntry> = services
         .iter()
         .filter(|s| s.profiles.is_empty())
-        .map(TranslatedService::to_entry)
+        .map(TranslatedComposeService::to_entry)
         .collect();
     let mut all = Vec::new();
     let mut merged = None;
     if !default_services.is_empty() {
-        let mut children = YamlEntry::new("children", YamlValue::Map(default_services));
+        let mut children =
+            GeneratedYamlMappingEntry::new("children", GeneratedYamlValue::Map(default_services));
         if !profiles.is_empty() {
             children.anchor = Some("services".into());
-            merged = Some(YamlEntry::new("<<", YamlValue::Alias("services")));
+            merged = Some(GeneratedYamlMappingEntry::new(
+                "<<",
+                GeneratedYamlValue::Alias("services"),
+            ));
         }
         all.push(group(
             UP_COMMAND,
@@ -263,13 +274,13 @@ fn commands(files: &str, services: Vec<TranslatedService>) -> Vec<YamlEntry> {
         let profile_services = services
             .iter()
             .filter(|s| s.profiles.contains(&profile))
-            .map(TranslatedService::to_entry);
-        let children = YamlValue::Map(merged.iter().cloned().chain(profile_services).collect());
+            .map(TranslatedComposeService::to_entry);
+        let children = GeneratedYamlValue::Map(merged.iter().cloned().chain(profile_services).collect());
         let description = match merged {
             Some(_) => format!("Also run the services of the profile {profile}"),
             None => format!("Run the profile {profile} of {files}"),
         };
-        let children = YamlEntry::new("children", children);
+        let children = GeneratedYamlMappingEntry::new("children", children);
         all.push(group(&format!("{UP_COMMAND}-{profile}"), description, children));
     }
     all

@@ -1,7 +1,7 @@
 //! Converts paths in a Compose file, which are relative to the file's directory, to the project-relative
 //! paths of `vagga.yaml`.
 
-use super::tree::{ComposeNode, ComposeValue};
+use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 
 /// Resolves `path` against `dir` and returns the project-relative result, or `None` if it is outside the
@@ -15,14 +15,14 @@ pub fn join(dir: &str, path: &str) -> Option<String> {
 }
 
 /// Rewrites all paths in a Compose file from relative to `dir` to relative to the project root.
-pub fn rebase(document: &mut ComposeNode, dir: &str) {
+pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
     if dir.is_empty() {
         return;
     }
     for service in document
         .get_mut("services")
         .into_iter()
-        .flat_map(ComposeNode::values_mut)
+        .flat_map(ComposeYamlNode::values_mut)
     {
         rebase_service(service, dir);
     }
@@ -30,7 +30,7 @@ pub fn rebase(document: &mut ComposeNode, dir: &str) {
         for definition in document
             .get_mut(kind)
             .into_iter()
-            .flat_map(ComposeNode::values_mut)
+            .flat_map(ComposeYamlNode::values_mut)
         {
             definition
                 .get_mut("file")
@@ -40,11 +40,11 @@ pub fn rebase(document: &mut ComposeNode, dir: &str) {
     }
 }
 
-fn rebase_service(service: &mut ComposeNode, dir: &str) {
+fn rebase_service(service: &mut ComposeYamlNode, dir: &str) {
     if let Some(build) = service.get_mut("build") {
-        if let (ComposeValue::Map(keys), at) = (&mut build.value, build.location.clone()) {
+        if let (ComposeYamlValue::Map(keys), at) = (&mut build.value, build.location.clone()) {
             if keys.iter().all(|(key, _)| key != "context") {
-                keys.push(("context".into(), ComposeNode::from_text(&at, ".")));
+                keys.push(("context".into(), ComposeYamlNode::from_text(&at, ".")));
             }
         }
         rebase_path_or_key(build, "context", dir);
@@ -52,14 +52,14 @@ fn rebase_service(service: &mut ComposeNode, dir: &str) {
     for file in service
         .get_mut("env_file")
         .into_iter()
-        .flat_map(ComposeNode::list_mut)
+        .flat_map(ComposeYamlNode::list_mut)
     {
         rebase_path_or_key(file, "path", dir);
     }
     for volume in service
         .get_mut("volumes")
         .into_iter()
-        .flat_map(ComposeNode::list_mut)
+        .flat_map(ComposeYamlNode::list_mut)
     {
         match volume.text().map(|text| text.starts_with('.')) {
             Some(false) => {}
@@ -71,13 +71,13 @@ fn rebase_service(service: &mut ComposeNode, dir: &str) {
     let watched = service
         .get_mut("develop")
         .and_then(|develop| develop.get_mut("watch"));
-    for watch in watched.into_iter().flat_map(ComposeNode::list_mut) {
+    for watch in watched.into_iter().flat_map(ComposeYamlNode::list_mut) {
         rebase_path_or_key(watch, "path", dir);
     }
 }
 
 /// Rebases `item` if it is a string (short syntax), or else the value of its `key` (long syntax).
-fn rebase_path_or_key(item: &mut ComposeNode, key: &str, dir: &str) {
+fn rebase_path_or_key(item: &mut ComposeYamlNode, key: &str, dir: &str) {
     match item.text() {
         Some(_) => rebase_path(item, dir),
         None => item
@@ -87,8 +87,8 @@ fn rebase_path_or_key(item: &mut ComposeNode, key: &str, dir: &str) {
     }
 }
 
-fn rebase_path(item: &mut ComposeNode, dir: &str) {
-    if let ComposeValue::Text(path) = &mut item.value {
+fn rebase_path(item: &mut ComposeYamlNode, dir: &str) {
+    if let ComposeYamlValue::Text(path) = &mut item.value {
         let is_external = path.starts_with(['/', '~']) || path.contains("://") || path.starts_with("git@");
         if !is_external {
             *path = format!("./{dir}/{path}");

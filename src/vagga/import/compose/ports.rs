@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::tree::ComposeNode;
-use crate::vagga::import::ImportWarning;
+use super::tree::ComposeYamlNode;
+use crate::vagga::import::ConfigImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.
 const MAX_RANGE_PORTS: u16 = 100;
@@ -24,15 +24,15 @@ struct ComposePortMapping {
 /// Translates a `ports` list into pairs of host port and container port. `used_ports` holds the host ports
 /// assigned so far and is updated.
 pub fn translate(
-    list: &ComposeNode,
+    list: &ComposeYamlNode,
     used_ports: &mut BTreeSet<u16>,
-    notes: &mut Vec<ImportWarning>,
+    notes: &mut Vec<ConfigImportWarning>,
 ) -> Vec<(u16, u16)> {
     let mut mappings = Vec::new();
     for item in list.list() {
         let label = item.text().unwrap_or("port").to_string();
         let mut note =
-            |text: String| notes.push(ImportWarning::new(&item.location, format!("ports: {text}")));
+            |text: String| notes.push(ConfigImportWarning::new(&item.location, format!("ports: {text}")));
         let port = match item.text() {
             Some(text) => parse_short_syntax(text),
             None => parse_long_syntax(item),
@@ -121,7 +121,7 @@ fn parse_short_syntax(text: &str) -> Option<ComposePortMapping> {
     })
 }
 
-fn parse_long_syntax(item: &ComposeNode) -> Option<ComposePortMapping> {
+fn parse_long_syntax(item: &ComposeYamlNode) -> Option<ComposePortMapping> {
     let published = match item.get_text("published").filter(|text| !text.is_empty()) {
         Some(text) => Some(parse_range(text)?),
         None => None,

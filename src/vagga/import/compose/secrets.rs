@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use super::tree::ComposeNode;
+use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::ImportWarning;
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::ConfigImportWarning;
 
 /// Default directory for secrets in a container.
 const SECRETS_DIR: &str = "/run/secrets";
@@ -16,9 +16,9 @@ const SECRETS_DIR: &str = "/run/secrets";
 #[derive(Debug, Default)]
 pub struct SecretAndConfigFiles {
     /// Volumes that are mounted while the service runs.
-    pub volumes: Vec<YamlEntry>,
+    pub volumes: Vec<GeneratedYamlMappingEntry>,
     /// Build steps that write files into the service's container.
-    pub steps: Vec<YamlValue>,
+    pub steps: Vec<GeneratedYamlValue>,
 }
 
 /// The source of the content of a Compose secret or config.
@@ -31,23 +31,23 @@ enum SecretOrConfigSource {
 /// Converts the `secrets` and `configs` of the service `item`. `config` is the whole Compose file, which has
 /// their top-level definitions.
 pub fn translate(
-    config: &ComposeNode,
-    variables: &dyn VariableSource,
-    item: &ComposeNode,
-    notes: &mut Vec<ImportWarning>,
+    config: &ComposeYamlNode,
+    variables: &dyn InterpolationVariableSource,
+    item: &ComposeYamlNode,
+    notes: &mut Vec<ConfigImportWarning>,
 ) -> SecretAndConfigFiles {
     let mut files = SecretAndConfigFiles::default();
     // Secrets with inline values go in a tmpfs, so that they are not stored in an image.
     let mut in_memory: Vec<(String, String)> = Vec::new();
     for (kind, dir) in [("secrets", SECRETS_DIR), ("configs", "/")] {
-        for reference in item.get(kind).map(ComposeNode::list).unwrap_or_default() {
+        for reference in item.get(kind).map(ComposeYamlNode::list).unwrap_or_default() {
             let name = reference.text().or_else(|| reference.get_text("source"));
             let name = name.unwrap_or_default();
             let definition = config.get(kind).and_then(|all| all.get(name));
             let content = match content_source(definition, variables) {
                 Ok(content) => content,
                 Err(reason) => {
-                    notes.push(ImportWarning::new(
+                    notes.push(ConfigImportWarning::new(
                         &reference.location,
                         format!("{kind}: {name} {reason}"),
                     ));
@@ -62,23 +62,27 @@ pub fn translate(
             match (content, secret_name) {
                 (SecretOrConfigSource::File(source), secret_name) => {
                     in_memory.extend(secret_name.ok().map(|name| (name, String::new())));
-                    let value = YamlValue::tagged("BindRO", YamlValue::text(source));
-                    files.volumes.push(YamlEntry::new(target, value));
+                    let value = GeneratedYamlValue::tagged("BindRO", GeneratedYamlValue::text(source));
+                    files.volumes.push(GeneratedYamlMappingEntry::new(target, value));
                 }
                 (SecretOrConfigSource::Text(text), Ok(name)) => in_memory.push((name, text)),
                 (SecretOrConfigSource::Text(text), Err(_)) => {
-                    files
-                        .steps
-                        .push(YamlValue::tagged("Text", YamlValue::pairs([(target, text)])));
+                    files.steps.push(GeneratedYamlValue::tagged(
+                        "Text",
+                        GeneratedYamlValue::pairs([(target, text)]),
+                    ));
                 }
             }
         }
     }
     if in_memory.iter().any(|(_, text)| !text.is_empty()) {
-        let content = YamlValue::Map(vec![YamlEntry::new("files", YamlValue::pairs(in_memory))]);
+        let content = GeneratedYamlValue::Map(vec![GeneratedYamlMappingEntry::new(
+            "files",
+            GeneratedYamlValue::pairs(in_memory),
+        )]);
         files.volumes.insert(
             0,
-            YamlEntry::new(SECRETS_DIR, YamlValue::tagged("Tmpfs", content)),
+            GeneratedYamlMappingEntry::new(SECRETS_DIR, GeneratedYamlValue::tagged("Tmpfs", content)),
         );
     }
     files
@@ -86,8 +90,8 @@ pub fn translate(
 
 /// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
 fn content_source(
-    definition: Option<&ComposeNode>,
-    variables: &dyn VariableSource,
+    definition: Option<&ComposeYamlNode>,
+    variables: &dyn InterpolationVariableSource,
 ) -> Result<SecretOrConfigSource, String> {
     let Some(definition) = definition else {
         return Err(

@@ -4,62 +4,63 @@ use std::collections::BTreeSet;
 
 use super::containers::ComposeContainerSet;
 use super::healthcheck::{self, parse_duration};
-use super::tree::{ComposeNode, ComposeValue};
+use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes;
 use super::{environment, keys, ports, secrets};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::import::interpolate::VariableSource;
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::{words, ImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::{words, ConfigImportWarning};
 
 /// A Compose service after translation to vagga configuration.
 #[derive(Debug)]
-pub struct TranslatedService {
+pub struct TranslatedComposeService {
     pub name: String,
     /// Compose profiles that enable the service. If empty, the service always runs.
     pub profiles: Vec<String>,
     /// Warnings about Compose settings that have no vagga equivalent.
-    pub notes: Vec<ImportWarning>,
+    pub notes: Vec<ConfigImportWarning>,
     /// The service's `stop_grace_period`, in seconds.
     pub stop_grace_secs: Option<u64>,
     /// Whether the service is omitted because it cannot be translated.
     pub is_skipped: bool,
-    keys: Vec<YamlEntry>,
+    keys: Vec<GeneratedYamlMappingEntry>,
 }
 
-impl TranslatedService {
+impl TranslatedComposeService {
     /// Removes the services named in `skipped` from this service's `after` dependencies.
     pub fn remove_dependencies(&mut self, skipped: &[String]) {
         for entry in self.keys.iter_mut().filter(|entry| entry.key == "after") {
-            if let YamlValue::List(names) = &mut entry.value {
-                names.retain(|name| !matches!(name, YamlValue::Text(name) if skipped.contains(name)));
+            if let GeneratedYamlValue::List(names) = &mut entry.value {
+                names
+                    .retain(|name| !matches!(name, GeneratedYamlValue::Text(name) if skipped.contains(name)));
             }
         }
         self.keys
-            .retain(|entry| entry.key != "after" || entry.value != YamlValue::List(Vec::new()));
+            .retain(|entry| entry.key != "after" || entry.value != GeneratedYamlValue::List(Vec::new()));
     }
 
     /// Returns the service as an entry for the `children` of a `!Supervise` command.
-    pub fn to_entry(&self) -> YamlEntry {
-        let mut entry = YamlEntry::new(
+    pub fn to_entry(&self) -> GeneratedYamlMappingEntry {
+        let mut entry = GeneratedYamlMappingEntry::new(
             &self.name,
-            YamlValue::tagged("Command", YamlValue::Map(self.keys.clone())),
+            GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(self.keys.clone())),
         );
-        entry.comments = self.notes.iter().map(ImportWarning::to_line).collect();
+        entry.comments = self.notes.iter().map(ConfigImportWarning::to_line).collect();
         entry
     }
 }
 
 /// State shared by the translation of all services in a Compose file.
-pub struct ServiceTranslator<'a> {
+pub struct ComposeServiceTranslator<'a> {
     /// The project's root directory.
-    pub project: &'a ConfinedRoot,
+    pub project: &'a ConfinedRootDir,
     /// The complete Compose file.
-    pub document: &'a ComposeNode,
+    pub document: &'a ComposeYamlNode,
     /// Profiles enabled by `COMPOSE_PROFILES` in `.env`.
     pub active_profiles: Vec<String>,
     /// Variables from the `.env` file.
-    pub variables: &'a dyn VariableSource,
+    pub variables: &'a dyn InterpolationVariableSource,
     /// Names of the services that run once to completion. Another service waits for each of them to exit
     /// successfully.
     pub jobs: BTreeSet<String>,
@@ -70,24 +71,29 @@ pub struct ServiceTranslator<'a> {
 }
 
 /// Returns the services that another service depends on with the condition `service_completed_successfully`.
-pub fn job_names(services: &ComposeNode) -> BTreeSet<String> {
+pub fn job_names(services: &ComposeYamlNode) -> BTreeSet<String> {
     let conditions = services
         .entries()
         .iter()
         .filter_map(|(_, item)| item.get("depends_on"));
     let names = conditions
-        .flat_map(ComposeNode::entries)
+        .flat_map(ComposeYamlNode::entries)
         .filter(|(_, dependency)| dependency.get_text("condition") == Some("service_completed_successfully"));
     names.map(|(name, _)| name.clone()).collect()
 }
 
-impl ServiceTranslator<'_> {
+impl ComposeServiceTranslator<'_> {
     /// Translates one service. `number` determines its IP address.
-    pub fn translate_service(&mut self, name: &str, item: &ComposeNode, number: usize) -> TranslatedService {
+    pub fn translate_service(
+        &mut self,
+        name: &str,
+        item: &ComposeYamlNode,
+        number: usize,
+    ) -> TranslatedComposeService {
         let mut notes = Vec::new();
         let keys = self.command_keys(name, item, number, &mut notes);
         let grace = item.get_text("stop_grace_period").and_then(parse_duration);
-        TranslatedService {
+        TranslatedComposeService {
             name: name.into(),
             profiles: self.profiles(item),
             notes,
@@ -99,7 +105,7 @@ impl ServiceTranslator<'_> {
 
     /// Returns the profiles that enable a service, or an empty list if the service always runs or one of its
     /// profiles is active.
-    fn profiles(&self, item: &ComposeNode) -> Vec<String> {
+    fn profiles(&self, item: &ComposeYamlNode) -> Vec<String> {
         let profiles = string_list(item.get("profiles"));
         let is_active = |name: &String| {
             name.is_empty()
@@ -118,31 +124,34 @@ impl ServiceTranslator<'_> {
     fn command_keys(
         &mut self,
         name: &str,
-        item: &ComposeNode,
+        item: &ComposeYamlNode,
         number: usize,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Option<Vec<YamlEntry>> {
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Option<Vec<GeneratedYamlMappingEntry>> {
         if let Some(socket) = item.get("volumes").and_then(volumes::find_docker_socket) {
             let text = "the service needs the Docker daemon's socket, which vagga does not provide";
-            notes.push(ImportWarning::new(&socket.location, text));
+            notes.push(ConfigImportWarning::new(&socket.location, text));
             return None;
         }
         let (file, environ) = environment::translate(self.project, self.variables, item, notes);
         let files = secrets::translate(self.document, self.variables, item, notes);
         let container = self.containers.add(name, item, (file, files.steps), notes)?;
         let mut entries = vec![
-            YamlEntry::new("container", YamlValue::text(&container)),
-            YamlEntry::new("run", YamlValue::tagged("Image", image_overrides(item, notes))),
+            GeneratedYamlMappingEntry::new("container", GeneratedYamlValue::text(&container)),
+            GeneratedYamlMappingEntry::new(
+                "run",
+                GeneratedYamlValue::tagged("Image", image_overrides(item, notes)),
+            ),
         ];
         // Set `write-mode` even for `read_only` services, because the volumes that an image declares are
         // always writable.
-        entries.push(YamlEntry::new(
+        entries.push(GeneratedYamlMappingEntry::new(
             "write-mode",
-            YamlValue::text("transient-hard-link-copy"),
+            GeneratedYamlValue::text("transient-hard-link-copy"),
         ));
         entries.extend(
             item.get_text("working_dir")
-                .map(|dir| YamlEntry::new("work-dir", YamlValue::text(dir))),
+                .map(|dir| GeneratedYamlMappingEntry::new("work-dir", GeneratedYamlValue::text(dir))),
         );
         entries.extend(self.network(name, item, number, notes));
         let pairs = environ
@@ -150,11 +159,17 @@ impl ServiceTranslator<'_> {
             .filter_map(|(name, value)| Some((name, value?)));
         let pairs: Vec<_> = pairs.collect();
         if !pairs.is_empty() {
-            entries.push(YamlEntry::new("environ", YamlValue::pairs(pairs)));
+            entries.push(GeneratedYamlMappingEntry::new(
+                "environ",
+                GeneratedYamlValue::pairs(pairs),
+            ));
         }
         let mounted = self.volumes(name, item, &container, files.volumes, notes);
         if !mounted.is_empty() {
-            entries.push(YamlEntry::new("volumes", YamlValue::Map(mounted)));
+            entries.push(GeneratedYamlMappingEntry::new(
+                "volumes",
+                GeneratedYamlValue::Map(mounted),
+            ));
         }
         entries.extend(self.lifecycle_keys(name, item, notes));
         keys::warn_unsupported(item, notes);
@@ -165,28 +180,41 @@ impl ServiceTranslator<'_> {
     fn lifecycle_keys(
         &self,
         name: &str,
-        item: &ComposeNode,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Vec<YamlEntry> {
+        item: &ComposeYamlNode,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Vec<GeneratedYamlMappingEntry> {
         let mut entries = Vec::new();
         let after = self.dependencies(name, item, notes);
         if !after.is_empty() {
-            entries.push(YamlEntry::new("after", YamlValue::texts(after)));
+            entries.push(GeneratedYamlMappingEntry::new(
+                "after",
+                GeneratedYamlValue::texts(after),
+            ));
         }
         let check = item.get("healthcheck");
         if self.jobs.contains(name) {
-            entries.push(YamlEntry::new("job", YamlValue::text("true")));
+            entries.push(GeneratedYamlMappingEntry::new(
+                "job",
+                GeneratedYamlValue::text("true"),
+            ));
         } else if let Some(ready) = check.and_then(|check| healthcheck::translate(check, notes)) {
-            entries.push(YamlEntry::new("ready", ready));
+            entries.push(GeneratedYamlMappingEntry::new("ready", ready));
         }
         let restart = self.restart_policy(name, item);
-        entries.extend(restart.map(|word| YamlEntry::new("restart", YamlValue::text(word))));
+        entries.extend(
+            restart.map(|word| GeneratedYamlMappingEntry::new("restart", GeneratedYamlValue::text(word))),
+        );
         entries
     }
 
     /// Returns the `depends_on` services that run in the same group and must be ready before the service
     /// `name` starts.
-    fn dependencies(&self, name: &str, item: &ComposeNode, notes: &mut Vec<ImportWarning>) -> Vec<String> {
+    fn dependencies(
+        &self,
+        name: &str,
+        item: &ComposeYamlNode,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Vec<String> {
         let Some(depends_on) = item.get("depends_on") else {
             return Vec::new();
         };
@@ -211,12 +239,12 @@ impl ServiceTranslator<'_> {
                 ),
                 None => format!("depends_on: service {other} is not defined, so the dependency was dropped"),
             };
-            notes.push(ImportWarning::new(&depends_on.location, text));
+            notes.push(ConfigImportWarning::new(&depends_on.location, text));
         }
         after
     }
 
-    fn restart_policy(&self, name: &str, item: &ComposeNode) -> Option<&'static str> {
+    fn restart_policy(&self, name: &str, item: &ComposeYamlNode) -> Option<&'static str> {
         let policy = item.get("deploy").and_then(|deploy| deploy.get("restart_policy"));
         let word = item
             .get_text("restart")
@@ -235,39 +263,42 @@ impl ServiceTranslator<'_> {
     fn network(
         &mut self,
         name: &str,
-        item: &ComposeNode,
+        item: &ComposeYamlNode,
         number: usize,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Option<YamlEntry> {
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Option<GeneratedYamlMappingEntry> {
         let mode = item.get("network_mode");
-        match mode.and_then(ComposeNode::text) {
+        match mode.and_then(ComposeYamlNode::text) {
             Some("host") => {
                 let has_other_services =
                     self.document.get("services").map_or(0, |all| all.entries().len()) > 1;
                 if let Some(mode) = mode.filter(|_| has_other_services) {
                     let text = "network_mode: from the host network, reach the other services at 127.0.0.1 \
                          through their `ports`";
-                    notes.push(ImportWarning::new(&mode.location, text));
+                    notes.push(ConfigImportWarning::new(&mode.location, text));
                 }
                 return None;
             }
             Some("bridge" | "default") | None => {}
             Some(other) => {
                 let at = mode.map_or(&item.location, |mode| &mode.location);
-                notes.push(ImportWarning::new(
+                notes.push(ConfigImportWarning::new(
                     at,
                     format!("network_mode: {other} is not supported"),
                 ));
             }
         }
-        let mut keys = vec![YamlEntry::new(
+        let mut keys = vec![GeneratedYamlMappingEntry::new(
             "ip",
-            YamlValue::text(format!("172.23.0.{}", number + 2)),
+            GeneratedYamlValue::text(format!("172.23.0.{}", number + 2)),
         )];
         // Only the first network alias of a service is kept, so start with the aliases from the `links` of
         // other services.
         let mut names = self.link_aliases(name);
-        let networks = item.get("networks").map(ComposeNode::entries).unwrap_or_default();
+        let networks = item
+            .get("networks")
+            .map(ComposeYamlNode::entries)
+            .unwrap_or_default();
         names.extend(
             networks
                 .iter()
@@ -279,13 +310,16 @@ impl ServiceTranslator<'_> {
         let mut seen = BTreeSet::new();
         names.retain(|name| seen.insert(name.clone()));
         if let Some((first, more)) = names.split_first() {
-            keys.push(YamlEntry::new("hostname", YamlValue::text(first)));
+            keys.push(GeneratedYamlMappingEntry::new(
+                "hostname",
+                GeneratedYamlValue::text(first),
+            ));
             if !more.is_empty() {
                 let text = format!(
                     "this service is reachable only as {name} and {first}, not as {}",
                     more.join(", ")
                 );
-                notes.push(ImportWarning::new(&item.location, text));
+                notes.push(ConfigImportWarning::new(&item.location, text));
             }
         }
         if let Some(list) = item.get("ports") {
@@ -294,10 +328,16 @@ impl ServiceTranslator<'_> {
                 let pairs = ports
                     .into_iter()
                     .map(|(outside, own)| (outside.to_string(), own.to_string()));
-                keys.push(YamlEntry::new("ports", YamlValue::pairs(pairs)));
+                keys.push(GeneratedYamlMappingEntry::new(
+                    "ports",
+                    GeneratedYamlValue::pairs(pairs),
+                ));
             }
         }
-        Some(YamlEntry::new("network", YamlValue::Map(keys)))
+        Some(GeneratedYamlMappingEntry::new(
+            "network",
+            GeneratedYamlValue::Map(keys),
+        ))
     }
 
     /// Returns the aliases that the `links` of other services assign to the service `name`.
@@ -305,7 +345,7 @@ impl ServiceTranslator<'_> {
         let services = self
             .document
             .get("services")
-            .map(ComposeNode::entries)
+            .map(ComposeYamlNode::entries)
             .unwrap_or_default();
         let links = services
             .iter()
@@ -322,11 +362,11 @@ impl ServiceTranslator<'_> {
     fn volumes(
         &self,
         name: &str,
-        item: &ComposeNode,
+        item: &ComposeYamlNode,
         container: &str,
-        files: Vec<YamlEntry>,
-        notes: &mut Vec<ImportWarning>,
-    ) -> Vec<YamlEntry> {
+        files: Vec<GeneratedYamlMappingEntry>,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Vec<GeneratedYamlMappingEntry> {
         let mut all = match item.get("volumes") {
             Some(list) => volumes::translate(list, name, self.document.get("volumes"), notes),
             None => Vec::new(),
@@ -340,14 +380,17 @@ impl ServiceTranslator<'_> {
         all.extend(files);
         for path in string_list(item.get("tmpfs")) {
             let path = path.split(':').next().unwrap_or_default().to_string();
-            all.push(YamlEntry::new(
+            all.push(GeneratedYamlMappingEntry::new(
                 path,
-                YamlValue::tagged("Tmpfs", YamlValue::Map(Vec::new())),
+                GeneratedYamlValue::tagged("Tmpfs", GeneratedYamlValue::Map(Vec::new())),
             ));
         }
         if let Some(size) = item.get_text("shm_size").and_then(convert_size) {
-            let size = YamlValue::pairs([("size".to_string(), size)]);
-            all.push(YamlEntry::new("/dev/shm", YamlValue::tagged("Tmpfs", size)));
+            let size = GeneratedYamlValue::pairs([("size".to_string(), size)]);
+            all.push(GeneratedYamlMappingEntry::new(
+                "/dev/shm",
+                GeneratedYamlValue::tagged("Tmpfs", size),
+            ));
         }
         all
     }
@@ -368,18 +411,21 @@ fn convert_size(text: &str) -> Option<String> {
     digits.parse::<u64>().ok().map(|number| format!("{number}{unit}"))
 }
 
-fn string_list(item: Option<&ComposeNode>) -> Vec<String> {
-    let all = item.map(ComposeNode::list).unwrap_or_default();
+fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
+    let all = item.map(ComposeYamlNode::list).unwrap_or_default();
     all.into_iter()
         .filter_map(|item| item.text().map(str::to_string))
         .collect()
 }
 
 /// Builds the value of `run: !Image` from the service's `entrypoint`, `command` and `user`, where set.
-fn image_overrides(item: &ComposeNode, notes: &mut Vec<ImportWarning>) -> YamlValue {
+fn image_overrides(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> GeneratedYamlValue {
     let mut keys = Vec::new();
     for key in ["entrypoint", "command"] {
-        let Some(value) = item.get(key).filter(|value| value.value != ComposeValue::Null) else {
+        let Some(value) = item
+            .get(key)
+            .filter(|value| value.value != ComposeYamlValue::Null)
+        else {
             continue;
         };
         let args = match value.text() {
@@ -387,13 +433,19 @@ fn image_overrides(item: &ComposeNode, notes: &mut Vec<ImportWarning>) -> YamlVa
             None => Ok(string_list(Some(value))),
         };
         match args {
-            Ok(args) => keys.push(YamlEntry::new(key, YamlValue::texts(args))),
-            Err(reason) => notes.push(ImportWarning::new(&value.location, format!("{key}: {reason}"))),
+            Ok(args) => keys.push(GeneratedYamlMappingEntry::new(
+                key,
+                GeneratedYamlValue::texts(args),
+            )),
+            Err(reason) => notes.push(ConfigImportWarning::new(
+                &value.location,
+                format!("{key}: {reason}"),
+            )),
         }
     }
     keys.extend(
         item.get_text("user")
-            .map(|user| YamlEntry::new("user", YamlValue::text(user))),
+            .map(|user| GeneratedYamlMappingEntry::new("user", GeneratedYamlValue::text(user))),
     );
-    YamlValue::Map(keys)
+    GeneratedYamlValue::Map(keys)
 }

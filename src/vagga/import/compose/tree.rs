@@ -5,39 +5,39 @@ use std::rc::Rc;
 
 use crate::config::node::{LocatedYamlNode, YamlNodeContent};
 use crate::config::source::ConfigSourceMap;
-use crate::vagga::import::interpolate::{interpolate_variables, VariableSource};
-use crate::vagga::import::ImportWarning;
+use crate::vagga::import::interpolate::{interpolate_variables, InterpolationVariableSource};
+use crate::vagga::import::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ComposeNode {
+pub struct ComposeYamlNode {
     /// Source location as `FILE:LINE`.
     pub location: Rc<str>,
     /// The YAML tag. `reset` and `override` control how the value is merged.
     pub tag: Option<String>,
-    pub value: ComposeValue,
+    pub value: ComposeYamlValue,
 }
 
 /// The content of a YAML node in a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ComposeValue {
+pub enum ComposeYamlValue {
     Null,
     /// A scalar.
     Text(String),
     /// A sequence.
-    List(Vec<ComposeNode>),
+    List(Vec<ComposeYamlNode>),
     /// A mapping, in source order.
-    Map(Vec<(String, ComposeNode)>),
+    Map(Vec<(String, ComposeYamlNode)>),
 }
 
 /// Substitutes variables in a Compose file, and records the variables used and any warnings.
 pub struct ComposeInterpolator<'a> {
     /// The variables that are available for substitution.
-    pub variables: &'a dyn VariableSource,
+    pub variables: &'a dyn InterpolationVariableSource,
     /// Names of the variables that were substituted.
     pub used: Vec<String>,
     /// Warnings about unset variables and stray `$` characters.
-    pub notes: Vec<ImportWarning>,
+    pub notes: Vec<ConfigImportWarning>,
 }
 
 impl ComposeInterpolator<'_> {
@@ -48,7 +48,7 @@ impl ComposeInterpolator<'_> {
         &mut self,
         node: &LocatedYamlNode,
         sources: &ConfigSourceMap,
-    ) -> Result<ComposeNode, String> {
+    ) -> Result<ComposeYamlNode, String> {
         let name = sources
             .get(node.location.source)
             .map_or("", |source| source.name.as_str());
@@ -59,22 +59,22 @@ impl ComposeInterpolator<'_> {
                 .spend(bytes)
                 .map_err(|reason| format!("{location}: {reason}"))
         };
-        spend(size_of::<ComposeNode>())?;
+        spend(size_of::<ComposeYamlNode>())?;
         let value = match &node.content {
-            YamlNodeContent::Null => ComposeValue::Null,
+            YamlNodeContent::Null => ComposeYamlValue::Null,
             YamlNodeContent::Text { text, .. } => {
                 spend(text.len())?;
                 let filled = interpolate_variables(text, self.variables)
                     .map_err(|reason| format!("{location}: {reason}"))?;
                 if filled.has_stray_dollar {
                     let text = "a single `$` was kept as a literal character; Compose expects `$$`";
-                    self.notes.push(ImportWarning::new(&location, text));
+                    self.notes.push(ConfigImportWarning::new(&location, text));
                 }
                 for name in filled.unset {
                     let text =
                         format!("the variable {name} is not set and was replaced with an empty string");
                     if self.notes.iter().all(|note| note.text != text) {
-                        self.notes.push(ImportWarning::new(&location, text));
+                        self.notes.push(ConfigImportWarning::new(&location, text));
                     }
                 }
                 for name in filled.used {
@@ -82,9 +82,9 @@ impl ComposeInterpolator<'_> {
                         self.used.push(name);
                     }
                 }
-                ComposeValue::Text(filled.text)
+                ComposeYamlValue::Text(filled.text)
             }
-            YamlNodeContent::List(items) => ComposeValue::List(
+            YamlNodeContent::List(items) => ComposeYamlValue::List(
                 items
                     .iter()
                     .map(|item| self.interpolate(item, sources))
@@ -94,10 +94,10 @@ impl ComposeInterpolator<'_> {
                 let entry = |(key, node): &(String, LocatedYamlNode)| {
                     Ok((key.clone(), self.interpolate(node, sources)?))
                 };
-                ComposeValue::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
+                ComposeYamlValue::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
             }
         };
-        Ok(ComposeNode {
+        Ok(ComposeYamlNode {
             location,
             tag: node.tag.clone(),
             value,
@@ -110,64 +110,64 @@ const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
 const PAIR_KEYS: [&str; 4] = ["environment", "args", "labels", "extra_hosts"];
 
-impl ComposeNode {
+impl ComposeYamlNode {
     /// Creates a scalar node.
-    pub fn from_text(location: &Rc<str>, text: &str) -> ComposeNode {
-        ComposeNode {
+    pub fn from_text(location: &Rc<str>, text: &str) -> ComposeYamlNode {
+        ComposeYamlNode {
             location: location.clone(),
             tag: None,
-            value: ComposeValue::Text(text.into()),
+            value: ComposeYamlValue::Text(text.into()),
         }
     }
 
     /// Creates an empty mapping node.
-    pub fn empty_map(location: &Rc<str>) -> ComposeNode {
-        ComposeNode {
+    pub fn empty_map(location: &Rc<str>) -> ComposeYamlNode {
+        ComposeYamlNode {
             location: location.clone(),
             tag: None,
-            value: ComposeValue::Map(Vec::new()),
+            value: ComposeYamlValue::Map(Vec::new()),
         }
     }
 
     /// Returns the approximate memory use in bytes, including all descendants.
     pub fn size(&self) -> usize {
         let content = match &self.value {
-            ComposeValue::Null => 0,
-            ComposeValue::Text(text) => text.len(),
-            ComposeValue::List(items) => items.iter().map(ComposeNode::size).sum(),
-            ComposeValue::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
+            ComposeYamlValue::Null => 0,
+            ComposeYamlValue::Text(text) => text.len(),
+            ComposeYamlValue::List(items) => items.iter().map(ComposeYamlNode::size).sum(),
+            ComposeYamlValue::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
         };
-        size_of::<ComposeNode>() + content
+        size_of::<ComposeYamlNode>() + content
     }
 
     /// Returns the text if this node is a scalar.
     pub fn text(&self) -> Option<&str> {
         match &self.value {
-            ComposeValue::Text(text) => Some(text),
+            ComposeYamlValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
     /// Returns the elements of a sequence. Null has no elements, and any other value is its own single
     /// element.
-    pub fn list(&self) -> Vec<&ComposeNode> {
+    pub fn list(&self) -> Vec<&ComposeYamlNode> {
         match &self.value {
-            ComposeValue::List(items) => items.iter().collect(),
-            ComposeValue::Null => Vec::new(),
+            ComposeYamlValue::List(items) => items.iter().collect(),
+            ComposeYamlValue::Null => Vec::new(),
             _ => vec![self],
         }
     }
 
     /// Returns the entries of a mapping, or an empty slice for other values.
-    pub fn entries(&self) -> &[(String, ComposeNode)] {
+    pub fn entries(&self) -> &[(String, ComposeYamlNode)] {
         match &self.value {
-            ComposeValue::Map(entries) => entries,
+            ComposeYamlValue::Map(entries) => entries,
             _ => &[],
         }
     }
 
     /// Returns the value of `key` in a mapping.
-    pub fn get(&self, key: &str) -> Option<&ComposeNode> {
+    pub fn get(&self, key: &str) -> Option<&ComposeYamlNode> {
         self.entries()
             .iter()
             .find(|(name, _)| name == key)
@@ -175,9 +175,9 @@ impl ComposeNode {
     }
 
     /// Returns a mutable reference to the value of `key` in a mapping.
-    pub fn get_mut(&mut self, key: &str) -> Option<&mut ComposeNode> {
+    pub fn get_mut(&mut self, key: &str) -> Option<&mut ComposeYamlNode> {
         match &mut self.value {
-            ComposeValue::Map(entries) => entries
+            ComposeYamlValue::Map(entries) => entries
                 .iter_mut()
                 .find(|(name, _)| name == key)
                 .map(|(_, item)| item),
@@ -186,25 +186,25 @@ impl ComposeNode {
     }
 
     /// Returns mutable references to the values of a mapping.
-    pub fn values_mut(&mut self) -> Vec<&mut ComposeNode> {
+    pub fn values_mut(&mut self) -> Vec<&mut ComposeYamlNode> {
         match &mut self.value {
-            ComposeValue::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
+            ComposeYamlValue::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
             _ => Vec::new(),
         }
     }
 
     /// Like [`Self::list`], but returns mutable references.
-    pub fn list_mut(&mut self) -> Vec<&mut ComposeNode> {
+    pub fn list_mut(&mut self) -> Vec<&mut ComposeYamlNode> {
         match self.value {
-            ComposeValue::Null => Vec::new(),
-            ComposeValue::List(ref mut items) => items.iter_mut().collect(),
+            ComposeYamlValue::Null => Vec::new(),
+            ComposeYamlValue::List(ref mut items) => items.iter_mut().collect(),
             _ => vec![self],
         }
     }
 
     /// Removes `key` from a mapping.
     pub fn remove(&mut self, key: &str) {
-        if let ComposeValue::Map(entries) = &mut self.value {
+        if let ComposeYamlValue::Map(entries) = &mut self.value {
             entries.retain(|(name, _)| name != key);
         }
     }
@@ -222,15 +222,15 @@ impl ComposeNode {
 
     /// Returns the name, value and node of each entry, which may be written as `NAME: VALUE`, `[NAME=VALUE]`
     /// or `[NAME]`.
-    pub fn pairs(&self) -> Vec<(String, Option<String>, &ComposeNode)> {
-        let text = |item: &ComposeNode| item.text().map(str::to_string);
+    pub fn pairs(&self) -> Vec<(String, Option<String>, &ComposeYamlNode)> {
+        let text = |item: &ComposeYamlNode| item.text().map(str::to_string);
         match &self.value {
-            ComposeValue::Map(entries) => entries
+            ComposeYamlValue::Map(entries) => entries
                 .iter()
                 .map(|(name, item)| (name.clone(), text(item), item))
                 .collect(),
             _ => {
-                let pair = |item: &'_ ComposeNode| {
+                let pair = |item: &'_ ComposeYamlNode| {
                     let text = item.text().unwrap_or_default();
                     match text.split_once('=') {
                         Some((name, value)) => (name.to_string(), Some(value.to_string())),
@@ -247,11 +247,11 @@ impl ComposeNode {
 
     /// Merges `overlay` into this node by Compose's rules. `key` is the mapping key of this node and selects
     /// the rule.
-    pub fn merge(&mut self, key: &str, overlay: ComposeNode) {
+    pub fn merge(&mut self, key: &str, overlay: ComposeYamlNode) {
         match (&mut self.value, overlay.value) {
-            _ if overlay.tag.as_deref() == Some("reset") => self.value = ComposeValue::Null,
+            _ if overlay.tag.as_deref() == Some("reset") => self.value = ComposeYamlValue::Null,
             (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
-            (ComposeValue::Map(base), ComposeValue::Map(entries)) => {
+            (ComposeYamlValue::Map(base), ComposeYamlValue::Map(entries)) => {
                 for (name, item) in entries {
                     match base.iter_mut().find(|(existing, _)| *existing == name) {
                         Some((_, existing)) => existing.merge(&name, item),
@@ -260,7 +260,9 @@ impl ComposeNode {
                 }
                 return;
             }
-            (ComposeValue::List(base), ComposeValue::List(items)) if !REPLACED_KEYS.contains(&key) => {
+            (ComposeYamlValue::List(base), ComposeYamlValue::List(items))
+                if !REPLACED_KEYS.contains(&key) =>
+            {
                 for item in items {
                     let item_key = merge_key(key, &item);
                     base.retain(|existing| item_key.is_none() || merge_key(key, existing) != item_key);
@@ -269,19 +271,19 @@ impl ComposeNode {
                 return;
             }
             (
-                base @ (ComposeValue::Map(_) | ComposeValue::List(_)),
-                value @ (ComposeValue::Map(_) | ComposeValue::List(_)),
+                base @ (ComposeYamlValue::Map(_) | ComposeYamlValue::List(_)),
+                value @ (ComposeYamlValue::Map(_) | ComposeYamlValue::List(_)),
             ) if PAIR_KEYS.contains(&key) => {
                 let (mut base_map, overlay_map) = (as_map(base), as_map(&value));
-                let mut item = ComposeNode {
+                let mut item = ComposeYamlNode {
                     location: overlay.location,
                     tag: None,
-                    value: ComposeValue::Null,
+                    value: ComposeYamlValue::Null,
                 };
                 std::mem::swap(&mut item.value, &mut base_map);
                 item.merge(
                     key,
-                    ComposeNode {
+                    ComposeYamlNode {
                         value: overlay_map,
                         ..item.clone()
                     },
@@ -298,7 +300,7 @@ impl ComposeNode {
 /// Returns the value that identifies the sequence element `item` when Compose files are merged. A later
 /// element replaces an earlier one with the same value. The value is the name for variables, the mount point
 /// for volumes, and the text for other elements.
-fn merge_key(key: &str, item: &ComposeNode) -> Option<String> {
+fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
     let text = item.text();
     match key {
         _ if PAIR_KEYS.contains(&key) => Some(text?.split('=').next()?.to_string()),
@@ -313,37 +315,37 @@ fn merge_key(key: &str, item: &ComposeNode) -> Option<String> {
     }
 }
 
-fn as_map(value: &ComposeValue) -> ComposeValue {
-    let ComposeValue::List(items) = value else {
+fn as_map(value: &ComposeYamlValue) -> ComposeYamlValue {
+    let ComposeYamlValue::List(items) = value else {
         return value.clone();
     };
-    let entry = |item: &ComposeNode| {
+    let entry = |item: &ComposeYamlNode| {
         let text = item.text().unwrap_or_default();
         let (name, value) = match text.split_once('=') {
-            Some((name, value)) => (name, ComposeValue::Text(value.into())),
-            None => (text, ComposeValue::Null),
+            Some((name, value)) => (name, ComposeYamlValue::Text(value.into())),
+            None => (text, ComposeYamlValue::Null),
         };
         (
             name.to_string(),
-            ComposeNode {
+            ComposeYamlNode {
                 value,
                 ..item.clone()
             },
         )
     };
-    ComposeValue::Map(items.iter().map(entry).collect())
+    ComposeYamlValue::Map(items.iter().map(entry).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::YamlDocument;
-    use crate::vagga::import::interpolate::VariableMap;
+    use crate::vagga::import::interpolate::InterpolationVariableMap;
 
-    fn item(text: &str) -> ComposeNode {
+    fn item(text: &str) -> ComposeYamlNode {
         let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();
         let mut interpolator = ComposeInterpolator {
-            variables: &VariableMap::default(),
+            variables: &InterpolationVariableMap::default(),
             used: Vec::new(),
             notes: Vec::new(),
         };
@@ -363,7 +365,7 @@ mod tests {
         assert_eq!(texts("ports"), ["2:2", "1:1"]);
         assert_eq!(texts("volumes"), ["./b:/y", "./c:/x:ro"]);
         assert_eq!(texts("whole"), ["2"]);
-        assert_eq!(s.get("gone").unwrap().value, ComposeValue::Null);
+        assert_eq!(s.get("gone").unwrap().value, ComposeYamlValue::Null);
         let pairs = s.get("environment").unwrap().pairs();
         let pairs: Vec<_> = pairs
             .iter()

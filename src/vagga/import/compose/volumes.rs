@@ -2,19 +2,20 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use super::tree::ComposeNode;
+use super::tree::ComposeYamlNode;
 use super::UP_COMMAND;
-use crate::vagga::import::yaml::{YamlEntry, YamlValue};
-use crate::vagga::import::ImportWarning;
+use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::storage::AnonymousVolumeOwner;
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
-pub fn find_docker_socket(list: &ComposeNode) -> Option<&ComposeNode> {
-    let source = |item: &ComposeNode| match item.text() {
+pub fn find_docker_socket(list: &ComposeYamlNode) -> Option<&ComposeYamlNode> {
+    let source = |item: &ComposeYamlNode| match item.text() {
         Some(text) => parse_short_syntax(text).map(|mount| mount.source),
         None => parse_long_syntax(item).map(|mount| mount.source),
     };
-    let is_socket = |item: &&ComposeNode| source(item).is_some_and(|source| source.ends_with("docker.sock"));
+    let is_socket =
+        |item: &&ComposeYamlNode| source(item).is_some_and(|source| source.ends_with("docker.sock"));
     list.list().into_iter().find(is_socket)
 }
 
@@ -33,15 +34,19 @@ const IGNORED_HOST_FILES: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/
 /// Translates a service's `volumes` list into entries keyed by mount point. `top_level` is the file's
 /// top-level `volumes` section.
 pub fn translate(
-    list: &ComposeNode,
+    list: &ComposeYamlNode,
     service: &str,
-    top_level: Option<&ComposeNode>,
-    notes: &mut Vec<ImportWarning>,
-) -> Vec<YamlEntry> {
-    let mut entries: Vec<YamlEntry> = Vec::new();
+    top_level: Option<&ComposeYamlNode>,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Vec<GeneratedYamlMappingEntry> {
+    let mut entries: Vec<GeneratedYamlMappingEntry> = Vec::new();
     for item in list.list() {
-        let mut note =
-            |text: String| notes.push(ImportWarning::new(&item.location, format!("volumes: {text}")));
+        let mut note = |text: String| {
+            notes.push(ConfigImportWarning::new(
+                &item.location,
+                format!("volumes: {text}"),
+            ))
+        };
         let mount = match item.text() {
             Some(text) => parse_short_syntax(text),
             None => parse_long_syntax(item),
@@ -58,11 +63,11 @@ pub fn translate(
             continue;
         }
         let value = match mount.kind {
-            "tmpfs" => YamlValue::tagged("Tmpfs", YamlValue::Map(Vec::new())),
+            "tmpfs" => GeneratedYamlValue::tagged("Tmpfs", GeneratedYamlValue::Map(Vec::new())),
             "anonymous" => {
                 let name =
                     AnonymousVolumeOwner::service(UP_COMMAND, service).volume_name(Path::new(&mount.target));
-                YamlValue::tagged("Persistent", YamlValue::text(name))
+                GeneratedYamlValue::tagged("Persistent", GeneratedYamlValue::text(name))
             }
             "volume" => {
                 if let Some(warning) = top_level
@@ -71,12 +76,15 @@ pub fn translate(
                 {
                     note(format!("{}: {warning}", mount.source));
                 }
-                YamlValue::tagged("Persistent", YamlValue::text(mount.source.replace('/', "-")))
+                GeneratedYamlValue::tagged(
+                    "Persistent",
+                    GeneratedYamlValue::text(mount.source.replace('/', "-")),
+                )
             }
             _ => match project_relative(&mount.source) {
                 Some(path) => {
                     let tag = if mount.read_only { "BindRO" } else { "BindRW" };
-                    YamlValue::tagged(tag, YamlValue::text(container_path(&path)))
+                    GeneratedYamlValue::tagged(tag, GeneratedYamlValue::text(container_path(&path)))
                 }
                 None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
                 None => {
@@ -90,32 +98,36 @@ pub fn translate(
             },
         };
         entries.retain(|entry| entry.key != mount.target);
-        entries.push(YamlEntry::new(mount.target, value));
+        entries.push(GeneratedYamlMappingEntry::new(mount.target, value));
     }
     entries
 }
 
 /// Returns a `!Snapshot` volume for `container`. Such a volume shows the image's files at its path even if
 /// another volume is mounted on a parent directory.
-fn image_snapshot(container: &str) -> YamlValue {
-    YamlValue::tagged(
+fn image_snapshot(container: &str) -> GeneratedYamlValue {
+    GeneratedYamlValue::tagged(
         "Snapshot",
-        YamlValue::pairs([("container".to_string(), container.to_string())]),
+        GeneratedYamlValue::pairs([("container".to_string(), container.to_string())]),
     )
 }
 
 /// Translates `develop.watch` into volumes. Compose copies each edit into the container, whereas vagga
 /// bind-mounts the directory. Ignored paths keep the image's files.
-pub fn watch_volumes(develop: &ComposeNode, container: &str) -> Vec<YamlEntry> {
+pub fn watch_volumes(develop: &ComposeYamlNode, container: &str) -> Vec<GeneratedYamlMappingEntry> {
     let mut entries = Vec::new();
-    for watch in develop.get("watch").map(ComposeNode::list).unwrap_or_default() {
+    for watch in develop
+        .get("watch")
+        .map(ComposeYamlNode::list)
+        .unwrap_or_default()
+    {
         let action = watch.get_text("action").unwrap_or_default();
         let source = watch.get_text("path").and_then(project_relative);
         let target = watch.get_text("target").and_then(normalize_absolute);
         let (Some(source), Some(target), true) = (source, target, action.starts_with("sync")) else {
             continue;
         };
-        for item in watch.get("ignore").map(ComposeNode::list).unwrap_or_default() {
+        for item in watch.get("ignore").map(ComposeYamlNode::list).unwrap_or_default() {
             let below = item
                 .text()
                 .and_then(project_relative)
@@ -126,19 +138,22 @@ pub fn watch_volumes(develop: &ComposeNode, container: &str) -> Vec<YamlEntry> {
                     .map(Path::to_path_buf)
                     .unwrap_or(below);
                 let path = Path::new(&target).join(below);
-                entries.push(YamlEntry::new(path.to_string_lossy(), image_snapshot(container)));
+                entries.push(GeneratedYamlMappingEntry::new(
+                    path.to_string_lossy(),
+                    image_snapshot(container),
+                ));
             }
         }
-        entries.push(YamlEntry::new(
+        entries.push(GeneratedYamlMappingEntry::new(
             target,
-            YamlValue::tagged("BindRW", YamlValue::text(container_path(&source))),
+            GeneratedYamlValue::tagged("BindRW", GeneratedYamlValue::text(container_path(&source))),
         ));
     }
     entries
 }
 
 /// Returns a warning if a named volume is `external` or has `driver_opts`. vagga supports neither.
-fn unsupported_option_warning(volume: &ComposeNode) -> Option<String> {
+fn unsupported_option_warning(volume: &ComposeYamlNode) -> Option<String> {
     if volume
         .get("external")
         .is_some_and(|e| e.is_true() || !e.entries().is_empty())
@@ -176,7 +191,7 @@ fn parse_short_syntax(text: &str) -> Option<ComposeMount> {
     })
 }
 
-fn parse_long_syntax(item: &ComposeNode) -> Option<ComposeMount> {
+fn parse_long_syntax(item: &ComposeYamlNode) -> Option<ComposeMount> {
     let source = item
         .get_text("source")
         .or_else(|| item.get_text("src"))
@@ -193,7 +208,7 @@ fn parse_long_syntax(item: &ComposeNode) -> Option<ComposeMount> {
         kind,
         source: source.into(),
         target: normalize_absolute(target)?,
-        read_only: item.get("read_only").is_some_and(ComposeNode::is_true),
+        read_only: item.get("read_only").is_some_and(ComposeYamlNode::is_true),
     })
 }
 

@@ -1,9 +1,9 @@
 //! Starter configuration for Rust and Go. Both use Debian's compilers. Downloads and build output persist in
 //! `~/.cache` and in the project.
 
-use super::component::ProjectComponent;
-use super::database::PostgresUsage;
-use super::{install, StarterConfig};
+use super::component::ProjectLanguageDir;
+use super::database::PostgresServerRequirement;
+use super::{install, StarterVaggaConfig};
 
 /// Crates that link against a system library, each with the Debian packages that it needs.
 const NATIVE_DEPENDENCIES: [(&str, &[&str]); 2] = [
@@ -12,15 +12,15 @@ const NATIVE_DEPENDENCIES: [(&str, &[&str]); 2] = [
 ];
 
 pub fn add_rust(
-    draft: &mut StarterConfig,
-    component: &ProjectComponent<'_>,
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
     name: &str,
 ) -> Result<(), String> {
     let (manifest, lock) = (
         component.read_text("Cargo.toml")?,
         component.read_text("Cargo.lock")?,
     );
-    let database = PostgresUsage::detect(draft, &(manifest + &lock));
+    let database = PostgresServerRequirement::detect(draft, &(manifest + &lock));
     let mut packages = vec!["cargo", "ca-certificates"];
     let needed = NATIVE_DEPENDENCIES.iter().filter(|(part, _)| lock.contains(part));
     packages.extend(needed.flat_map(|(_, packages)| *packages));
@@ -43,8 +43,12 @@ pub fn add_rust(
     Ok(())
 }
 
-pub fn add_go(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &str) -> Result<(), String> {
-    let database = PostgresUsage::detect(draft, &component.read_text("go.mod")?);
+pub fn add_go(
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
+    name: &str,
+) -> Result<(), String> {
+    let database = PostgresServerRequirement::detect(draft, &component.read_text("go.mod")?);
     let steps = vec![install(&["golang-go", "git", "ca-certificates"])];
     draft.add_container(name, steps, database.environ(&[]));
     let (run, test) = (database.prerequisites(&[]), database.test_prerequisites(&[]));

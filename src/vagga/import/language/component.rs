@@ -1,7 +1,7 @@
 //! Finds the components of a project: the languages used in its root directory and in its subdirectories.
 
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::read_project_file;
 
 use super::MARKER_FILES;
@@ -28,15 +28,15 @@ const MAX_COMPONENTS: usize = 8;
 
 /// A directory of the project, together with one language detected in it.
 #[derive(Debug, Clone)]
-pub struct ProjectComponent<'a> {
-    project: &'a ConfinedRoot,
+pub struct ProjectLanguageDir<'a> {
+    project: &'a ConfinedRootDir,
     /// The directory, relative to the project root. Empty for the root itself.
     pub dir: String,
     /// The file that identified the language, such as `Cargo.toml`.
     pub marker_file: &'static str,
 }
 
-impl ProjectComponent<'_> {
+impl ProjectLanguageDir<'_> {
     /// Returns the project-relative path of `file` in this component, as build steps expect it.
     pub fn path(&self, file: &str) -> String {
         match self.dir.as_str() {
@@ -90,7 +90,7 @@ pub fn language_name(marker_file: &str) -> &'static str {
 
 /// Finds all components, starting with the project root. A language found in the root is ignored in
 /// subdirectories, because its tools handle workspaces themselves.
-pub fn find_all(project: &ConfinedRoot) -> Result<Vec<ProjectComponent<'_>>, String> {
+pub fn find_all(project: &ConfinedRootDir) -> Result<Vec<ProjectLanguageDir<'_>>, String> {
     let mut components = find_in_dir(project, "");
     let root_languages: Vec<&str> = components
         .iter()
@@ -120,10 +120,10 @@ pub fn find_all(project: &ConfinedRoot) -> Result<Vec<ProjectComponent<'_>>, Str
 }
 
 /// Returns one component for each language detected in `dir`.
-fn find_in_dir<'a>(project: &'a ConfinedRoot, dir: &str) -> Vec<ProjectComponent<'a>> {
-    let mut components: Vec<ProjectComponent<'_>> = Vec::new();
+fn find_in_dir<'a>(project: &'a ConfinedRootDir, dir: &str) -> Vec<ProjectLanguageDir<'a>> {
+    let mut components: Vec<ProjectLanguageDir<'_>> = Vec::new();
     for marker_file in MARKER_FILES {
-        let component = ProjectComponent {
+        let component = ProjectLanguageDir {
             project,
             dir: dir.into(),
             marker_file,
@@ -139,7 +139,7 @@ fn find_in_dir<'a>(project: &'a ConfinedRoot, dir: &str) -> Vec<ProjectComponent
     components
 }
 
-fn subdirectories(project: &ConfinedRoot, dir: &str) -> Result<Vec<String>, String> {
+fn subdirectories(project: &ConfinedRootDir, dir: &str) -> Result<Vec<String>, String> {
     let path = if dir.is_empty() { "." } else { dir };
     let entries = project.read_dir(path).map_err(|e| format!("{path}: {e}"))?;
     let mut names: Vec<String> = entries

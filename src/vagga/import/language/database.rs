@@ -1,9 +1,9 @@
 //! Adds PostgreSQL to the starter configuration of projects that depend on a client library. Development uses
 //! a persistent server, and each test run gets a fresh one.
 
-use crate::vagga::import::yaml::YamlEntry;
+use crate::vagga::import::yaml::GeneratedYamlMappingEntry;
 
-use super::{environ, StarterConfig};
+use super::{environ, StarterVaggaConfig};
 
 /// The environment variable that points libraries and frameworks at the database. The development and test
 /// servers use the same URL.
@@ -75,22 +75,22 @@ pub const COMMANDS_YAML: &str = r#"  services: !Supervise
 
 /// Whether a container needs the PostgreSQL server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PostgresUsage(bool);
+pub struct PostgresServerRequirement(bool);
 
-impl PostgresUsage {
+impl PostgresServerRequirement {
     /// Searches `manifests` for a PostgreSQL client library, and enables the database in `draft` if one is
     /// found.
-    pub fn detect(draft: &mut StarterConfig, manifests: &str) -> PostgresUsage {
+    pub fn detect(draft: &mut StarterVaggaConfig, manifests: &str) -> PostgresServerRequirement {
         let is_used = CLIENT_LIBRARIES.iter().any(|name| manifests.contains(name));
         if is_used && !draft.uses_postgres {
             draft.uses_postgres = true;
             draft.prerequisites.push("services".into());
         }
-        PostgresUsage(is_used)
+        PostgresServerRequirement(is_used)
     }
 
     /// Returns the `environ` entry for `variables`, adding `DATABASE_URL` if the database is used.
-    pub fn environ(self, variables: &[(&str, &str)]) -> Vec<YamlEntry> {
+    pub fn environ(self, variables: &[(&str, &str)]) -> Vec<GeneratedYamlMappingEntry> {
         match self.0 {
             true => environ(&[variables, &[DATABASE_URL_VARIABLE]].concat()),
             false => environ(variables),

@@ -11,10 +11,10 @@ mod node;
 mod python;
 mod web;
 
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::import::yaml::{render_document, YamlEntry, YamlValue};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::import::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::GeneratedVaggaConfig;
-use component::ProjectComponent;
+use component::ProjectLanguageDir;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs
 /// no language.
@@ -35,11 +35,11 @@ const DEBIAN_RELEASE: &str = "trixie";
 
 /// The containers and commands of a starter `vagga.yaml` that is being generated.
 #[derive(Debug, Default)]
-pub struct StarterConfig {
+pub struct StarterVaggaConfig {
     /// The generated containers, starting with the one for the first detected language.
-    pub containers: Vec<YamlEntry>,
+    pub containers: Vec<GeneratedYamlMappingEntry>,
     /// The generated commands.
-    pub commands: Vec<YamlEntry>,
+    pub commands: Vec<GeneratedYamlMappingEntry>,
     /// Names of the commands that must run before the project's own programs.
     pub prerequisites: Vec<String>,
     /// Whether the project has several components. If so, commands for a subdirectory are prefixed with its
@@ -52,16 +52,16 @@ pub struct StarterConfig {
 /// Generates a `vagga.yaml` for the languages found in `project`.
 ///
 /// Fails if no language is detected or a manifest cannot be read.
-pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String> {
+pub fn translate(project: &ConfinedRootDir) -> Result<GeneratedVaggaConfig, String> {
     let components = component::find_all(project)?;
-    let mut draft = StarterConfig {
+    let mut draft = StarterVaggaConfig {
         has_multiple_components: components.len() > 1,
-        ..StarterConfig::default()
+        ..StarterVaggaConfig::default()
     };
     for component in &components {
         draft.add(component)?;
     }
-    let is_program = |entry: &&YamlEntry| !draft.prerequisites.contains(&entry.key);
+    let is_program = |entry: &&GeneratedYamlMappingEntry| !draft.prerequisites.contains(&entry.key);
     let Some(first) = draft.commands.iter().find(is_program) else {
         return Err(format!(
             "cannot detect the project's language; expected one of these files: {}",
@@ -84,8 +84,8 @@ pub fn translate(project: &ConfinedRoot) -> Result<GeneratedVaggaConfig, String>
 
 /// Generates a starter configuration for the first language found in the project root. Used when another
 /// file, such as a Procfile, defines the processes to run.
-pub fn detect(project: &ConfinedRoot) -> Result<Option<StarterConfig>, String> {
-    let mut draft = StarterConfig::default();
+pub fn detect(project: &ConfinedRootDir) -> Result<Option<StarterVaggaConfig>, String> {
+    let mut draft = StarterVaggaConfig::default();
     let components = component::find_all(project)?;
     match components.iter().find(|component| component.dir.is_empty()) {
         Some(component) => draft.add(component).map(|()| Some(draft)),
@@ -93,14 +93,14 @@ pub fn detect(project: &ConfinedRoot) -> Result<Option<StarterConfig>, String> {
     }
 }
 
-impl StarterConfig {
+impl StarterVaggaConfig {
     /// Renders the complete `vagga.yaml`, with `comments` at the top.
     pub fn render(self, comments: Vec<String>) -> String {
-        let containers = YamlEntry {
+        let containers = GeneratedYamlMappingEntry {
             comments,
-            ..YamlEntry::new("containers", YamlValue::Map(self.containers))
+            ..GeneratedYamlMappingEntry::new("containers", GeneratedYamlValue::Map(self.containers))
         };
-        let commands = YamlEntry::new("commands", YamlValue::Map(self.commands));
+        let commands = GeneratedYamlMappingEntry::new("commands", GeneratedYamlValue::Map(self.commands));
         let [mut text, commands] = [containers, commands].map(|part| render_document(&[part]));
         let (container, services) = match self.uses_postgres {
             true => (database::CONTAINER_YAML, database::COMMANDS_YAML),
@@ -112,7 +112,7 @@ impl StarterConfig {
         text
     }
 
-    fn add(&mut self, component: &ProjectComponent<'_>) -> Result<(), String> {
+    fn add(&mut self, component: &ProjectLanguageDir<'_>) -> Result<(), String> {
         let family = component::language_name(component.marker_file);
         let name = unique_name(&self.containers, component.container_name(), family);
         match component.marker_file {
@@ -129,18 +129,29 @@ impl StarterConfig {
         }
     }
 
-    fn add_container(&mut self, name: &str, steps: Vec<YamlValue>, mut keys: Vec<YamlEntry>) {
-        let system = step("Debian", YamlValue::text(DEBIAN_RELEASE));
+    fn add_container(
+        &mut self,
+        name: &str,
+        steps: Vec<GeneratedYamlValue>,
+        mut keys: Vec<GeneratedYamlMappingEntry>,
+    ) {
+        let system = step("Debian", GeneratedYamlValue::text(DEBIAN_RELEASE));
         let steps = std::iter::once(system).chain(steps).collect();
-        keys.insert(0, YamlEntry::new("setup", YamlValue::List(steps)));
-        self.containers.push(YamlEntry::new(name, YamlValue::Map(keys)));
+        keys.insert(
+            0,
+            GeneratedYamlMappingEntry::new("setup", GeneratedYamlValue::List(steps)),
+        );
+        self.containers.push(GeneratedYamlMappingEntry::new(
+            name,
+            GeneratedYamlValue::Map(keys),
+        ));
     }
 
     /// Adds a command that runs after `prerequisites` and forwards its arguments. Returns the name assigned
     /// to the command.
     fn add_command(
         &mut self,
-        component: &ProjectComponent<'_>,
+        component: &ProjectLanguageDir<'_>,
         container: &str,
         (name, description): (&str, &str),
         prerequisites: &[&str],
@@ -152,22 +163,28 @@ impl StarterConfig {
         };
         let name = unique_name(&self.commands, &name, container);
         let mut keys = vec![
-            YamlEntry::new("description", YamlValue::text(description)),
-            YamlEntry::new("container", YamlValue::text(container)),
+            GeneratedYamlMappingEntry::new("description", GeneratedYamlValue::text(description)),
+            GeneratedYamlMappingEntry::new("container", GeneratedYamlValue::text(container)),
         ];
         if !component.dir.is_empty() {
-            keys.push(YamlEntry::new("work-dir", YamlValue::text(&component.dir)));
-        }
-        if !prerequisites.is_empty() {
-            keys.push(YamlEntry::new(
-                "prerequisites",
-                YamlValue::texts(prerequisites.iter().copied()),
+            keys.push(GeneratedYamlMappingEntry::new(
+                "work-dir",
+                GeneratedYamlValue::text(&component.dir),
             ));
         }
-        keys.push(YamlEntry::new("run", YamlValue::texts(args.iter().copied())));
-        self.commands.push(YamlEntry::new(
+        if !prerequisites.is_empty() {
+            keys.push(GeneratedYamlMappingEntry::new(
+                "prerequisites",
+                GeneratedYamlValue::texts(prerequisites.iter().copied()),
+            ));
+        }
+        keys.push(GeneratedYamlMappingEntry::new(
+            "run",
+            GeneratedYamlValue::texts(args.iter().copied()),
+        ));
+        self.commands.push(GeneratedYamlMappingEntry::new(
             &name,
-            YamlValue::tagged("Command", YamlValue::Map(keys)),
+            GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys)),
         ));
         name
     }
@@ -175,7 +192,7 @@ impl StarterConfig {
 
 /// Returns a name that no item of `entries` uses: `name` if possible, else `PREFIX-NAME`, with a numeric
 /// suffix if necessary.
-fn unique_name(entries: &[YamlEntry], name: &str, prefix: &str) -> String {
+fn unique_name(entries: &[GeneratedYamlMappingEntry], name: &str, prefix: &str) -> String {
     let is_free = |name: &String| {
         !entries.iter().any(|entry| entry.key == *name) && !database::RESERVED_NAMES.contains(&&**name)
     };
@@ -185,42 +202,46 @@ fn unique_name(entries: &[YamlEntry], name: &str, prefix: &str) -> String {
     names.find(is_free).unwrap_or(prefixed)
 }
 
-fn step(tag: &'static str, value: YamlValue) -> YamlValue {
-    YamlValue::tagged(tag, value)
+fn step(tag: &'static str, value: GeneratedYamlValue) -> GeneratedYamlValue {
+    GeneratedYamlValue::tagged(tag, value)
 }
 
-fn install(packages: &[&str]) -> YamlValue {
-    step("Install", YamlValue::texts(packages.iter().copied()))
+fn install(packages: &[&str]) -> GeneratedYamlValue {
+    step("Install", GeneratedYamlValue::texts(packages.iter().copied()))
 }
 
-fn pairs(pairs: &[(&str, &str)]) -> YamlValue {
-    YamlValue::pairs(pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())))
+fn pairs(pairs: &[(&str, &str)]) -> GeneratedYamlValue {
+    GeneratedYamlValue::pairs(pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())))
 }
 
 /// Returns an `environ` entry for `variables`, or no entry if there are none.
-fn environ(variables: &[(&str, &str)]) -> Vec<YamlEntry> {
+fn environ(variables: &[(&str, &str)]) -> Vec<GeneratedYamlMappingEntry> {
     match variables {
         [] => Vec::new(),
-        _ => vec![YamlEntry::new("environ", pairs(variables))],
+        _ => vec![GeneratedYamlMappingEntry::new("environ", pairs(variables))],
     }
 }
 
 /// Adds a container built from the Dockerfile, and a `run` command that starts the image's default command.
-fn add_dockerfile(draft: &mut StarterConfig, name: &str) {
+fn add_dockerfile(draft: &mut StarterVaggaConfig, name: &str) {
     let keys = vec![
-        YamlEntry::new(
+        GeneratedYamlMappingEntry::new(
             "description",
-            YamlValue::text("Run the Dockerfile's default command"),
+            GeneratedYamlValue::text("Run the Dockerfile's default command"),
         ),
-        YamlEntry::new("container", YamlValue::text(name)),
-        YamlEntry::new("run", YamlValue::tagged("Image", YamlValue::Map(Vec::new()))),
-        YamlEntry::new("write-mode", YamlValue::text("transient-hard-link-copy")),
+        GeneratedYamlMappingEntry::new("container", GeneratedYamlValue::text(name)),
+        GeneratedYamlMappingEntry::new(
+            "run",
+            GeneratedYamlValue::tagged("Image", GeneratedYamlValue::Map(Vec::new())),
+        ),
+        GeneratedYamlMappingEntry::new("write-mode", GeneratedYamlValue::text("transient-hard-link-copy")),
     ];
-    let steps = YamlValue::List(vec![step("Dockerfile", YamlValue::text("Dockerfile"))]);
-    let setup = YamlEntry::new("setup", steps);
-    draft
-        .containers
-        .push(YamlEntry::new(name, YamlValue::Map(vec![setup])));
-    let run = YamlValue::tagged("Command", YamlValue::Map(keys));
-    draft.commands.push(YamlEntry::new("run", run));
+    let steps = GeneratedYamlValue::List(vec![step("Dockerfile", GeneratedYamlValue::text("Dockerfile"))]);
+    let setup = GeneratedYamlMappingEntry::new("setup", steps);
+    draft.containers.push(GeneratedYamlMappingEntry::new(
+        name,
+        GeneratedYamlValue::Map(vec![setup]),
+    ));
+    let run = GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys));
+    draft.commands.push(GeneratedYamlMappingEntry::new("run", run));
 }

@@ -3,11 +3,11 @@
 
 use serde_json::Value;
 
-use crate::vagga::import::yaml::YamlValue;
+use crate::vagga::import::yaml::GeneratedYamlValue;
 
-use super::component::ProjectComponent;
-use super::database::PostgresUsage;
-use super::{install, pairs, step, StarterConfig};
+use super::component::ProjectLanguageDir;
+use super::database::PostgresServerRequirement;
+use super::{install, pairs, step, StarterVaggaConfig};
 
 /// Common `package.json` scripts that become vagga commands, in the order in which they are generated.
 const COMMON_SCRIPTS: [&str; 9] = [
@@ -25,7 +25,7 @@ const COMMON_SCRIPTS: [&str; 9] = [
 const ENTRY_POINTS: [&str; 5] = ["server.js", "app.js", "index.js", "src/server.js", "src/index.js"];
 
 /// A Node.js package manager: npm, pnpm or Yarn.
-struct NodePackageManager {
+struct NodeJsPackageManager {
     name: &'static str,
     /// The npm package that provides the package manager, unless it is bundled with Node.js.
     package: Option<String>,
@@ -33,17 +33,21 @@ struct NodePackageManager {
     environ: &'static [(&'static str, &'static str)],
 }
 
-pub fn add(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &str) -> Result<(), String> {
+pub fn add(
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
+    name: &str,
+) -> Result<(), String> {
     let text = component.read_text("package.json")?;
     let manifest: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|e| format!("{}: {e}", component.path("package.json")))?;
     let manager = detect_package_manager(component, &manifest);
-    let database = PostgresUsage::detect(draft, &text);
+    let database = PostgresServerRequirement::detect(draft, &text);
     let mut steps = vec![install(&["nodejs", "npm"])];
     if let Some(package) = &manager.package {
         // Node.js is already installed. This setting avoids also installing a compiler for native packages.
         steps.push(step("NpmConfig", pairs(&[("install-node", "false")])));
-        steps.push(step("NpmInstall", YamlValue::texts([package])));
+        steps.push(step("NpmInstall", GeneratedYamlValue::texts([package])));
     }
     draft.add_container(name, steps, database.environ(manager.environ));
 
@@ -91,7 +95,7 @@ pub fn add(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &s
 }
 
 /// Detects the package manager from the `packageManager` field of `package.json` or from the lock file.
-fn detect_package_manager(component: &ProjectComponent<'_>, manifest: &Value) -> NodePackageManager {
+fn detect_package_manager(component: &ProjectLanguageDir<'_>, manifest: &Value) -> NodeJsPackageManager {
     let declared = manifest.get("packageManager").and_then(Value::as_str);
     let (declared, version) = declared
         .and_then(|declared| declared.split_once('@'))
@@ -99,7 +103,7 @@ fn detect_package_manager(component: &ProjectComponent<'_>, manifest: &Value) ->
     let version = version.split('+').next().filter(|version| !version.is_empty());
     let package = |name: &str, default: &str| Some(format!("{name}@{}", version.unwrap_or(default)));
     if declared == "pnpm" || component.has_file("pnpm-lock.yaml") {
-        return NodePackageManager {
+        return NodeJsPackageManager {
             name: "pnpm",
             package: package("pnpm", "10"),
             environ: &[("npm_config_store_dir", "/tmp/.cache/pnpm")],
@@ -107,7 +111,7 @@ fn detect_package_manager(component: &ProjectComponent<'_>, manifest: &Value) ->
     }
     if declared == "yarn" || component.has_file("yarn.lock") {
         let is_classic = version.is_none_or(|version| version.starts_with("1."));
-        return NodePackageManager {
+        return NodeJsPackageManager {
             name: "yarn",
             package: match is_classic {
                 true => package("yarn", "1"),
@@ -119,7 +123,7 @@ fn detect_package_manager(component: &ProjectComponent<'_>, manifest: &Value) ->
             },
         };
     }
-    NodePackageManager {
+    NodeJsPackageManager {
         name: "npm",
         package: None,
         environ: &[],

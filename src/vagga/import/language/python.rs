@@ -1,11 +1,11 @@
 //! Starter configuration for Python. Packages are installed in the image, from the project's lock file if it
 //! has one.
 
-use crate::vagga::import::yaml::YamlValue;
+use crate::vagga::import::yaml::GeneratedYamlValue;
 
-use super::component::ProjectComponent;
-use super::database::PostgresUsage;
-use super::{install, pairs, step, StarterConfig};
+use super::component::ProjectLanguageDir;
+use super::database::PostgresServerRequirement;
+use super::{install, pairs, step, StarterVaggaConfig};
 
 /// Requirements files that list development dependencies.
 const DEV_REQUIREMENTS_FILES: [&str; 4] = [
@@ -17,14 +17,18 @@ const DEV_REQUIREMENTS_FILES: [&str; 4] = [
 /// Files that may contain the application's entry point, in order of precedence.
 const ENTRY_POINTS: [&str; 5] = ["main.py", "app.py", "app/main.py", "src/main.py", "api/main.py"];
 
-pub fn add(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &str) -> Result<(), String> {
+pub fn add(
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
+    name: &str,
+) -> Result<(), String> {
     let mut manifests = String::new();
     let listed = ["pyproject.toml", "requirements.txt", "Pipfile"];
     for file in listed.into_iter().chain(DEV_REQUIREMENTS_FILES) {
         manifests += &component.read_text(file)?;
     }
     let manifests = manifests.to_lowercase();
-    let database = PostgresUsage::detect(draft, &manifests);
+    let database = PostgresServerRequirement::detect(draft, &manifests);
     let mut variables = vec![
         ("LANG", "C.UTF-8"),
         ("PYTHONDONTWRITEBYTECODE", "1"),
@@ -85,7 +89,7 @@ pub fn add(draft: &mut StarterConfig, component: &ProjectComponent<'_>, name: &s
 
 /// Returns the build steps that install the dependencies. uv installs from its own lock file and from the
 /// lock files of Poetry and Pipenv.
-fn install_steps(component: &ProjectComponent<'_>, manifests: &str) -> Vec<YamlValue> {
+fn install_steps(component: &ProjectLanguageDir<'_>, manifests: &str) -> Vec<GeneratedYamlValue> {
     const INSTALL: &str = "uv pip install --system --break-system-packages -r";
     let with_uv = |files: &[&str], list: &str| {
         let enter = match component.dir.as_str() {
@@ -94,11 +98,11 @@ fn install_steps(component: &ProjectComponent<'_>, manifests: &str) -> Vec<YamlV
         };
         let mut steps = vec![
             install(&["python3", "ca-certificates"]),
-            step("Py3Install", YamlValue::texts(["uv"])),
+            step("Py3Install", GeneratedYamlValue::texts(["uv"])),
         ];
-        let depends = |file: &&str| step("Depends", YamlValue::text(component.path(file)));
+        let depends = |file: &&str| step("Depends", GeneratedYamlValue::text(component.path(file)));
         steps.extend(files.iter().map(depends));
-        steps.push(step("Sh", YamlValue::text(format!("{enter}{list}"))));
+        steps.push(step("Sh", GeneratedYamlValue::text(format!("{enter}{list}"))));
         steps
     };
     if component.has_file("uv.lock") {
@@ -116,7 +120,7 @@ fn install_steps(component: &ProjectComponent<'_>, manifests: &str) -> Vec<YamlV
     } else if component.has_file("requirements.txt") {
         let files = ["requirements.txt"].into_iter().chain(DEV_REQUIREMENTS_FILES);
         let files = files.filter(|file| component.has_file(file));
-        let lists = files.map(|file| step("Py3Requirements", YamlValue::text(component.path(file))));
+        let lists = files.map(|file| step("Py3Requirements", GeneratedYamlValue::text(component.path(file))));
         let settings = step("PipConfig", pairs(&[("dependencies", "true")]));
         [install(&["python3"]), settings]
             .into_iter()

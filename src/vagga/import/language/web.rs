@@ -1,21 +1,21 @@
 //! Starter configuration for Ruby and PHP. Packages are installed in the image, at the versions locked by
 //! Bundler and Composer.
 
-use crate::vagga::import::yaml::YamlValue;
+use crate::vagga::import::yaml::GeneratedYamlValue;
 
-use super::component::ProjectComponent;
-use super::database::PostgresUsage;
-use super::{install, pairs, step, StarterConfig};
+use super::component::ProjectLanguageDir;
+use super::database::PostgresServerRequirement;
+use super::{install, pairs, step, StarterVaggaConfig};
 
 pub fn add_ruby(
-    draft: &mut StarterConfig,
-    component: &ProjectComponent<'_>,
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
     name: &str,
 ) -> Result<(), String> {
-    let database = PostgresUsage::detect(draft, &component.read_text("Gemfile")?);
+    let database = PostgresServerRequirement::detect(draft, &component.read_text("Gemfile")?);
     let steps = vec![
         install(&["ruby", "bundler"]),
-        step("GemBundle", YamlValue::text(component.path("Gemfile"))),
+        step("GemBundle", GeneratedYamlValue::text(component.path("Gemfile"))),
     ];
     draft.add_container(name, steps, database.environ(&[]));
     let (run, test) = (database.prerequisites(&[]), database.test_prerequisites(&[]));
@@ -43,8 +43,8 @@ pub fn add_ruby(
 }
 
 pub fn add_php(
-    draft: &mut StarterConfig,
-    component: &ProjectComponent<'_>,
+    draft: &mut StarterVaggaConfig,
+    component: &ProjectLanguageDir<'_>,
     name: &str,
 ) -> Result<(), String> {
     let dir = match component.dir.as_str() {

@@ -7,8 +7,8 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::container::plan::OwnerOverride;
-use crate::container::{dev, MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{dev, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::interpreter;
 use crate::vagga::config::command::{CommonCommandOptions, Pid1Mode};
 use crate::vagga::config::VaggaProject;
@@ -21,8 +21,8 @@ use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 use crate::vagga::run::supervision::single;
 use crate::vagga::storage::ProjectStorage;
 
-use super::environ::{self, ConfiguredEnvironment};
-use super::spec::{check_external_volumes, ProcessSpec};
+use super::environ::{self, ConfiguredEnvVars};
+use super::spec::{check_external_volumes, VaggaProcessSpec};
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::vagga::program::ProgramInvocation;
 
@@ -71,14 +71,14 @@ fn shell_process_spec(
     globals: &VaggaGlobalOptions,
     storage: &ProjectStorage,
     busybox: &Path,
-) -> Result<ProcessSpec, VaggaError> {
+) -> Result<VaggaProcessSpec, VaggaError> {
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
     let empty = Default::default();
     let mut environ = environ::combine_layers(
         &caller_env,
         &project.settings,
         globals,
-        ConfiguredEnvironment {
+        ConfiguredEnvVars {
             image: &empty,
             file: None,
             container: &empty,
@@ -89,9 +89,9 @@ fn shell_process_spec(
     environ.defaults.insert("PATH".into(), SHELL_PATH.into());
     let is_host_root = nix::unistd::geteuid().is_root();
     let storage_mount = project.settings.storage_dir.as_ref();
-    let storage_mount = storage_mount.map(|all| MountOp::writable(all, "/vagga/storage"));
+    let storage_mount = storage_mount.map(|all| MountOperation::writable(all, "/vagga/storage"));
     let install = format!("{BUSYBOX_PATH} --install -s /bin; exec /bin/sh");
-    Ok(ProcessSpec {
+    Ok(VaggaProcessSpec {
         program: ProgramInvocation {
             script_index: None,
             argv: [BUSYBOX_PATH, "sh", "-c", &install].map(OsString::from).to_vec(),
@@ -100,7 +100,7 @@ fn shell_process_spec(
         work_dir: Path::new(PROJECT_MOUNT_POINT).join(&project.work_dir),
         environ,
         plan: MountPlan {
-            base: RootfsBase::Tmpfs,
+            base: RootfsBaseFilesystem::Tmpfs,
             ops: root_operations(project, storage, busybox, is_host_root)
                 .into_iter()
                 .chain(storage_mount)
@@ -136,31 +136,31 @@ pub(super) fn root_operations(
     storage: &ProjectStorage,
     busybox: &Path,
     is_host_root: bool,
-) -> Vec<MountOp> {
-    let dir = |path: &Path| MountOp::Dir {
+) -> Vec<MountOperation> {
+    let dir = |path: &Path| MountOperation::Dir {
         path: path.into(),
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     };
-    let mut ops: Vec<MountOp> = ROOT_DIRECTORIES.iter().map(|path| dir(Path::new(path))).collect();
+    let mut ops: Vec<MountOperation> = ROOT_DIRECTORIES.iter().map(|path| dir(Path::new(path))).collect();
     ops.extend(dev::minimal());
     ops.extend([
-        MountOp::Tmpfs {
+        MountOperation::Tmpfs {
             target: "/run".into(),
             size: None,
             mode: 0o755,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         },
-        MountOp::Proc {
+        MountOperation::Proc {
             target: "/proc".into(),
             guard: is_host_root,
         },
-        MountOp::read_only("/sys", "/sys"),
-        MountOp::writable(&project.root, PROJECT_MOUNT_POINT),
-        MountOp::writable(&storage.base, "/vagga/base"),
-        MountOp::writable(&storage.cache, "/vagga/cache"),
+        MountOperation::read_only("/sys", "/sys"),
+        MountOperation::writable(&project.root, PROJECT_MOUNT_POINT),
+        MountOperation::writable(&storage.base, "/vagga/base"),
+        MountOperation::writable(&storage.cache, "/vagga/cache"),
     ]);
-    let file = |from: &Path, to: &str| MountOp::Bind {
+    let file = |from: &Path, to: &str| MountOperation::Bind {
         source: MountOpSource::Host(from.into()),
         target: to.into(),
         write: false,
@@ -174,7 +174,7 @@ pub(super) fn root_operations(
     host_integration::add_certificates(&mut ops);
     let binary = std::env::current_exe().unwrap_or_default();
     if let Some(parent) = binary.parent() {
-        ops.push(MountOp::read_only(parent, "/vagga/bin"));
+        ops.push(MountOperation::read_only(parent, "/vagga/bin"));
     }
     for (name, path) in &project.settings.external_volumes {
         let target = Path::new("/volumes").join(name);
@@ -182,7 +182,7 @@ pub(super) fn root_operations(
         let mut parents: Vec<PathBuf> = ancestors.map(|a| Path::new("/volumes").join(a)).collect();
         parents.reverse();
         ops.extend(parents.iter().map(|p| dir(p)));
-        ops.push(MountOp::writable(path, target));
+        ops.push(MountOperation::writable(path, target));
     }
     ops
 }

@@ -9,18 +9,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource, MountPlan, RootfsBase};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::interpreter;
-use crate::vagga::config::command::{CapsuleInfo, Pid1Mode};
+use crate::vagga::config::command::{CapsuleCommandConfig, Pid1Mode};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
 use crate::vagga::ids::{self, CommandCredentials};
 use crate::vagga::storage::ProjectStorage;
 
 use super::build_shell;
-use super::environ::{self, ConfiguredEnvironment};
-use super::spec::{CommandRunContext, ProcessSpec};
+use super::environ::{self, ConfiguredEnvVars};
+use super::spec::{VaggaInvocationContext, VaggaProcessSpec};
 use crate::vagga::program::ProgramInvocation;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 
@@ -31,15 +31,15 @@ pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";
 /// Path of the host's CA bundle inside the capsule.
 const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-impl CommandRunContext<'_> {
+impl VaggaInvocationContext<'_> {
     /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
     /// busybox.
     pub fn plan_capsule(
         &self,
-        info: &CapsuleInfo,
+        info: &CapsuleCommandConfig,
         arguments: &[String],
         fixed: &[(String, String)],
-    ) -> Result<ProcessSpec, VaggaError> {
+    ) -> Result<VaggaProcessSpec, VaggaError> {
         let mut fixed = fixed.to_vec();
         fixed.push(("VAGGA_SETTINGS".into(), self.nested_settings()));
         let path = BTreeMap::from([("PATH".to_string(), CAPSULE_PATH.to_string())]);
@@ -49,14 +49,14 @@ impl CommandRunContext<'_> {
             .pass_tcp_socket
             .as_deref()
             .map(crate::vagga::run::setup::socket::listen);
-        Ok(ProcessSpec {
+        Ok(VaggaProcessSpec {
             program: ProgramInvocation::new(&info.run, &[], arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),
             environ: environ::combine_layers(
                 self.caller_env,
                 &self.project.settings,
                 self.globals,
-                ConfiguredEnvironment {
+                ConfiguredEnvVars {
                     image: &path,
                     file: None,
                     container: &empty,
@@ -65,7 +65,7 @@ impl CommandRunContext<'_> {
                 },
             ),
             plan: MountPlan {
-                base: RootfsBase::Tmpfs,
+                base: RootfsBaseFilesystem::Tmpfs,
                 ops: self.capsule_root()?,
             },
             project: None,
@@ -122,7 +122,7 @@ impl CommandRunContext<'_> {
 
     /// Returns the operations that build the capsule's root: the root of `_build_shell` plus the files that
     /// vagga needs to run.
-    fn capsule_root(&self) -> Result<Vec<MountOp>, VaggaError> {
+    fn capsule_root(&self) -> Result<Vec<MountOperation>, VaggaError> {
         let busybox = build_shell::host_busybox()?;
         let settings = &self.project.settings;
         // Use a private cache, because other projects trust the contents of a shared cache.
@@ -143,7 +143,7 @@ impl CommandRunContext<'_> {
                 .filter(|p| p.parent().is_some())
                 .collect();
             ops.extend(parents.into_iter().rev().map(|path| create_dir_op(path, 0o755)));
-            ops.push(MountOp::writable(project_storage, project_storage));
+            ops.push(MountOperation::writable(project_storage, project_storage));
         }
         ops.extend(fetch::ca_bundle().map(|bundle| bind_file_op(bundle, CA_BUNDLE_PATH.into())));
         let vagga = std::env::current_exe().unwrap_or_default();
@@ -156,17 +156,17 @@ impl CommandRunContext<'_> {
     }
 }
 
-fn create_dir_op(path: &Path, mode: u32) -> MountOp {
-    MountOp::Dir {
+fn create_dir_op(path: &Path, mode: u32) -> MountOperation {
+    MountOperation::Dir {
         path: path.into(),
         mode,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }
 }
 
 /// Returns an operation that bind-mounts a host file read-only.
-fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOp {
-    MountOp::Bind {
+fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOperation {
+    MountOperation::Bind {
         source: MountOpSource::Host(from),
         target,
         write: false,
@@ -174,7 +174,7 @@ fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOp {
 }
 
 /// Returns operations that create a symlink in `/bin` for each busybox applet.
-fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOp>, VaggaError> {
+fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOperation>, VaggaError> {
     let list = Command::new(busybox).arg("--list").output().map_err(|e| {
         VaggaError::new(format!(
             "cannot run {busybox:?} --list: {e}; reinstall the static busybox on the host"
@@ -182,7 +182,7 @@ fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOp>, VaggaError> {
     })?;
     let is_applet_name = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
     let names = String::from_utf8_lossy(&list.stdout).into_owned();
-    let link = |name| MountOp::Symlink {
+    let link = |name| MountOperation::Symlink {
         path: Path::new("/bin").join(name),
         to: "busybox".into(),
     };

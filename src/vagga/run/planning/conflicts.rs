@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::volumes;
-use crate::vagga::config::{CommandInfo, ProjectConfig, VaggaProject};
+use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
 
 /// Describes a service group that is running or about to start, as stored in its registry file. Newer
@@ -33,7 +33,7 @@ pub struct ServiceGroupRecord {
     /// PID of the process that supervises the group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
-    pub children: BTreeMap<String, ExclusiveResources>,
+    pub children: BTreeMap<String, ExclusiveServiceResources>,
     /// Whether the services run in an isolated network.
     #[serde(default)]
     pub isolated: bool,
@@ -52,7 +52,7 @@ pub struct ServiceGroupRecord {
 
 /// The resources that a service needs exclusive access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExclusiveResources {
+pub struct ExclusiveServiceResources {
     /// Names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
@@ -64,15 +64,15 @@ pub struct ExclusiveResources {
     pub definition: String,
 }
 
-impl ExclusiveResources {
-    fn has_same_definition(&self, other: &ExclusiveResources) -> bool {
+impl ExclusiveServiceResources {
+    fn has_same_definition(&self, other: &ExclusiveServiceResources) -> bool {
         !self.definition.is_empty() && self.definition == other.definition
     }
 }
 
 /// The decision to start, reuse or refuse a service group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupStartDecision {
+pub enum ServiceGroupStartDecision {
     /// Start the group and print these warnings.
     Start(Vec<String>),
     /// Reuse the running group with this index.
@@ -87,12 +87,12 @@ impl ServiceGroupRecord {
         project: &VaggaProject,
         name: &str,
         isolated: bool,
-        children: &[(&str, &CommandInfo)],
+        children: &[(&str, &ContainerCommandConfig)],
     ) -> ServiceGroupRecord {
-        let to_entry = |(child, info): &(&str, &CommandInfo)| {
+        let to_entry = |(child, info): &(&str, &ContainerCommandConfig)| {
             let uses_host_network = !isolated && info.network.is_none();
             let port = info.ready.as_ref().and_then(|ready| ready.tcp.clone());
-            let resources = ExclusiveResources {
+            let resources = ExclusiveServiceResources {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 port: port.filter(|_| uses_host_network),
                 definition: definition_hash(&project.config, info),
@@ -110,7 +110,8 @@ impl ServiceGroupRecord {
 
     /// Returns whether any service uses a persistent volume or a host port.
     pub fn uses_exclusive_resources(&self) -> bool {
-        let is_exclusive = |child: &ExclusiveResources| !child.volumes.is_empty() || child.port.is_some();
+        let is_exclusive =
+            |child: &ExclusiveServiceResources| !child.volumes.is_empty() || child.port.is_some();
         self.children.values().any(is_exclusive)
     }
 
@@ -118,7 +119,7 @@ impl ServiceGroupRecord {
     /// qualifies if its services are defined identically.
     fn provides(&self, requested: &ServiceGroupRecord) -> bool {
         let same_group = self.command == requested.command;
-        let has_service = |(name, child): (&String, &ExclusiveResources)| {
+        let has_service = |(name, child): (&String, &ExclusiveServiceResources)| {
             let own = self.children.get(name);
             own.is_some_and(|own| same_group || own == child || own.has_same_definition(child))
         };
@@ -135,13 +136,14 @@ impl ServiceGroupRecord {
     fn find_conflict<'a>(
         &'a self,
         requested: &'a ServiceGroupRecord,
-        common_resource: impl Fn(&ExclusiveResources, &ExclusiveResources) -> Option<String>,
+        common_resource: impl Fn(&ExclusiveServiceResources, &ExclusiveServiceResources) -> Option<String>,
     ) -> Option<(&'a str, String)> {
         let same_group = self.command == requested.command;
-        let is_same_service = |(name, own): (&String, &ExclusiveResources),
-                               (other, child): (&String, &ExclusiveResources)| {
-            own.has_same_definition(child) || (same_group && name == other)
-        };
+        let is_same_service =
+            |(name, own): (&String, &ExclusiveServiceResources),
+             (other, child): (&String, &ExclusiveServiceResources)| {
+                own.has_same_definition(child) || (same_group && name == other)
+            };
         self.children.iter().find_map(|own| {
             let mut matching = requested
                 .children
@@ -181,10 +183,10 @@ pub fn decide(
     requested: &ServiceGroupRecord,
     prerequisite: bool,
     running: &[ServiceGroupRecord],
-) -> GroupStartDecision {
+) -> ServiceGroupStartDecision {
     let reusable = running.iter().position(|r| r.provides(requested));
     if let (true, Some(index)) = (prerequisite, reusable) {
-        return GroupStartDecision::Reuse(index);
+        return ServiceGroupStartDecision::Reuse(index);
     }
     let others = || {
         running
@@ -192,24 +194,26 @@ pub fn decide(
             .filter(|group| !requested.prerequisite_pids.contains(&group.process))
     };
     for group in others() {
-        let volume = |own: &ExclusiveResources, other: &ExclusiveResources| {
+        let volume = |own: &ExclusiveServiceResources, other: &ExclusiveServiceResources| {
             own.volumes.intersection(&other.volumes).next().cloned()
         };
         if let Some((child, volume)) = group.find_conflict(requested, volume) {
-            return GroupStartDecision::Refuse(match prerequisite && group.command == requested.command {
-                true => unusable_prerequisite_error(group, requested),
-                false => already_running_error(
-                    group,
-                    &format!("its service {child:?} uses the volume {volume:?}"),
-                ),
-            });
+            return ServiceGroupStartDecision::Refuse(
+                match prerequisite && group.command == requested.command {
+                    true => unusable_prerequisite_error(group, requested),
+                    false => already_running_error(
+                        group,
+                        &format!("its service {child:?} uses the volume {volume:?}"),
+                    ),
+                },
+            );
         }
-        let port = |own: &ExclusiveResources, other: &ExclusiveResources| {
+        let port = |own: &ExclusiveServiceResources, other: &ExclusiveServiceResources| {
             own.port.clone().filter(|_| own.port == other.port)
         };
         if let (false, Some((child, port))) = (prerequisite, group.find_conflict(requested, port)) {
             let text = format!("its service {child:?} listens on {port}");
-            return GroupStartDecision::Refuse(already_running_error(group, &text));
+            return ServiceGroupStartDecision::Refuse(already_running_error(group, &text));
         }
     }
     let requested_volumes = requested.volumes();
@@ -226,7 +230,7 @@ pub fn decide(
             requested.command, group.command, group.process
         ))
     };
-    GroupStartDecision::Start(others().filter_map(warning).collect())
+    ServiceGroupStartDecision::Start(others().filter_map(warning).collect())
 }
 
 /// Returns the error for a group that is already running. `reason` explains why it cannot run twice.
@@ -268,10 +272,10 @@ fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGr
 }
 
 /// Hashes the configuration of a service. Identically defined services have the same hash in any group.
-fn definition_hash(config: &ProjectConfig, info: &CommandInfo) -> String {
+fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
     let mut hasher = DefaultHasher::new();
     // The service's dependencies (`after`) and its name are not part of its identity.
-    let normalized = CommandInfo {
+    let normalized = ContainerCommandConfig {
         after: Vec::new(),
         ..info.clone()
     };
@@ -285,9 +289,9 @@ mod tests {
 
     fn group(command: &str, children: &[(&str, &[&str])]) -> ServiceGroupRecord {
         let to_entry = |(name, volumes): &(&str, &[&str])| {
-            let resources = ExclusiveResources {
+            let resources = ExclusiveServiceResources {
                 volumes: volumes.iter().map(|v| v.to_string()).collect(),
-                ..ExclusiveResources::default()
+                ..ExclusiveServiceResources::default()
             };
             (name.to_string(), resources)
         };
@@ -303,21 +307,25 @@ mod tests {
     fn same_service_on_same_volume_is_refused_or_reused() {
         let services = group("services", &[("db", &["data"]), ("cache", &[])]);
         let running = [group("other", &[]), services.clone()];
-        let GroupStartDecision::Refuse(failure) = decide(&services, false, &running) else {
+        let ServiceGroupStartDecision::Refuse(failure) = decide(&services, false, &running) else {
             panic!("typed again")
         };
         for part in ["\"services\"", "process 7", "\"db\"", "\"data\""] {
             assert!(failure.message.contains(part), "{failure}");
         }
         assert_eq!(failure.exit, 121);
-        assert_eq!(decide(&services, true, &running), GroupStartDecision::Reuse(1));
+        assert_eq!(
+            decide(&services, true, &running),
+            ServiceGroupStartDecision::Reuse(1)
+        );
     }
 
     #[test]
     fn same_service_on_same_port_is_refused() {
         let mut run = group("run", &[("web", &[]), ("db", &[])]);
         run.children.get_mut("web").unwrap().port = Some("8000".into());
-        let GroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&run)) else {
+        let ServiceGroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&run))
+        else {
             panic!("typed again")
         };
         assert!(
@@ -328,7 +336,7 @@ mod tests {
         other.children.get_mut("web").unwrap().port = Some("8001".into());
         assert!(matches!(
             decide(&other, false, &[run]),
-            GroupStartDecision::Start(_)
+            ServiceGroupStartDecision::Start(_)
         ));
     }
 
@@ -336,7 +344,7 @@ mod tests {
     fn partially_running_prerequisite_is_refused() {
         let all = group("services", &[("db", &["data"]), ("queue", &["jobs"])]);
         let part = [group("services", &[("db", &["data"])])];
-        let GroupStartDecision::Refuse(failure) = decide(&all, true, &part) else {
+        let ServiceGroupStartDecision::Refuse(failure) = decide(&all, true, &part) else {
             panic!("a second server")
         };
         assert!(
@@ -354,14 +362,14 @@ mod tests {
         for other in [isolated, of_another_checkout] {
             assert!(matches!(
                 decide(&all, true, &[other]),
-                GroupStartDecision::Refuse(_)
+                ServiceGroupStartDecision::Refuse(_)
             ));
         }
     }
 
     #[test]
     fn starts_group_with_different_services_or_volumes() {
-        let free = GroupStartDecision::Start(Vec::new());
+        let free = ServiceGroupStartDecision::Start(Vec::new());
         let app = group("run", &[("app", &["data"])]);
         assert_eq!(decide(&app, false, &[group("run", &[("db", &["data"])])]), free);
         let tests = group("test", &[("db", &[])]);
@@ -371,14 +379,15 @@ mod tests {
         };
         assert_eq!(decide(&isolated, false, std::slice::from_ref(&isolated)), free);
         assert_eq!(decide(&tests, true, std::slice::from_ref(&isolated)), free);
-        let GroupStartDecision::Start(warnings) = decide(&tests, false, std::slice::from_ref(&tests)) else {
+        let ServiceGroupStartDecision::Start(warnings) = decide(&tests, false, std::slice::from_ref(&tests))
+        else {
             panic!("nothing is shared")
         };
         assert!(warnings[0].contains("\"test\" is already running as process 7"));
         let elsewhere = [group("run", &[("app", &["other"])])];
         assert!(matches!(
             decide(&app, false, &elsewhere),
-            GroupStartDecision::Start(_)
+            ServiceGroupStartDecision::Start(_)
         ));
     }
 
@@ -387,7 +396,8 @@ mod tests {
         let one = group("one", &[("db", &["data"])]);
         let two = group("two", &[("server", &["data"])]);
         for prerequisite in [false, true] {
-            let GroupStartDecision::Start(warnings) = decide(&two, prerequisite, std::slice::from_ref(&one))
+            let ServiceGroupStartDecision::Start(warnings) =
+                decide(&two, prerequisite, std::slice::from_ref(&one))
             else {
                 panic!("it may start")
             };
@@ -405,7 +415,7 @@ mod tests {
                 false,
                 &[one]
             ),
-            GroupStartDecision::Start(Vec::new())
+            ServiceGroupStartDecision::Start(Vec::new())
         );
     }
 
@@ -419,13 +429,14 @@ mod tests {
         };
         let services = with_definition(group("services", &[("db", &["data"])]), "postgres");
         let run = with_definition(group("run", &[("database", &["data"]), ("app", &[])]), "postgres");
-        let GroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&services)) else {
+        let ServiceGroupStartDecision::Refuse(failure) = decide(&run, false, std::slice::from_ref(&services))
+        else {
             panic!("two servers on one directory")
         };
         assert!(failure.message.contains("\"services\"") && failure.message.contains("\"db\""));
         let backup = with_definition(group("backup", &[("db", &["data"])]), "pg_dump");
         assert!(
-            matches!(decide(&backup, false, &[services]), GroupStartDecision::Start(warnings) if warnings.len() == 1)
+            matches!(decide(&backup, false, &[services]), ServiceGroupStartDecision::Start(warnings) if warnings.len() == 1)
         );
     }
 
@@ -435,13 +446,13 @@ mod tests {
         let mut run = group("run", &[("db", &["data"]), ("app", &[])]);
         assert_eq!(
             decide(&services, true, std::slice::from_ref(&run)),
-            GroupStartDecision::Reuse(0)
+            ServiceGroupStartDecision::Reuse(0)
         );
         if let Some(db) = run.children.get_mut("db") {
             db.definition = "another server".into();
         }
         assert!(
-            matches!(decide(&services, true, &[run]), GroupStartDecision::Start(warnings) if warnings.len() == 1)
+            matches!(decide(&services, true, &[run]), ServiceGroupStartDecision::Start(warnings) if warnings.len() == 1)
         );
     }
 

@@ -10,7 +10,7 @@ use crate::vagga::config::VaggaSettings;
 use crate::vagga::fetch;
 use crate::vagga::host_integration;
 use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::program::OsEnvironment;
+use crate::vagga::program::EnvironmentVariableMap;
 use crate::vagga::proxies;
 
 /// The value of `PATH` if the container does not set one.
@@ -23,19 +23,19 @@ const FORWARD_PREFIX: &[u8] = b"VAGGAENV_";
 /// The environment of a command, except for the contents of `environ-file`, which can only be read inside the
 /// container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LayeredEnvironment {
+pub struct LayeredCommandEnvVars {
     /// Variables that `environ-file` can override.
-    pub defaults: OsEnvironment,
+    pub defaults: EnvironmentVariableMap,
     /// Path of `environ-file` inside the container.
     pub file: Option<PathBuf>,
     /// Variables that take precedence over `environ-file`.
-    pub overrides: OsEnvironment,
+    pub overrides: EnvironmentVariableMap,
 }
 
-impl LayeredEnvironment {
+impl LayeredCommandEnvVars {
     /// Returns the final environment, given the variables from `environ-file`. Must be called after entering
     /// the container's root.
-    pub fn merge(&self, file: OsEnvironment) -> OsEnvironment {
+    pub fn merge(&self, file: EnvironmentVariableMap) -> EnvironmentVariableMap {
         let mut all = self.defaults.clone();
         all.extend(file);
         all.extend(self.overrides.clone());
@@ -72,7 +72,7 @@ impl LayeredEnvironment {
 
 /// The environment variables that the configuration defines for one process, by source.
 #[derive(Debug, Clone, Copy)]
-pub struct ConfiguredEnvironment<'a> {
+pub struct ConfiguredEnvVars<'a> {
     /// Variables from the container's base image.
     pub image: &'a BTreeMap<String, String>,
     /// The container's `environ-file`.
@@ -92,9 +92,9 @@ pub fn combine_layers(
     caller_env: &[(OsString, OsString)],
     settings: &VaggaSettings,
     globals: &VaggaGlobalOptions,
-    configured: ConfiguredEnvironment<'_>,
-) -> LayeredEnvironment {
-    let mut high_precedence = OsEnvironment::new();
+    configured: ConfiguredEnvVars<'_>,
+) -> LayeredCommandEnvVars {
+    let mut high_precedence = EnvironmentVariableMap::new();
     high_precedence.extend(to_os_strings(configured.container));
     high_precedence.extend(to_os_strings(configured.command));
     high_precedence.extend(
@@ -108,7 +108,7 @@ pub fn combine_layers(
     high_precedence.extend(configured.fixed.iter().map(|(n, v)| (n.into(), v.into())));
     let mut low_precedence = automatic_variables(caller_env, settings);
     low_precedence.extend(to_os_strings(configured.image));
-    LayeredEnvironment {
+    LayeredCommandEnvVars {
         defaults: low_precedence,
         file: configured.file.cloned(),
         overrides: high_precedence,
@@ -117,8 +117,11 @@ pub fn combine_layers(
 
 /// Returns the variables that every process gets: `TERM`, `PATH` and the host's session variables, such as
 /// proxies and certificates.
-fn automatic_variables(caller_env: &[(OsString, OsString)], settings: &VaggaSettings) -> OsEnvironment {
-    let mut out = OsEnvironment::new();
+fn automatic_variables(
+    caller_env: &[(OsString, OsString)],
+    settings: &VaggaSettings,
+) -> EnvironmentVariableMap {
+    let mut out = EnvironmentVariableMap::new();
     let term = find_variable(caller_env, "TERM".as_ref()).unwrap_or("dumb".as_ref());
     out.insert("TERM".into(), term.into());
     out.insert("PATH".into(), DEFAULT_PATH.into());
@@ -138,8 +141,8 @@ fn automatic_variables(caller_env: &[(OsString, OsString)], settings: &VaggaSett
 fn command_line_overrides(
     caller_env: &[(OsString, OsString)],
     globals: &VaggaGlobalOptions,
-) -> OsEnvironment {
-    let mut out = OsEnvironment::new();
+) -> EnvironmentVariableMap {
+    let mut out = EnvironmentVariableMap::new();
     for (name, value) in caller_env {
         match name.as_bytes().strip_prefix(FORWARD_PREFIX) {
             Some(name) if !name.is_empty() => {
@@ -214,7 +217,7 @@ mod tests {
             &from_caller,
             &settings,
             &globals,
-            ConfiguredEnvironment {
+            ConfiguredEnvVars {
                 image: &map(&[("L1", "image"), ("I", "image")]),
                 file: None,
                 container: &container,
@@ -222,7 +225,7 @@ mod tests {
                 fixed: &fixed,
             },
         );
-        let all = environ.merge(OsEnvironment::from([
+        let all = environ.merge(EnvironmentVariableMap::from([
             ("L1".into(), "1".into()),
             ("F".into(), "1".into()),
         ]));
@@ -246,7 +249,7 @@ mod tests {
             ..VaggaSettings::default()
         };
         let none = BTreeMap::new();
-        let c = ConfiguredEnvironment {
+        let c = ConfiguredEnvVars {
             image: &none,
             file: None,
             container: &none,
@@ -291,9 +294,9 @@ mod tests {
     fn other_services_bypass_the_proxy() {
         let list = |variables: &[(&str, &str)]| {
             let below = variables.iter().map(|(n, v)| (n.into(), v.into())).collect();
-            let mut environ = LayeredEnvironment {
+            let mut environ = LayeredCommandEnvVars {
                 defaults: below,
-                ..LayeredEnvironment::default()
+                ..LayeredCommandEnvVars::default()
             };
             environ.bypass_proxy_for(&["localhost", "db"]);
             let found = environ.defaults.get(OsStr::new("no_proxy"));

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use crate::vagga::program::OsEnvironment;
+use crate::vagga::program::EnvironmentVariableMap;
 
 /// Parses an environment file. Blank lines and comments are skipped. An `export ` prefix and whitespace
 /// around `=` are allowed.
@@ -15,9 +15,9 @@ use crate::vagga::program::OsEnvironment;
 /// stripped.
 ///
 /// On failure, returns the 1-based line number and an error message.
-pub fn parse(text: &[u8]) -> Result<OsEnvironment, (usize, &'static str)> {
+pub fn parse(text: &[u8]) -> Result<EnvironmentVariableMap, (usize, &'static str)> {
     let text = normalize_encoding(text);
-    let mut out = OsEnvironment::new();
+    let mut out = EnvironmentVariableMap::new();
     let mut rest = text.as_slice();
     let mut line = 1;
     while !rest.is_empty() {

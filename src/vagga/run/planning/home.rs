@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{access, AccessFlags};
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::user::parse_passwd;
 
 /// The fallback home directory, which is writable for all users.
@@ -30,19 +30,19 @@ const MAX_PASSWD_BYTES: u64 = 1 << 20;
 
 /// The home directory chosen for a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HomeDirectory {
+pub struct CommandHomeDirectory {
     /// Path inside the container.
     pub path: PathBuf,
     pub is_read_only: bool,
 }
 
 /// Returns the home directory for `uid`. Must be called after entering the container's root.
-pub fn for_user(uid: u32) -> HomeDirectory {
-    let fallback = || HomeDirectory {
+pub fn for_user(uid: u32) -> CommandHomeDirectory {
+    let fallback = || CommandHomeDirectory {
         path: FALLBACK_HOME.into(),
         is_read_only: false,
     };
-    let Ok(root) = ConfinedRoot::open("/") else {
+    let Ok(root) = ConfinedRootDir::open("/") else {
         return fallback();
     };
     let configured = match uid {
@@ -55,12 +55,12 @@ pub fn for_user(uid: u32) -> HomeDirectory {
     let is_read_only = !is_writable(&path);
     match is_read_only && !has_custom_files(&root, &path) {
         true => fallback(),
-        false => HomeDirectory { path, is_read_only },
+        false => CommandHomeDirectory { path, is_read_only },
     }
 }
 
 /// Looks up the home directory of `uid` in `/etc/passwd`.
-fn home_from_passwd(root: &ConfinedRoot, uid: u32) -> Option<PathBuf> {
+fn home_from_passwd(root: &ConfinedRootDir, uid: u32) -> Option<PathBuf> {
     let mut text = Vec::new();
     let file = root.open_read("/etc/passwd").ok()?;
     file.take(MAX_PASSWD_BYTES).read_to_end(&mut text).ok()?;
@@ -72,7 +72,7 @@ fn is_writable(home: &Path) -> bool {
     access(home, AccessFlags::W_OK).is_ok()
 }
 
-fn has_custom_files(root: &ConfinedRoot, home: &Path) -> bool {
+fn has_custom_files(root: &ConfinedRootDir, home: &Path) -> bool {
     let entries = root.read_dir(home).unwrap_or_default();
     let mut names = entries.iter().map(|e| e.name.to_string_lossy());
     names.any(|name| !SKELETON_FILES.contains(&&*name))

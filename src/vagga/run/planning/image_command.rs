@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
-use crate::vagga::config::command::ImageRunOptions;
-use crate::vagga::config::{CommandInfo, RunSpec};
-use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::vagga::config::command::ImageEntrypointOptions;
+use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 
@@ -16,12 +16,12 @@ use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 ///
 /// Fails with exit code 124 if the image defines no program or refers to a user that does not exist in it.
 pub fn resolve(
-    info: &CommandInfo,
+    info: &ContainerCommandConfig,
     image: &ContainerImage,
     maps: &ContainerIdMaps,
     arguments: &[String],
-) -> Result<(CommandInfo, Vec<String>), VaggaError> {
-    let RunSpec::Image(overrides) = &info.run else {
+) -> Result<(ContainerCommandConfig, Vec<String>), VaggaError> {
+    let CommandScriptOrArgv::Image(overrides) = &info.run else {
         return Ok((info.clone(), arguments.to_vec()));
     };
     let startup =
@@ -39,8 +39,8 @@ pub fn resolve(
         );
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
-    let mut resolved = CommandInfo {
-        run: RunSpec::Command(argv),
+    let mut resolved = ContainerCommandConfig {
+        run: CommandScriptOrArgv::Command(argv),
         ..info.clone()
     };
     resolved
@@ -52,7 +52,7 @@ pub fn resolve(
     let has_explicit_ids = (info.user_id, info.group_id, info.external_user_id) != (0, 0, None);
     let user = overrides.user.as_ref().unwrap_or(&startup.user);
     if !has_explicit_ids && !user.is_empty() {
-        let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
+        let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
         let account = ImageUserAccount::find(&root, user).map_err(|reason| {
             VaggaError::new(format!("container {:?}: {reason}", info.container)).with_exit(exit::SETUP)
         })?;
@@ -63,7 +63,7 @@ pub fn resolve(
 
 /// Combines the entrypoint and the command in the same way as Docker.
 fn build_argv(
-    overrides: &ImageRunOptions,
+    overrides: &ImageEntrypointOptions,
     startup: &ImageStartupConfig,
     arguments: &[String],
 ) -> Vec<String> {
@@ -77,7 +77,7 @@ fn build_argv(
     entrypoint.iter().chain(command).cloned().collect()
 }
 
-fn set_user(info: &mut CommandInfo, account: ImageUserAccount, maps: &ContainerIdMaps) {
+fn set_user(info: &mut ContainerCommandConfig, account: ImageUserAccount, maps: &ContainerIdMaps) {
     info.user_id = account.uid;
     if maps.is_single_id() {
         // Only ID 0 is mapped in the container. A nested user namespace lets the program see the UID that it
@@ -104,14 +104,14 @@ mod tests {
             command: list(&["serve"]),
             ..ImageStartupConfig::default()
         };
-        let no_overrides = ImageRunOptions::default();
-        let command = ImageRunOptions {
+        let no_overrides = ImageEntrypointOptions::default();
+        let command = ImageEntrypointOptions {
             command: Some(list(&["migrate"])),
-            ..ImageRunOptions::default()
+            ..ImageEntrypointOptions::default()
         };
-        let entrypoint = ImageRunOptions {
+        let entrypoint = ImageEntrypointOptions {
             entrypoint: Some(list(&["sh"])),
-            ..ImageRunOptions::default()
+            ..ImageEntrypointOptions::default()
         };
         assert_eq!(build_argv(&no_overrides, &startup, &[]), ["entry", "serve"]);
         assert_eq!(build_argv(&no_overrides, &startup, &list(&["x"])), ["entry", "x"]);

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::volume::PersistentVolume;
-use crate::vagga::config::{CommandInfo, ContainerConfig, RunSpec};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::volume::PersistentVolumeOptions;
+use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
 
 /// Standard mount points that an image's `VOLUME` must not hide. For example, images with systemd declare a
@@ -22,16 +22,16 @@ const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", PROJECT_MOUNT_POINT];
 /// path, which a new volume would hide.
 pub fn find(
     owner: AnonymousVolumeOwner<'_>,
-    container: &ContainerConfig,
-    info: &CommandInfo,
+    container: &VaggaContainerConfig,
+    info: &ContainerCommandConfig,
     image: &ContainerImage,
-) -> Result<BTreeMap<PathBuf, PersistentVolume>, VaggaError> {
-    if !matches!(info.run, RunSpec::Image(_)) {
+) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
+    if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
         return Ok(BTreeMap::new());
     }
     let startup =
         ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
-    let root = ConfinedRoot::open(image.root()).with_path("open", image.root())?;
+    let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
     let is_free = |path: &PathBuf| {
         let configured = container.volumes.keys().chain(info.volumes.keys());
         let mut taken = configured.map(PathBuf::as_path).chain(RESERVED.map(Path::new));
@@ -41,7 +41,7 @@ pub fn find(
     // mount.
     let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != FileKind::Dir);
     let volume = |path: PathBuf| {
-        let volume = PersistentVolume {
+        let volume = PersistentVolumeOptions {
             name: owner.volume_name(&path),
             init_command: None,
             owner_uid: 0,
@@ -60,8 +60,8 @@ pub fn find(
 ///
 /// The image is not rebuilt automatically. The tag of its base image may now refer to a newer database
 /// version, which cannot open the data in the existing named volumes.
-pub fn unrecorded_warning(info: &CommandInfo, image: &ContainerImage) -> Option<String> {
-    let is_affected = matches!(info.run, RunSpec::Image(_))
+pub fn unrecorded_warning(info: &ContainerCommandConfig, image: &ContainerImage) -> Option<String> {
+    let is_affected = matches!(info.run, CommandScriptOrArgv::Image(_))
         && ImageStartupConfig::read(&image.dir).ok()?.may_lack_volumes();
     let name = &image.name;
     if !is_affected {

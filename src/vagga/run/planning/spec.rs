@@ -1,4 +1,4 @@
-//! Builds the `ProcessSpec`, which fully describes a container process before anything is started.
+//! Builds the `VaggaProcessSpec`, which fully describes a container process before anything is started.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,22 +8,24 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use crate::container::{MountOpSource, MountPlan, RootfsBase};
+use crate::container::{MountOpSource, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileLock;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::command::{CommandInfo, Pid1Mode, WriteMode};
-use crate::vagga::config::volume::PersistentVolume;
-use crate::vagga::config::{ContainerConfig, RunSpec, VaggaProject, VolumeConfig};
-use crate::vagga::failure::{exit, IoContext, VaggaError};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
+use crate::vagga::config::volume::PersistentVolumeOptions;
+use crate::vagga::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::host_integration;
 use crate::vagga::ids::{self, CommandCredentials, ContainerIdMaps};
-use crate::vagga::masking::{self, MaskedDirs};
+use crate::vagga::masking::{self, MaskedProjectDirs};
 use crate::vagga::network::hosts;
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::{metadata, AnonymousVolumeOwner, ContainerImage, ProjectStorage};
 
-use super::environ::{self, ConfiguredEnvironment, LayeredEnvironment};
-use super::volumes::{self, MountConvention, MountSources, NetworkFileSource, PROJECT_MOUNT_POINT};
+use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
+use super::volumes::{
+    self, ContainerMountInputs, DefaultMountConvention, NameResolutionFileSource, PROJECT_MOUNT_POINT,
+};
 use super::{image_command, image_volumes};
 use crate::vagga::program::ProgramInvocation;
 use crate::vagga::run::setup::home_cache;
@@ -31,7 +33,7 @@ use crate::vagga::run::setup::persistent::{self, PendingVolumeInit};
 use crate::vagga::run::setup::socket;
 use crate::vagga::run::setup::storage_path::ConfinedStoragePath;
 use crate::vagga::run::setup::storage_task::StorageSetupTask;
-use crate::vagga::run::setup::transient::TransientRoot;
+use crate::vagga::run::setup::transient::TransientRootfs;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 use crate::vagga::run::supervision::prober::ReadinessProbe;
 
@@ -40,7 +42,7 @@ use crate::vagga::run::supervision::prober::ReadinessProbe;
 const CANTAL_PATH_VARIABLE: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
 /// The inputs shared by all processes of one vagga invocation.
-pub struct CommandRunContext<'a> {
+pub struct VaggaInvocationContext<'a> {
     pub project: &'a VaggaProject,
     /// The project's storage directories.
     pub storage: &'a ProjectStorage,
@@ -67,12 +69,12 @@ pub struct NameResolutionFiles {
 
 /// Everything needed to start a process in a container.
 #[derive(Debug)]
-pub struct ProcessSpec {
+pub struct VaggaProcessSpec {
     /// The program and its arguments.
     pub program: ProgramInvocation,
     /// Absolute path of the working directory inside the container.
     pub work_dir: PathBuf,
-    pub environ: LayeredEnvironment,
+    pub environ: LayeredCommandEnvVars,
     /// The operations that build the root file system.
     pub plan: MountPlan,
     /// Host path of the project mounted at `/work`. Its repository may be stored outside of this directory.
@@ -101,29 +103,29 @@ pub struct ProcessSpec {
     /// File descriptors that the mount plan refers to and that must stay open.
     pub mount_fds: Vec<OwnedFd>,
     /// The private writable root, if the command has one.
-    pub transient: Option<TransientRoot>,
+    pub transient: Option<TransientRootfs>,
     /// Volumes that this command initializes. They are committed if the command succeeds.
     pub pending_volumes: Vec<PendingVolumeInit>,
     /// Prevents `vagga _clean` from removing the image.
     pub _image_lock: Option<FileLock>,
 }
 
-impl CommandRunContext<'_> {
+impl VaggaInvocationContext<'_> {
     /// Builds the process spec of a command. The environment variables in `fixed` override all others.
     pub fn plan_process(
         &self,
-        info: &CommandInfo,
+        info: &ContainerCommandConfig,
         arguments: &[String],
         fixed: &[(String, String)],
-    ) -> Result<ProcessSpec, VaggaError> {
+    ) -> Result<VaggaProcessSpec, VaggaError> {
         let container = self.runnable_container(&info.container)?;
         let image = self.image(&info.container)?;
         let maps = ids::maps_for(&container.uids, &container.gids)?;
         let convention = match info.run {
-            RunSpec::Image(_) => MountConvention::Docker {
-                writable: info.write_mode != WriteMode::read_only,
+            CommandScriptOrArgv::Image(_) => DefaultMountConvention::Docker {
+                writable: info.write_mode != RootfsWriteMode::read_only,
             },
-            _ => MountConvention::Vagga,
+            _ => DefaultMountConvention::Vagga,
         };
         let image_volumes = self.image_volumes(container, info, &image)?;
         let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;
@@ -140,9 +142,9 @@ impl CommandRunContext<'_> {
         );
         let cover = if has_nested_vagga {
             // A nested vagga builds images in the storage, so the storage must stay accessible.
-            MaskedDirs::default()
+            MaskedProjectDirs::default()
         } else {
-            MaskedDirs::for_project(self.project)
+            MaskedProjectDirs::for_project(self.project)
         };
         let mount_settings = (is_host_root, &cover, reads_storage, convention);
         let mut ops = self.mount_operations(
@@ -160,22 +162,22 @@ impl CommandRunContext<'_> {
             host_integration::ssh_agent_socket(self.caller_env),
         ));
         let transient = match info.write_mode {
-            WriteMode::read_only => None,
-            WriteMode::transient_hard_link_copy => {
-                Some(TransientRoot::create(&self.project.root, self.storage, &image)?)
+            RootfsWriteMode::read_only => None,
+            RootfsWriteMode::transient_hard_link_copy => {
+                Some(TransientRootfs::create(&self.project.root, self.storage, &image)?)
             }
         };
         setup_tasks
             .borrow_mut()
-            .extend(transient.as_ref().map(TransientRoot::setup_task));
-        let read_only_base = || RootfsBase::Bind {
+            .extend(transient.as_ref().map(TransientRootfs::setup_task));
+        let read_only_base = || RootfsBaseFilesystem::Bind {
             source: self.storage_path(&image.root()).source(),
             write: false,
         };
         let base = transient
             .as_ref()
-            .map_or_else(read_only_base, TransientRoot::base);
-        Ok(ProcessSpec {
+            .map_or_else(read_only_base, TransientRootfs::base);
+        Ok(VaggaProcessSpec {
             program: ProgramInvocation::new(&info.run, &container.default_shell, arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),
             environ,
@@ -209,10 +211,10 @@ impl CommandRunContext<'_> {
 
     fn image_volumes(
         &self,
-        container: &ContainerConfig,
-        info: &CommandInfo,
+        container: &VaggaContainerConfig,
+        info: &ContainerCommandConfig,
         image: &ContainerImage,
-    ) -> Result<BTreeMap<PathBuf, PersistentVolume>, VaggaError> {
+    ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
         if let Some(warning) = image_volumes::unrecorded_warning(info, image) {
             log::warn!("{warning}");
         }
@@ -227,13 +229,13 @@ impl CommandRunContext<'_> {
     fn environ(
         &self,
         image: &ContainerImage,
-        container: &ContainerConfig,
-        info: &CommandInfo,
+        container: &VaggaContainerConfig,
+        info: &ContainerCommandConfig,
         fixed: &[(String, String)],
-    ) -> Result<LayeredEnvironment, VaggaError> {
+    ) -> Result<LayeredCommandEnvVars, VaggaError> {
         let image_variables =
             metadata::read_environ(&image.dir).with_path("read the environment variables of", &image.dir)?;
-        let configured = ConfiguredEnvironment {
+        let configured = ConfiguredEnvVars {
             image: &image_variables,
             file: container.environ_file.as_ref(),
             container: &container.environ,
@@ -250,7 +252,7 @@ impl CommandRunContext<'_> {
     }
 
     /// Returns the container `name`. Fails if it is a data container, which cannot run commands.
-    fn runnable_container(&self, name: &str) -> Result<&ContainerConfig, VaggaError> {
+    fn runnable_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
         let container = self.find_container(name)?;
         if container.is_data_container() {
             return Err(VaggaError::new(format!(
@@ -263,7 +265,7 @@ impl CommandRunContext<'_> {
         Ok(container)
     }
 
-    fn find_container(&self, name: &str) -> Result<&ContainerConfig, VaggaError> {
+    fn find_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
         self.project
             .config
             .containers
@@ -284,13 +286,18 @@ impl CommandRunContext<'_> {
     /// `setup_tasks` and `pending_volumes`.
     fn mount_operations(
         &self,
-        container: &ContainerConfig,
-        info: &CommandInfo,
-        image_volumes: &BTreeMap<PathBuf, PersistentVolume>,
-        (is_host_root, cover, reads_storage, convention): (bool, &MaskedDirs, bool, MountConvention),
+        container: &VaggaContainerConfig,
+        info: &ContainerCommandConfig,
+        image_volumes: &BTreeMap<PathBuf, PersistentVolumeOptions>,
+        (is_host_root, cover, reads_storage, convention): (
+            bool,
+            &MaskedProjectDirs,
+            bool,
+            DefaultMountConvention,
+        ),
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
         pending_volumes: &RefCell<Vec<PendingVolumeInit>>,
-    ) -> Result<Vec<crate::container::MountOp>, VaggaError> {
+    ) -> Result<Vec<crate::container::MountOperation>, VaggaError> {
         let binary = std::env::current_exe().unwrap_or_default();
         let cache = &self.storage.cache;
         self.create_cache_dirs(container, info)?;
@@ -299,12 +306,14 @@ impl CommandRunContext<'_> {
             let path = Path::new(path);
             fs::metadata(path)
                 .is_ok()
-                .then_some(NetworkFileSource::Host(path))
+                .then_some(NameResolutionFileSource::Host(path))
         };
         self.create_bind_sources(container, info)?;
         let image_root = match convention {
-            MountConvention::Vagga => None,
-            MountConvention::Docker { .. } => Some(self.storage_path(&self.image(&info.container)?.root())),
+            DefaultMountConvention::Vagga => None,
+            DefaultMountConvention::Docker { .. } => {
+                Some(self.storage_path(&self.image(&info.container)?.root()))
+            }
         };
         let persistent = |target: &Path, volume: &_| {
             let seed = image_root.clone().map(|root| (root, target.to_path_buf()));
@@ -315,19 +324,19 @@ impl CommandRunContext<'_> {
         };
         let hosts = hosts::with_hostname();
         let image = |name: &str| Ok(self.storage_path(&self.image(name)?.root()).source());
-        let sources = MountSources {
+        let sources = ContainerMountInputs {
             project: &self.project.root,
             cache,
             external: &self.project.settings.external_volumes,
             binary_dir: binary.parent().unwrap_or(Path::new("/")),
             resolv_conf: match self.name_resolution.and_then(|l| l.resolv_conf.as_deref()) {
-                Some(text) => Some(NetworkFileSource::Generated(text)),
+                Some(text) => Some(NameResolutionFileSource::Generated(text)),
                 None => host_file_if_exists("/etc/resolv.conf"),
             },
             hosts: match self.name_resolution {
-                Some(lookup) => Some(NetworkFileSource::Generated(&lookup.hosts)),
+                Some(lookup) => Some(NameResolutionFileSource::Generated(&lookup.hosts)),
                 None => match &hosts {
-                    Some(text) => Some(NetworkFileSource::Generated(text.as_bytes())),
+                    Some(text) => Some(NameResolutionFileSource::Generated(text.as_bytes())),
                     None => host_file_if_exists("/etc/hosts"),
                 },
             },
@@ -335,8 +344,8 @@ impl CommandRunContext<'_> {
             persistent: &persistent,
             image_volumes,
             home_cache: match convention {
-                MountConvention::Vagga => self.home_cache(info, setup_tasks),
-                MountConvention::Docker { .. } => None,
+                DefaultMountConvention::Vagga => self.home_cache(info, setup_tasks),
+                DefaultMountConvention::Docker { .. } => None,
             },
             cover,
             reads_storage,
@@ -348,7 +357,7 @@ impl CommandRunContext<'_> {
 
     /// Returns whether a command needs to read `.vagga`, because its command line mentions that directory or
     /// its working directory is inside it.
-    fn reads_storage(&self, info: &CommandInfo, arguments: &[String]) -> bool {
+    fn reads_storage(&self, info: &ContainerCommandConfig, arguments: &[String]) -> bool {
         let mentions_storage = |text: &str| masking::mentions_vagga_dir(text.as_ref());
         let work_dir = self.work_dir(info.work_dir.as_deref());
         mentions_storage(&format!("{:?}", info.run))
@@ -358,12 +367,16 @@ impl CommandRunContext<'_> {
 
     /// Creates the missing project directories that `!BindRW` volumes refer to, because git does not track
     /// empty directories. A missing `!BindRO` source is an error.
-    fn create_bind_sources(&self, container: &ContainerConfig, info: &CommandInfo) -> Result<(), VaggaError> {
-        let project = ConfinedRoot::open(&self.project.root).with_path("open", &self.project.root)?;
+    fn create_bind_sources(
+        &self,
+        container: &VaggaContainerConfig,
+        info: &ContainerCommandConfig,
+    ) -> Result<(), VaggaError> {
+        let project = ConfinedRootDir::open(&self.project.root).with_path("open", &self.project.root)?;
         let mut volumes = container.volumes.clone();
         volumes.extend(info.volumes.clone());
         for (target, volume) in &volumes {
-            let (VolumeConfig::BindRW(path) | VolumeConfig::BindRO(path)) = volume else {
+            let (VaggaVolumeConfig::BindRW(path) | VaggaVolumeConfig::BindRO(path)) = volume else {
                 continue;
             };
             let Some(missing_path) = path
@@ -373,7 +386,7 @@ impl CommandRunContext<'_> {
             else {
                 continue;
             };
-            if let VolumeConfig::BindRO(_) = volume {
+            if let VaggaVolumeConfig::BindRO(_) = volume {
                 return Err(
                     VaggaError::new(format!("cannot mount {target:?}: {path:?} does not exist"))
                         .with_exit(exit::SETUP)
@@ -393,7 +406,7 @@ impl CommandRunContext<'_> {
     /// Returns the mount source for the command's `~/.cache`.
     fn home_cache(
         &self,
-        info: &CommandInfo,
+        info: &ContainerCommandConfig,
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
     ) -> Option<MountOpSource> {
         let owner = (info.external_user_id.unwrap_or(info.user_id), info.group_id);
@@ -408,12 +421,12 @@ impl CommandRunContext<'_> {
     /// Vite and other tools write to the nearest `node_modules`, which would otherwise be in the read-only
     /// image. Package lookup still continues in the parent directories. If the project is read-only, the
     /// error is only logged.
-    fn create_node_modules(&self, container: &ContainerConfig) {
+    fn create_node_modules(&self, container: &VaggaContainerConfig) {
         let manifests = container.setup.iter().flat_map(|step| step.project_files());
         for file in manifests.filter(|file| file.ends_with("package.json")) {
             let dir = file.with_file_name("node_modules");
             let result =
-                ConfinedRoot::open(&self.project.root).and_then(|project| match project.lstat(&dir) {
+                ConfinedRootDir::open(&self.project.root).and_then(|project| match project.lstat(&dir) {
                     Ok(_) => Ok(()),
                     Err(_) => project.mkdir(&dir, 0o755),
                 });
@@ -424,10 +437,14 @@ impl CommandRunContext<'_> {
     }
 
     /// Creates the directories of `!CacheDir` volumes on first use.
-    fn create_cache_dirs(&self, container: &ContainerConfig, info: &CommandInfo) -> Result<(), VaggaError> {
+    fn create_cache_dirs(
+        &self,
+        container: &VaggaContainerConfig,
+        info: &ContainerCommandConfig,
+    ) -> Result<(), VaggaError> {
         let volumes = container.volumes.values().chain(info.volumes.values());
         for volume in volumes {
-            let VolumeConfig::CacheDir(path) = volume else {
+            let VaggaVolumeConfig::CacheDir(path) = volume else {
                 continue;
             };
             let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
@@ -478,9 +495,12 @@ pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> 
 }
 
 /// Returns the user and group IDs of a command. Fails if one of them is not mapped in the container.
-fn command_ids(info: &CommandInfo, maps: &ContainerIdMaps) -> Result<CommandCredentials, VaggaError> {
+fn command_ids(
+    info: &ContainerCommandConfig,
+    maps: &ContainerIdMaps,
+) -> Result<CommandCredentials, VaggaError> {
     let mapped_uid = info.external_user_id.unwrap_or(info.user_id);
-    let check = |map: &crate::sys::namespace::IdMap, id: u32, key: &str| {
+    let check = |map: &crate::sys::namespace::UserNamespaceIdMap, id: u32, key: &str| {
         map.to_outside(id).map(drop).ok_or_else(|| {
             let failure = VaggaError::new(format!(
                 "{key} {id} does not exist in container {:?}",
@@ -516,10 +536,10 @@ fn command_ids(info: &CommandInfo, maps: &ContainerIdMaps) -> Result<CommandCred
 
 /// Returns whether the command mounts `!VaggaBin`. The directory of the vagga binary may belong to the user,
 /// so the command must not be able to remount it writable.
-fn has_vagga_binary(container: &ContainerConfig, info: &CommandInfo) -> bool {
+fn has_vagga_binary(container: &VaggaContainerConfig, info: &ContainerCommandConfig) -> bool {
     container
         .volumes
         .values()
         .chain(info.volumes.values())
-        .any(|volume| *volume == VolumeConfig::VaggaBin)
+        .any(|volume| *volume == VaggaVolumeConfig::VaggaBin)
 }

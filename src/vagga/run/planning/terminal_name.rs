@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// The terminfo(5) directories used by various distributions.
 const TERMINFO_DIRS: [&str; 4] = [
@@ -21,7 +21,7 @@ const COMMON_TERMINALS: [&str; 5] = ["dumb", "linux", "vt100", "xterm", "xterm-2
 /// Returns a replacement for the terminal `name` if the image has no terminfo entry for it. Must be called
 /// after entering the container's root.
 pub fn fallback_for(name: &OsStr) -> Option<&'static str> {
-    let root = ConfinedRoot::open("/").ok()?;
+    let root = ConfinedRootDir::open("/").ok()?;
     if COMMON_TERMINALS.iter().any(|common| name == *common) || has_terminfo(&root, name) {
         return None;
     }
@@ -32,7 +32,7 @@ pub fn fallback_for(name: &OsStr) -> Option<&'static str> {
 
 /// Returns whether `root` has a terminfo entry for `name`. Entries are grouped in directories named after
 /// their first letter, or after its hex code on case-insensitive file systems.
-fn has_terminfo(root: &ConfinedRoot, name: &OsStr) -> bool {
+fn has_terminfo(root: &ConfinedRootDir, name: &OsStr) -> bool {
     let Some(&first) = name.as_bytes().first() else {
         return false;
     };
@@ -59,7 +59,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
-        let root = ConfinedRoot::open(&temp.0).unwrap();
+        let root = ConfinedRootDir::open(&temp.0).unwrap();
         for (name, known) in [
             ("xterm", true),
             ("foot", true),

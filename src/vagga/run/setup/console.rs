@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use crate::container::{MountOp, MountOpSource};
+use crate::container::{MountOpSource, MountOperation};
 use crate::sys::{at, process, tty};
 
 /// Path of the terminal inside the container.
@@ -19,13 +19,13 @@ const CONSOLE_PATH: &str = "/dev/console";
 
 /// Returns an operation that bind-mounts the terminal of our standard streams. Returns `None` if no stream is
 /// a terminal, or if the terminal's path refers to a different device.
-pub fn mount() -> Option<MountOp> {
+pub fn mount() -> Option<MountOperation> {
     let names = [
         terminal_path(io::stdin().as_fd()),
         terminal_path(io::stdout().as_fd()),
         terminal_path(io::stderr().as_fd()),
     ];
-    Some(MountOp::Bind {
+    Some(MountOperation::Bind {
         source: MountOpSource::Host(names.into_iter().flatten().next()?),
         target: CONSOLE_PATH.into(),
         write: true,

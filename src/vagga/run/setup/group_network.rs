@@ -5,18 +5,18 @@ use std::borrow::Cow;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use crate::container::plan::OwnerOverride;
-use crate::container::{MountOp, MountOpSource};
-use crate::vagga::config::{ChildCommand, CommandInfo};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{MountOpSource, MountOperation};
+use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::vagga::network::namespaces::NetworkNamespaces;
-use crate::vagga::network::setup::GroupNetworkNamespaces;
-use crate::vagga::network::topology::NetworkTopology;
+use crate::vagga::network::setup::ServiceGroupNamespaces;
+use crate::vagga::network::topology::ServiceNetworkTopology;
 use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
-use crate::vagga::run::planning::spec::{NameResolutionFiles, ProcessSpec};
+use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaProcessSpec};
 
 /// Size of the tmpfs that holds the namespace files of a bridge command.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
@@ -34,10 +34,10 @@ enum ServiceNetworkRole {
 
 /// Returns the effective configuration of a service. A bridge command always runs as root of the network, so
 /// its configured IDs are ignored.
-pub fn effective_config(command: &ChildCommand) -> Cow<'_, CommandInfo> {
+pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ContainerCommandConfig> {
     match command {
-        ChildCommand::Command(info) => Cow::Borrowed(info),
-        ChildCommand::BridgeCommand(info) => Cow::Owned(CommandInfo {
+        ServiceCommandConfig::Command(info) => Cow::Borrowed(info),
+        ServiceCommandConfig::BridgeCommand(info) => Cow::Owned(ContainerCommandConfig {
             user_id: 0,
             external_user_id: None,
             group_id: 0,
@@ -50,7 +50,7 @@ pub fn effective_config(command: &ChildCommand) -> Cow<'_, CommandInfo> {
 /// The virtual network of a service group.
 #[derive(Debug)]
 pub struct ServiceGroupNetwork {
-    topology: NetworkTopology,
+    topology: ServiceNetworkTopology,
     /// The network role of each service, by service index.
     roles: Vec<ServiceNetworkRole>,
     name_resolution: NameResolutionFiles,
@@ -63,14 +63,14 @@ impl ServiceGroupNetwork {
     ///
     /// Fails with exit code 121 if the topology is invalid or `isolate` is set.
     pub fn new(
-        children: &[(&str, &ChildCommand)],
+        children: &[(&str, &ServiceCommandConfig)],
         isolate: bool,
     ) -> Result<Option<ServiceGroupNetwork>, VaggaError> {
         let mut nodes = 0..;
         let roles: Vec<ServiceNetworkRole> = children
             .iter()
             .map(|(_, command)| match command {
-                ChildCommand::BridgeCommand(_) => ServiceNetworkRole::Bridge,
+                ServiceCommandConfig::BridgeCommand(_) => ServiceNetworkRole::Bridge,
                 c if c.info().network.is_some() => ServiceNetworkRole::Node(nodes.next().unwrap_or_default()),
                 _ => ServiceNetworkRole::Host,
             })
@@ -84,7 +84,7 @@ impl ServiceGroupNetwork {
                  !BridgeCommand; run this group without isolate-network",
             ));
         }
-        let topology = NetworkTopology::new(
+        let topology = ServiceNetworkTopology::new(
             children
                 .iter()
                 .filter_map(|(name, c)| Some((*name, c.info().network.as_ref()?))),
@@ -124,8 +124,8 @@ impl ServiceGroupNetwork {
     /// network alive. Fails with exit code 121.
     pub fn create_namespaces(
         &self,
-        processes: &mut [ProcessSpec],
-    ) -> Result<(Vec<Option<NetworkNamespaces>>, GroupNetworkNamespaces), VaggaError> {
+        processes: &mut [VaggaProcessSpec],
+    ) -> Result<(Vec<Option<NetworkNamespaces>>, ServiceGroupNamespaces), VaggaError> {
         let maps: Vec<_> = self
             .roles
             .iter()
@@ -133,7 +133,7 @@ impl ServiceGroupNetwork {
             .filter(|(role, _)| matches!(role, ServiceNetworkRole::Node(_)))
             .map(|(_, process)| &process.maps)
             .collect();
-        let namespaces = GroupNetworkNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
+        let namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
         let mut service_namespaces = Vec::new();
         for (role, process) in self.roles.iter().zip(processes) {
             service_namespaces.push(self.namespaces_for(*role, process, &namespaces).map_err(|e| {
@@ -149,8 +149,8 @@ impl ServiceGroupNetwork {
     fn namespaces_for(
         &self,
         role: ServiceNetworkRole,
-        process: &mut ProcessSpec,
-        namespaces: &GroupNetworkNamespaces,
+        process: &mut VaggaProcessSpec,
+        namespaces: &ServiceGroupNamespaces,
     ) -> io::Result<Option<NetworkNamespaces>> {
         match role {
             ServiceNetworkRole::Host => Ok(None),
@@ -166,8 +166,8 @@ impl ServiceGroupNetwork {
     /// files in its container.
     fn set_up_bridge_command(
         &self,
-        process: &mut ProcessSpec,
-        namespaces: &GroupNetworkNamespaces,
+        process: &mut VaggaProcessSpec,
+        namespaces: &ServiceGroupNamespaces,
     ) -> io::Result<()> {
         process.user_namespace = Some(namespaces.bridge_user.try_clone()?);
         let mut files: Vec<(String, OwnedFd)> = vec![("bridge".into(), namespaces.bridge.try_clone()?)];
@@ -175,29 +175,29 @@ impl ServiceGroupNetwork {
             files.push((format!("net.{}", node.ip), node_namespaces.net.try_clone()?));
             files.push((format!("uts.{}", node.ip), node_namespaces.uts.try_clone()?));
         }
-        let dir = |path: &str| MountOp::Dir {
+        let dir = |path: &str| MountOperation::Dir {
             path: path.into(),
             mode: 0o755,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         };
         let ops = &mut process.plan.ops;
         ops.extend([
             dir(BRIDGE_INFO_DIR),
-            MountOp::Tmpfs {
+            MountOperation::Tmpfs {
                 target: BRIDGE_INFO_DIR.into(),
                 size: Some(BRIDGE_TMPFS_BYTES),
                 mode: 0o755,
-                owner: OwnerOverride::default(),
+                owner: FileOwnerOverride::default(),
             },
             dir(NAMESPACES_DIR),
-            MountOp::File {
+            MountOperation::File {
                 path: NETWORK_TABLE_FILE.into(),
                 mode: 0o644,
                 content: self.topology.table().into_bytes(),
             },
         ]);
         for (name, fd) in files {
-            ops.push(MountOp::Bind {
+            ops.push(MountOperation::Bind {
                 source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
                 target: format!("{NAMESPACES_DIR}/{name}").into(),
                 write: true,

@@ -13,11 +13,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::container::enter::overlay_in_memory;
-use crate::container::{MountOp, MountOpError, MountPlan};
+use crate::container::{MountOpError, MountOperation, MountPlan};
 use crate::sys::namespace;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::{descriptors, loopback, mount};
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::failure::{exit, VaggaError};
@@ -27,15 +29,15 @@ use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
 
 use super::console;
 use super::oversized_variables;
-use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::environ_file;
 use crate::vagga::run::planning::home;
-use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::planning::terminal_name;
 use crate::vagga::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
 };
-use crate::vagga::run::supervision::pid1::{InitProcessAction, InitProcessEvent, InitStateMachine};
+use crate::vagga::run::supervision::pid1::{ContainerInitStateMachine, InitProcessAction, InitProcessEvent};
 use crate::vagga::run::supervision::prober;
 use crate::vagga::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 
@@ -47,7 +49,7 @@ const TERM_VARIABLE: &str = "TERM";
 const PASSED_SOCKET_FD: i32 = 3;
 
 /// Runs the init process and returns its exit code. Errors are printed to stderr.
-pub fn run(process: &ProcessSpec, channel: InitProcessChannel, terminal: &ControllingTerminal) -> u8 {
+pub fn run(process: &VaggaProcessSpec, channel: InitProcessChannel, terminal: &ControllingTerminal) -> u8 {
     match try_run(process, channel, terminal) {
         Ok(code) => code,
         Err(failure) => {
@@ -58,7 +60,7 @@ pub fn run(process: &ProcessSpec, channel: InitProcessChannel, terminal: &Contro
 }
 
 fn try_run(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     channel: InitProcessChannel,
     terminal: &ControllingTerminal,
 ) -> Result<u8, VaggaError> {
@@ -112,7 +114,7 @@ fn try_run(
     };
     terminal.cancel_lend_if_suspended();
     match signals {
-        Some(signals) => ContainerInit {
+        Some(signals) => ContainerInitState {
             command: match process.user_namespace.is_none() && needs_no_shared_namespaces {
                 true => vfork_program(process, program, &environ, terminal)?,
                 false => fork_program(process, program, &environ, terminal)?,
@@ -129,7 +131,7 @@ fn try_run(
 /// Makes this process die with the launcher, moves it to its own process group and closes the file
 /// descriptors inherited from the launcher.
 fn detach_from_launcher(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     channel: &InitProcessChannel,
     terminal: &ControllingTerminal,
 ) -> io::Result<()> {
@@ -140,7 +142,7 @@ fn detach_from_launcher(
 
 /// Closes all file descriptors that neither this process nor the command needs.
 fn close_unneeded_fds(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     channel: &InitProcessChannel,
     terminal: &ControllingTerminal,
 ) -> io::Result<()> {
@@ -154,7 +156,7 @@ fn close_unneeded_fds(
 
 /// Builds and enters the root file system. If a transient root cannot be mounted as an overlay, falls back to
 /// a copy of the image.
-fn build_root(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
+fn build_root(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
     let overlay = process.transient.as_ref().filter(|t| t.is_overlay());
     // These mount sources must be resolved here, because mounts of another mount namespace cannot be
     // bind-mounted.
@@ -176,7 +178,7 @@ fn build_root(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<(
 
 fn build_root_from_copy(
     mut plan: MountPlan,
-    transient: &super::transient::TransientRoot,
+    transient: &super::transient::TransientRootfs,
 ) -> Result<(), VaggaError> {
     transient.copy_image()?;
     plan.base = transient.copied_base();
@@ -200,7 +202,10 @@ fn mount_error(e: MountOpError) -> VaggaError {
 
 /// Returns the command's final environment. It includes the variables from `environ-file`, a `HOME`, and a
 /// `TERM` that the image supports.
-fn environment(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<OsEnvironment, VaggaError> {
+fn environment(
+    process: &VaggaProcessSpec,
+    terminal: &ControllingTerminal,
+) -> Result<EnvironmentVariableMap, VaggaError> {
     let mut all = configured_environment(process)?;
     let inherited_term = process.environ.defaults.get(OsStr::new(TERM_VARIABLE));
     if let Some(name) =
@@ -210,7 +215,7 @@ fn environment(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<
             all.insert(TERM_VARIABLE.into(), fallback.into());
         }
     }
-    let mounts_home_cache = |op: &MountOp| op.target() == Path::new(home::HOME_CACHE_DIR);
+    let mounts_home_cache = |op: &MountOperation| op.target() == Path::new(home::HOME_CACHE_DIR);
     let home = all
         .entry("HOME".into())
         .or_insert_with(|| prepare_home(process).into());
@@ -224,18 +229,18 @@ fn environment(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<
 
 /// Returns the command's home directory. A read-only home is made writable in memory, so changes to it are
 /// lost on exit.
-fn prepare_home(process: &ProcessSpec) -> PathBuf {
+fn prepare_home(process: &VaggaProcessSpec) -> PathBuf {
     let home = home::for_user(process.ids.uid);
     if home.is_read_only {
         let mut submounts: Vec<&Path> = Vec::new();
-        for target in process.plan.ops.iter().map(MountOp::target) {
+        for target in process.plan.ops.iter().map(MountOperation::target) {
             let is_covered = target == home.path || submounts.iter().any(|known| target.starts_with(known));
             if target.starts_with(&home.path) && !is_covered {
                 submounts.push(target);
             }
         }
         let result =
-            ConfinedRoot::open("/").and_then(|root| overlay_in_memory(&root, &home.path, &submounts));
+            ConfinedRootDir::open("/").and_then(|root| overlay_in_memory(&root, &home.path, &submounts));
         if let Err(e) = result {
             log::info!("cannot make {} writable: {e}", home.path.display());
         }
@@ -243,14 +248,14 @@ fn prepare_home(process: &ProcessSpec) -> PathBuf {
     home.path
 }
 
-fn configured_environment(process: &ProcessSpec) -> Result<OsEnvironment, VaggaError> {
+fn configured_environment(process: &VaggaProcessSpec) -> Result<EnvironmentVariableMap, VaggaError> {
     let Some(path) = &process.environ.file else {
-        return Ok(process.environ.merge(OsEnvironment::new()));
+        return Ok(process.environ.merge(EnvironmentVariableMap::new()));
     };
     let error =
         |reason: String| setup_failure(format!("cannot read the environment file {path:?}: {reason}"));
     let mut text = Vec::new();
-    ConfinedRoot::open("/")
+    ConfinedRootDir::open("/")
         .and_then(|root| root.open_read(path))
         .and_then(|file| file.take(MAX_ENVIRON_FILE_BYTES).read_to_end(&mut text))
         .map_err(|e| error(e.to_string()))?;
@@ -261,8 +266,8 @@ fn configured_environment(process: &ProcessSpec) -> Result<OsEnvironment, VaggaE
 
 /// Forks the process that runs the readiness check, if the command has one.
 fn start_prober(
-    process: &ProcessSpec,
-    environ: &OsEnvironment,
+    process: &VaggaProcessSpec,
+    environ: &EnvironmentVariableMap,
     channel: &InitProcessChannel,
     terminal: &ControllingTerminal,
 ) -> Result<Option<ChildProcess>, VaggaError> {
@@ -278,9 +283,9 @@ fn start_prober(
 /// Forks and executes `program` with the command's settings. Used for the command and for readiness check
 /// programs.
 fn fork_program(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     program: &ProgramInvocation,
-    environ: &OsEnvironment,
+    environ: &EnvironmentVariableMap,
     terminal: &ControllingTerminal,
 ) -> Result<i32, VaggaError> {
     match privileges::fork().map_err(start_error)? {
@@ -292,9 +297,9 @@ fn fork_program(
 /// Starts the command with vfork, and lets the child lock its own mounts. This avoids copying our address
 /// space, which would take a tenth of the total startup time.
 fn vfork_program(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     program: &ProgramInvocation,
-    environ: &OsEnvironment,
+    environ: &EnvironmentVariableMap,
     terminal: &ControllingTerminal,
 ) -> Result<i32, VaggaError> {
     let work = || exec_command(process, program, environ, terminal);
@@ -325,9 +330,9 @@ fn start_error(e: io::Error) -> VaggaError {
 
 /// Executes the command in this process. Returns only on failure.
 fn exec_command(
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     program: &ProgramInvocation,
-    environ: &OsEnvironment,
+    environ: &EnvironmentVariableMap,
     terminal: &ControllingTerminal,
 ) -> VaggaError {
     match prepare_command(process, terminal) {
@@ -336,7 +341,7 @@ fn exec_command(
     }
 }
 
-fn prepare_command(process: &ProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
+fn prepare_command(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
     // This may fail if the command is PID 1, which already leads its process group.
     let _ = process::set_process_group(0, 0);
     terminal.take_lent();
@@ -360,16 +365,16 @@ fn prepare_command(process: &ProcessSpec, terminal: &ControllingTerminal) -> Res
 }
 
 /// The state of a container's init process while the command runs.
-struct ContainerInit<'a> {
+struct ContainerInitState<'a> {
     command: i32,
     prober: Option<ChildProcess>,
     channel: InitProcessChannel,
     terminal: &'a ControllingTerminal,
 }
 
-impl ContainerInit<'_> {
-    fn supervise(&self, signals: &SignalReceiver, process: &ProcessSpec) -> Result<u8, VaggaError> {
-        let mut state = InitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children);
+impl ContainerInitState<'_> {
+    fn supervise(&self, signals: &SignalReceiver, process: &VaggaProcessSpec) -> Result<u8, VaggaError> {
+        let mut state = ContainerInitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children);
         let mut deadline = None;
         loop {
             let mut events = Vec::new();
@@ -414,7 +419,7 @@ impl ContainerInit<'_> {
 
     /// Reaps all exited processes, including orphans, which are reparented to PID 1.
     fn reap(&self, events: &mut Vec<InitProcessEvent>) {
-        let options = WaitOptions {
+        let options = ChildWaitOptions {
             nohang: true,
             stopped: true,
             continued: false,

@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use crate::sys::loopback;
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
 use crate::vagga::network::namespaces::NetworkNamespaces;
@@ -41,7 +41,7 @@ pub fn create() -> Result<NetworkNamespaces, VaggaError> {
             let opened = started.and_then(|()| open_namespaces(helper.pid, &ours));
             // Closing the channel makes the helper process exit.
             drop(ours);
-            process::wait(Some(helper.pid), WaitOptions::default()).map_err(network_error)?;
+            process::wait(Some(helper.pid), ChildWaitOptions::default()).map_err(network_error)?;
             let (user, net) = opened?;
             Ok(NetworkNamespaces {
                 user: Some(user),

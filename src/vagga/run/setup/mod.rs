@@ -1,4 +1,4 @@
-//! Starts a process from its `ProcessSpec`: prepares the storage and the network, builds the root file system
+//! Starts a process from its `VaggaProcessSpec`: prepares the storage and the network, builds the root file system
 //! and executes the command.
 
 mod console;

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use crate::container::dev::GENERATED_FILES_DIR;
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
 const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
@@ -26,7 +26,7 @@ const VARIABLES_FILE_NAME: &str = "variables";
 /// Fails with exit code 124 if the program is not run by a shell.
 pub fn move_to_file(
     program: &ProgramInvocation,
-    variables: &mut OsEnvironment,
+    variables: &mut EnvironmentVariableMap,
 ) -> Result<Option<ProgramInvocation>, VaggaError> {
     let is_long = |(name, value): &(&OsString, &OsString)| name.len() + value.len() + 1 > MAX_VARIABLE_BYTES;
     let Some((name, value)) = variables.iter().find(is_long) else {
@@ -71,7 +71,7 @@ fn assignment(name: &OsStr, value: &OsStr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::RunSpec;
+    use crate::vagga::config::CommandScriptOrArgv;
 
     #[test]
     fn shell_reads_quoted_value_unchanged() {
@@ -87,8 +87,8 @@ mod tests {
 
     #[test]
     fn reports_size_limit_for_program_without_shell() {
-        let run = RunSpec::Command(vec!["lint".into()]);
-        let mut variables = OsEnvironment::from([("A".into(), "b".into())]);
+        let run = CommandScriptOrArgv::Command(vec!["lint".into()]);
+        let mut variables = EnvironmentVariableMap::from([("A".into(), "b".into())]);
         let program = ProgramInvocation::new(&run, &[], &[]);
         assert_eq!(move_to_file(&program, &mut variables).unwrap(), None);
         variables.insert("FILES".into(), "x".repeat(MAX_VARIABLE_BYTES).into());

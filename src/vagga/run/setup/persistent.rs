@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::sys::fs::{lock, lock_waiting, FileKind, FileLock};
-use crate::vagga::config::volume::PersistentVolume;
+use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{references, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::storage::{is_real_dir, ProjectStorage};
@@ -58,7 +58,7 @@ impl PendingVolumeInit {
 pub fn prepare(
     project: &VaggaProject,
     storage: &ProjectStorage,
-    volume: &PersistentVolume,
+    volume: &PersistentVolumeOptions,
     command: Option<&str>,
     seed: Option<(ConfinedStoragePath, PathBuf)>,
 ) -> Result<PreparedVolume, VaggaError> {
@@ -104,11 +104,11 @@ fn checked_name(name: &str) -> Result<&Path, VaggaError> {
 /// it.
 fn create(
     volumes: ConfinedStoragePath,
-    volume: &PersistentVolume,
+    volume: &PersistentVolumeOptions,
     is_init_command: bool,
     seed: Option<(ConfinedStoragePath, PathBuf)>,
 ) -> Result<PreparedVolume, VaggaError> {
-    let PersistentVolume {
+    let PersistentVolumeOptions {
         name,
         owner_uid: uid,
         owner_gid: gid,
@@ -193,8 +193,8 @@ mod tests {
     use crate::vagga::storage::tests::{project, StorageTestDir};
     use std::fs;
 
-    fn volume(name: &str, init: Option<&str>) -> PersistentVolume {
-        PersistentVolume {
+    fn volume(name: &str, init: Option<&str>) -> PersistentVolumeOptions {
+        PersistentVolumeOptions {
             name: name.into(),
             owner_uid: 1,
             owner_gid: 2,

@@ -29,14 +29,14 @@ const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// The registry of running service groups, locked for exclusive access while this value exists.
 #[derive(Debug)]
-pub struct RunningGroupRegistry {
+pub struct ServiceGroupRegistry {
     dir: PathBuf,
     lock: FileLock,
 }
 
 /// A running service group or command that was found in the registry.
 #[derive(Debug)]
-pub struct RegisteredGroup {
+pub struct RegisteredServiceGroup {
     /// The contents of the group's registry file.
     pub record: ServiceGroupRecord,
     file: PathBuf,
@@ -45,7 +45,7 @@ pub struct RegisteredGroup {
 
 /// The registry file of a group that this process runs. Dropping this value unregisters the group.
 #[derive(Debug)]
-pub struct GroupRegistration {
+pub struct ServiceGroupRegistration {
     file: PathBuf,
     socket: PathBuf,
     /// The control socket for other vagga commands, or `None` if it could not be created.
@@ -55,10 +55,10 @@ pub struct GroupRegistration {
     _volume_locks: Vec<FileLock>,
 }
 
-impl RunningGroupRegistry {
+impl ServiceGroupRegistry {
     /// Opens and locks the registry of a project.
-    pub fn open(storage: &ProjectStorage) -> Result<RunningGroupRegistry, VaggaError> {
-        RunningGroupRegistry::open_with_wait_callback(storage, &|path| {
+    pub fn open(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, VaggaError> {
+        ServiceGroupRegistry::open_with_wait_callback(storage, &|path| {
             crate::tell!(
                 "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
             );
@@ -69,7 +69,7 @@ impl RunningGroupRegistry {
     pub fn open_with_wait_callback(
         storage: &ProjectStorage,
         on_wait: &dyn Fn(&Path),
-    ) -> Result<RunningGroupRegistry, VaggaError> {
+    ) -> Result<ServiceGroupRegistry, VaggaError> {
         let dir = storage.base.join(".running");
         for dir in [&dir, &storage.base.join(".volumes")] {
             storage.create_dir(dir)?;
@@ -78,11 +78,11 @@ impl RunningGroupRegistry {
         let lock = lock_waiting(&path, || on_wait(&path)).map_err(|e| {
             VaggaError::new(format!("cannot lock the list of running commands {path:?}: {e}"))
         })?;
-        Ok(RunningGroupRegistry { dir, lock })
+        Ok(ServiceGroupRegistry { dir, lock })
     }
 
     /// Returns all running groups and commands.
-    pub fn list(&self) -> io::Result<Vec<RegisteredGroup>> {
+    pub fn list(&self) -> io::Result<Vec<RegisteredServiceGroup>> {
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
@@ -102,7 +102,7 @@ impl RunningGroupRegistry {
 
     /// Registers a group or command that this process runs. On failure, logs the error and returns `None`, so
     /// other commands will not find the group.
-    pub fn register(self, record: &ServiceGroupRecord) -> Option<GroupRegistration> {
+    pub fn register(self, record: &ServiceGroupRecord) -> Option<ServiceGroupRegistration> {
         let entry = self.write(record);
         let name = &record.command;
         entry
@@ -117,7 +117,7 @@ impl RunningGroupRegistry {
             .ok()
     }
 
-    fn write(&self, record: &ServiceGroupRecord) -> io::Result<GroupRegistration> {
+    fn write(&self, record: &ServiceGroupRecord) -> io::Result<ServiceGroupRegistration> {
         let (file, mut handle) = self.create_file(record.process)?;
         let socket = socket_path(&handle)?;
         serde_json::to_writer(&mut handle, record)?;
@@ -133,7 +133,7 @@ impl RunningGroupRegistry {
                 log::log!(failure_log_level(record), "{handle}")
             })
             .ok();
-        Ok(GroupRegistration {
+        Ok(ServiceGroupRegistration {
             file,
             socket,
             listener,
@@ -179,7 +179,7 @@ impl RunningGroupRegistry {
 
 /// Exposes the lock's file descriptor, which a forked process must keep open until it has registered its
 /// group.
-impl AsFd for RunningGroupRegistry {
+impl AsFd for ServiceGroupRegistry {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.lock.as_fd()
     }
@@ -204,7 +204,7 @@ fn open_entry(path: &Path) -> io::Result<Option<File>> {
 }
 
 /// Reads a registry file. If the file is not locked, removes it as stale and returns `None`.
-fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredGroup>> {
+fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredServiceGroup>> {
     let Some(file) = open_entry(path)? else {
         return Ok(None);
     };
@@ -216,14 +216,14 @@ fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredGroup>> {
     let mut text = Vec::new();
     (&file).take(MAX_RECORD_BYTES).read_to_end(&mut text)?;
     let record = serde_json::from_slice(&text)?;
-    Ok(Some(RegisteredGroup {
+    Ok(Some(RegisteredServiceGroup {
         record,
         file: path.into(),
         socket,
     }))
 }
 
-impl RegisteredGroup {
+impl RegisteredServiceGroup {
     /// Returns whether the group's process still holds the lock on its registry file.
     pub fn is_running(&self) -> io::Result<bool> {
         match open_entry(&self.file)? {
@@ -239,7 +239,7 @@ impl RegisteredGroup {
     }
 }
 
-impl Drop for GroupRegistration {
+impl Drop for ServiceGroupRegistration {
     fn drop(&mut self) {
         remove(&self.file, &self.socket);
     }
@@ -304,7 +304,7 @@ mod tests {
     fn lists_running_groups_and_removes_stale_files() {
         let t = StorageTestDir::new("registry");
         let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
-        let open = || RunningGroupRegistry::open(&storage).unwrap();
+        let open = || ServiceGroupRegistry::open(&storage).unwrap();
         let first = open().register(&group(1)).unwrap();
         let second = open().register(&group(1)).unwrap();
         let found = open().list().unwrap();
@@ -325,7 +325,7 @@ mod tests {
     fn skips_locked_file_with_invalid_contents() {
         let t = StorageTestDir::new("registry");
         let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
-        let registry = RunningGroupRegistry::open(&storage).unwrap();
+        let registry = ServiceGroupRegistry::open(&storage).unwrap();
         let path = registry.dir.join("5.json");
         fs::write(&path, "[").unwrap();
         let _held = try_lock_file(File::open(&path).unwrap(), true).unwrap().unwrap();

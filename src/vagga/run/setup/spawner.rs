@@ -9,20 +9,22 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::{namespace, pidfd};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{method_inside, translate_to_namespace};
 use crate::vagga::network::namespaces::NetworkNamespaces;
 
-use crate::vagga::run::planning::spec::{NameResolutionFiles, ProcessSpec};
+use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaProcessSpec};
 use crate::vagga::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
 use crate::vagga::run::supervision::launcher::{CommandLauncher, ContainerProcessHandle};
 use crate::vagga::run::supervision::terminal::HANDLED_SIGNALS;
 
 /// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]
-pub struct TargetNetwork {
+pub struct NetworkToJoin {
     pub namespaces: NetworkNamespaces,
     /// The name resolution files of the network. If `None`, the host's files are used.
     pub name_resolution: Option<NameResolutionFiles>,
@@ -32,7 +34,7 @@ pub struct TargetNetwork {
 pub fn start(
     network: &NetworkNamespaces,
     launcher: &CommandLauncher,
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
 ) -> Result<ContainerProcessHandle, VaggaError> {
     let (ours, theirs) = InitProcessChannel::pair().map_err(spawn_error)?;
     let (pid_reader, pid_writer) = process::pipe().map_err(spawn_error)?;
@@ -58,7 +60,7 @@ pub fn start(
             let mut pid_bytes = [0; 4];
             let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
             let spawner_status =
-                process::wait(Some(spawner.pid), WaitOptions::default()).map_err(spawn_error)?;
+                process::wait(Some(spawner.pid), ChildWaitOptions::default()).map_err(spawn_error)?;
             match spawner_status {
                 // If the spawner failed after forking the init process, that process exits when its channel
                 // is closed.
@@ -86,7 +88,7 @@ pub fn start(
 fn spawn(
     network: &NetworkNamespaces,
     launcher: &CommandLauncher,
-    process: &ProcessSpec,
+    process: &VaggaProcessSpec,
     (ours, theirs): (&InitProcessChannel, InitProcessChannel),
     mut pid_writer: File,
 ) -> io::Result<()> {

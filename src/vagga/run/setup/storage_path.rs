@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::container::MountOpSource;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::storage::ProjectStorage;
 
 /// A path in the project's storage that is resolved beneath `anchor` and cannot escape from it.
@@ -46,8 +46,8 @@ impl ConfinedStoragePath {
     }
 
     /// Opens the directory at this path.
-    pub fn open(&self) -> io::Result<ConfinedRoot> {
-        ConfinedRoot::open(&self.anchor)?.subroot(&self.path)
+    pub fn open(&self) -> io::Result<ConfinedRootDir> {
+        ConfinedRootDir::open(&self.anchor)?.subroot(&self.path)
     }
 
     /// Returns this path as a mount source.

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
 
-use crate::sys::fs::{copy_tree, FileKind, TreeCopyOptions};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::random;
 use crate::vagga::failure::{exit, VaggaError};
 
@@ -111,24 +111,24 @@ fn create_volume(
 
 /// Copies the contents, owner and permissions of a directory in `image` to a new volume.
 fn seed_from_image(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     name: &PathBuf,
-    image: &ConfinedRoot,
+    image: &ConfinedRootDir,
     path: &PathBuf,
 ) -> io::Result<()> {
     if !image.stat(path).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
         return Ok(());
     }
-    let options = TreeCopyOptions {
+    let options = DirTreeCopyOptions {
         overwrite_dir_attributes: true,
         ignore_chown_errors: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     };
     // `path` may be a symbolic link to the directory.
     copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)
 }
 
-fn recreate_empty(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+fn recreate_empty(root: &ConfinedRootDir, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     root.remove_all(name)?;
     root.mkdir(name, 0o755)?;
     set_owner(root, name, uid, gid)
@@ -149,7 +149,7 @@ fn copy_permissions(dir: &ConfinedStoragePath, reference: &ConfinedStoragePath) 
 
 /// Changes the owner of `name`. If the IDs are not mapped, as in single-ID mode, logs a warning and keeps the
 /// current owner.
-fn set_owner(root: &ConfinedRoot, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
+fn set_owner(root: &ConfinedRootDir, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     if (uid, gid) == (0, 0) {
         return Ok(());
     }

@@ -9,9 +9,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::RootfsBase;
-use crate::sys::fs::{copy_tree, lock, FileKind, FileLock, TreeCopyOptions};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::container::RootfsBaseFilesystem;
+use crate::sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
@@ -21,7 +21,7 @@ use super::storage_task::StorageSetupTask;
 
 /// A temporary writable root file system for one command. Its directory is removed on drop.
 #[derive(Debug)]
-pub struct TransientRoot {
+pub struct TransientRootfs {
     parent_dir: ConfinedStoragePath,
     name: PathBuf,
     image: ConfinedStoragePath,
@@ -31,14 +31,14 @@ pub struct TransientRoot {
     _lock: Option<FileLock>,
 }
 
-impl TransientRoot {
+impl TransientRootfs {
     /// Creates the directory `.transient/NAME.HASH8.PID`, or `NAME.HASH8.N.PID` if that name is taken. Also
     /// removes the directories of processes that have exited.
     pub fn create(
         project: &Path,
         storage: &ProjectStorage,
         image: &ContainerImage,
-    ) -> Result<TransientRoot, VaggaError> {
+    ) -> Result<TransientRootfs, VaggaError> {
         let path = storage.base.join(".transient");
         storage.create_dir(&path)?;
         let parent_dir = ConfinedStoragePath::new(project, storage, &path);
@@ -47,7 +47,7 @@ impl TransientRoot {
         let name = create_unique_dir(&parent_dir, &version).map_err(|e| copy_error(&path, &e))?;
         let dir = parent_dir.join(&name).full_path();
         let dir_lock = lock(&dir, true, false).map_err(|e| copy_error(&dir, &e))?;
-        let mut transient = TransientRoot {
+        let mut transient = TransientRootfs {
             image: ConfinedStoragePath::new(project, storage, &image.root()),
             overlay: true,
             creator_pid: std::process::id(),
@@ -60,9 +60,9 @@ impl TransientRoot {
     }
 
     /// Returns the base mount for the container's root.
-    pub fn base(&self) -> RootfsBase {
+    pub fn base(&self) -> RootfsBaseFilesystem {
         match self.overlay {
-            true => RootfsBase::Overlay {
+            true => RootfsBaseFilesystem::Overlay {
                 lower: self.image.source(),
                 upper: self.upper().source(),
                 work: self.dir().join("work").source(),
@@ -84,9 +84,9 @@ impl TransientRoot {
     }
 
     /// Returns the base mount for the container's root if the image is copied instead of mounted as an
-    /// overlay. [`TransientRoot::copy_image`] must be called first.
-    pub fn copied_base(&self) -> RootfsBase {
-        RootfsBase::Bind {
+    /// overlay. [`TransientRootfs::copy_image`] must be called first.
+    pub fn copied_base(&self) -> RootfsBaseFilesystem {
+        RootfsBaseFilesystem::Bind {
             source: self.copy_dir().source(),
             write: true,
         }
@@ -107,7 +107,7 @@ impl TransientRoot {
                 Path::new("/"),
                 &to,
                 Path::new("/"),
-                &TreeCopyOptions::default(),
+                &DirTreeCopyOptions::default(),
             )
         };
         copy()
@@ -146,7 +146,7 @@ impl TransientRoot {
     }
 }
 
-impl Drop for TransientRoot {
+impl Drop for TransientRootfs {
     fn drop(&mut self) {
         if self.creator_pid == std::process::id() {
             remove(&self.parent_dir, &self.name);
@@ -232,7 +232,7 @@ fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Re
                     Ok(0)
                 }
             };
-            let waited = process::wait(Some(child.pid), WaitOptions::default());
+            let waited = process::wait(Some(child.pid), ChildWaitOptions::default());
             mapped?;
             started?;
             match waited {

@@ -15,17 +15,19 @@ use nix::sys::socket::{shutdown, Shutdown};
 
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::{descriptors, tty};
-use crate::vagga::config::{MainCommand, SuperviseInfo};
+use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
 use crate::vagga::network::namespaces::NetworkNamespaces;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
-use crate::vagga::run::setup::registry::{RegisteredGroup, RunningGroupRegistry};
+use crate::vagga::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 
-use super::control_socket::{GroupControlSocket, STILL_IN_USE_MESSAGE};
-use super::relay::{OutputRelay, ReplacementOutputStreams};
+use super::control_socket::{ServiceGroupControlSocket, STILL_IN_USE_MESSAGE};
+use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
 
 /// Delay before printing a message while waiting for services that another terminal has started.
@@ -33,27 +35,27 @@ const WAIT_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns whether `command` is a service group that can run in the background as a prerequisite. This
 /// requires that every service has a readiness check or is a job.
-pub fn can_run_in_background(command: &MainCommand) -> bool {
-    let all_ready = |group: &SuperviseInfo| {
+pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
+    let all_ready = |group: &ServiceGroupConfig| {
         !group.children.is_empty()
             && group
                 .children
                 .values()
                 .all(|c| c.info().ready.is_some() || c.info().job)
     };
-    matches!(command, MainCommand::Supervise(group) if all_ready(group))
+    matches!(command, ProjectCommandConfig::Supervise(group) if all_ready(group))
 }
 
 /// A connection to a background service group. The group keeps running at least until this value is dropped.
 #[derive(Debug)]
-pub struct BackgroundServices {
+pub struct BackgroundServiceGroupHandle {
     name: String,
     /// PID of the vagga process that supervises the group, if another command started the group.
     external_pid: Option<u32>,
     connection: FdPassingSocket,
     network: Option<NetworkNamespaces>,
     launcher: Option<ChildProcess>,
-    output: Option<OutputRelay>,
+    output: Option<OutputRelayProcessHandle>,
     disconnected: bool,
 }
 
@@ -61,7 +63,7 @@ pub struct BackgroundServices {
 #[derive(Debug)]
 pub enum ServiceStartOutcome {
     /// All services are ready.
-    Ready(BackgroundServices),
+    Ready(BackgroundServiceGroupHandle),
     /// The group exited before it became ready, or vagga received a termination signal. Contains vagga's exit
     /// code.
     Exited(u8),
@@ -71,7 +73,7 @@ pub enum ServiceStartOutcome {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PrerequisiteServices<'a> {
     /// The background service groups that the command depends on.
-    pub services: &'a [&'a BackgroundServices],
+    pub services: &'a [&'a BackgroundServiceGroupHandle],
     /// The network that the command must join. If `None`, the command uses the host's network or its own.
     pub network: Option<&'a NetworkNamespaces>,
 }
@@ -87,9 +89,9 @@ enum ReadinessWaitOutcome {
 /// all services are ready. If `claim` is given, the group is registered so that other commands can share it.
 pub fn start(
     name: &str,
-    claim: Option<(RunningGroupRegistry, ServiceGroupRecord)>,
+    claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
     prerequisites: &PrerequisiteServices<'_>,
-    run: &mut dyn FnMut(GroupControlSocket) -> Result<u8, VaggaError>,
+    run: &mut dyn FnMut(ServiceGroupControlSocket) -> Result<u8, VaggaError>,
 ) -> Result<ServiceStartOutcome, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
@@ -101,7 +103,10 @@ pub fn start(
     let shared = claim
         .as_ref()
         .filter(|(_, running)| running.uses_exclusive_resources());
-    let relay = shared.map(|_| OutputRelay::start()).transpose().map_err(fail)?;
+    let relay = shared
+        .map(|_| OutputRelayProcessHandle::start())
+        .transpose()
+        .map_err(fail)?;
     let (output, streams) = relay.unzip();
     match process::fork(NamespaceFlags::empty()).map_err(fail)? {
         ForkOutcome::Child => {
@@ -110,7 +115,7 @@ pub fn start(
         }
         ForkOutcome::Parent(launcher) => {
             drop((theirs, streams, claim));
-            let services = BackgroundServices {
+            let services = BackgroundServiceGroupHandle {
                 name: name.to_string(),
                 external_pid: None,
                 connection: ours,
@@ -126,9 +131,9 @@ pub fn start(
 }
 
 /// Joins a running group and waits until it is ready. Returns `None` if the group exits first.
-pub fn join(name: &str, group: &RegisteredGroup) -> io::Result<Option<ServiceStartOutcome>> {
+pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<ServiceStartOutcome>> {
     let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
-    let services = BackgroundServices {
+    let services = BackgroundServiceGroupHandle {
         name: name.to_string(),
         external_pid: Some(group.record.process),
         connection: FdPassingSocket::inherited(group.connect()?.into())?,
@@ -143,10 +148,10 @@ pub fn join(name: &str, group: &RegisteredGroup) -> io::Result<Option<ServiceSta
 /// Runs the background launcher in the forked child and returns its exit code.
 fn run_background_launcher(
     first_client: FdPassingSocket,
-    claim: Option<(RunningGroupRegistry, ServiceGroupRecord)>,
+    claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
     streams: Option<ReplacementOutputStreams>,
     prerequisites: &PrerequisiteServices<'_>,
-    run: &mut dyn FnMut(GroupControlSocket) -> Result<u8, VaggaError>,
+    run: &mut dyn FnMut(ServiceGroupControlSocket) -> Result<u8, VaggaError>,
 ) -> u8 {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
@@ -171,7 +176,7 @@ fn run_background_launcher(
             }
             None => None,
         };
-        Ok(GroupControlSocket::for_prerequisite(
+        Ok(ServiceGroupControlSocket::for_prerequisite(
             first_client.into_nonblocking()?,
             entry,
         ))
@@ -197,7 +202,7 @@ fn detach(streams: Option<ReplacementOutputStreams>) -> io::Result<()> {
     Ok(())
 }
 
-impl BackgroundServices {
+impl BackgroundServiceGroupHandle {
     /// Waits until all services are ready. If the group exits first, returns `Ok(Err(code))` with its exit
     /// code.
     fn await_startup(mut self, signals: &SignalReceiver) -> io::Result<Result<ServiceStartOutcome, u8>> {
@@ -265,7 +270,7 @@ impl BackgroundServices {
 
     /// Returns the message to print if the services exit while they are still needed.
     pub fn unexpected_exit_message(&self) -> String {
-        let BackgroundServices {
+        let BackgroundServiceGroupHandle {
             name,
             external_pid: process,
             ..
@@ -314,14 +319,14 @@ impl BackgroundServices {
 
 /// Waits for the launcher and returns its exit code, or 0 if it has already been reaped elsewhere.
 fn wait_for_exit(launcher: &ChildProcess) -> io::Result<u8> {
-    match process::wait(Some(launcher.pid), WaitOptions::default()) {
+    match process::wait(Some(launcher.pid), ChildWaitOptions::default()) {
         Ok(found) => Ok(found.map_or(0, |(_, status): (i32, ChildWaitStatus)| status.exit_code())),
         Err(e) if e.raw_os_error() == Some(libc::ECHILD) => Ok(0),
         Err(e) => Err(e),
     }
 }
 
-impl Drop for BackgroundServices {
+impl Drop for BackgroundServiceGroupHandle {
     fn drop(&mut self) {
         let start = Instant::now();
         let _ = self.disconnect();
@@ -351,8 +356,10 @@ fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<NetworkNamesp
 impl<'a> PrerequisiteServices<'a> {
     /// Determines the network that a command must join to reach `services`. Fails with exit code 121 if they
     /// use different networks.
-    pub fn new(services: &'a [&'a BackgroundServices]) -> Result<PrerequisiteServices<'a>, VaggaError> {
-        let mut first: Option<(&BackgroundServices, Option<u64>)> = None;
+    pub fn new(
+        services: &'a [&'a BackgroundServiceGroupHandle],
+    ) -> Result<PrerequisiteServices<'a>, VaggaError> {
+        let mut first: Option<(&BackgroundServiceGroupHandle, Option<u64>)> = None;
         for &group in services {
             let network = network_id(group)?;
             match first {
@@ -383,7 +390,7 @@ impl<'a> PrerequisiteServices<'a> {
 }
 
 /// Returns the inode number that identifies the group's network namespace, or `None` for the host's network.
-fn network_id(services: &BackgroundServices) -> io::Result<Option<u64>> {
+fn network_id(services: &BackgroundServiceGroupHandle) -> io::Result<Option<u64>> {
     let inode =
         |network: &NetworkNamespaces| Ok(std::fs::File::from(network.net.try_clone()?).metadata()?.ino());
     services.network.as_ref().map(inode).transpose()

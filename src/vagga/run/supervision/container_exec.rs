@@ -17,16 +17,18 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use crate::sys::namespace::{owner, setns};
-use crate::sys::proc::{find_field, parse_numbers, ProcReader, ProcessStat};
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::sys::{at, capability, descriptors, pidfd};
-use crate::vagga::config::RunSpec;
+use crate::vagga::config::CommandScriptOrArgv;
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::privileges;
-use crate::vagga::program::{OsEnvironment, ProgramInvocation};
+use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::terminal_name;
 
-use super::group::{GroupStateMachine, ServiceSupervisionRules, SupervisionPolicy};
+use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{CommandLauncher, ContainerProcessHandle, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
 
@@ -52,7 +54,7 @@ struct ExecTargetProcess {
     /// The directory `/proc/PID` of the process.
     proc_dir: OwnedFd,
     work_dir: OwnedFd,
-    environ: OsEnvironment,
+    environ: EnvironmentVariableMap,
     /// Whether the process is not allowed to mount.
     forbid_mounts: bool,
 }
@@ -68,9 +70,9 @@ pub fn run(init_pid: i32, argv: &[String]) -> Result<u8, VaggaError> {
     let target = find_command_pid(init_pid)
         .and_then(ExecTargetProcess::open)
         .map_err(fail)?;
-    let program = ProgramInvocation::new(&RunSpec::Command(argv.to_vec()), &[], &[]);
+    let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(argv.to_vec()), &[], &[]);
     let mut launcher = CommandLauncher::new(None, None)?;
-    let mut group = GroupStateMachine::new(SupervisionPolicy::Single);
+    let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     group.add("command", ServiceSupervisionRules::default());
     let mut starter = |_: &CommandLauncher, _: usize| start(&target, &program).map_err(fail);
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
@@ -80,10 +82,10 @@ pub fn run(init_pid: i32, argv: &[String]) -> Result<u8, VaggaError> {
 /// group.
 fn find_command_pid(init_pid: i32) -> io::Result<u32> {
     let init_pid = init_pid.unsigned_abs();
-    let mut proc = ProcReader::open(Path::new("/proc"))?;
+    let mut proc = ProcfsReader::open(Path::new("/proc"))?;
     let mut oldest: Option<(u64, u32)> = None;
     for pid in proc.pids()? {
-        let Some(stat) = proc.read(pid, "stat").ok().and_then(ProcessStat::parse) else {
+        let Some(stat) = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse) else {
             continue;
         };
         let is_group_leader = stat.parent_pid == init_pid && stat.process_group == pid && stat.is_alive();
@@ -158,7 +160,7 @@ fn namespace_id(namespace: &File) -> io::Result<u64> {
     Ok(namespace.metadata()?.ino())
 }
 
-fn parse_environ(text: &[u8]) -> OsEnvironment {
+fn parse_environ(text: &[u8]) -> EnvironmentVariableMap {
     let pair = |line: &[u8]| {
         let at = line.iter().position(|b| *b == b'=')?;
         let (name, value) = (line.get(..at)?, line.get(at + 1..)?);
@@ -188,7 +190,7 @@ fn start(target: &ExecTargetProcess, program: &ProgramInvocation) -> io::Result<
             drop(pid_writer);
             let mut pid_bytes = [0; 4];
             let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
-            match process::wait(Some(spawner.pid), WaitOptions::default())? {
+            match process::wait(Some(spawner.pid), ChildWaitOptions::default())? {
                 Some((_, ChildWaitStatus::Exited(0))) => read_result?,
                 _ => return Err(io::Error::other("see the error above")),
             }
@@ -253,7 +255,7 @@ fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
 }
 
 /// Returns the environment of the target process, with `TERM` set for the caller's terminal.
-fn environment(target: &ExecTargetProcess) -> OsEnvironment {
+fn environment(target: &ExecTargetProcess) -> EnvironmentVariableMap {
     let mut environ = target.environ.clone();
     if let Some(name) = std::env::var_os("TERM") {
         let term = terminal_name::fallback_for(&name).map_or(name, OsString::from);

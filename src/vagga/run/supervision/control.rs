@@ -13,7 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::fd_passing::FdPassingSocket;
 
-use super::group::{GroupStateMachine, ServiceControlRequest};
+use super::group::{ServiceControlRequest, ServiceGroupStateMachine};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
 /// Maximum time to wait for a client that does not read its response.
@@ -22,7 +22,7 @@ const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request to a running service group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum GroupControlRequest {
+pub enum ServiceGroupControlRequest {
     /// Returns the status of all services.
     Children,
     /// Returns buffered output of the services.
@@ -39,7 +39,7 @@ pub enum GroupControlRequest {
 /// set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GroupControlResponse {
+pub struct ServiceGroupControlResponse {
     /// The reason why the request was rejected.
     pub error: Option<String>,
     /// The status of all services.
@@ -69,7 +69,7 @@ pub struct ServiceStatusResponse {
 #[derive(Debug)]
 pub struct PendingControlRequest {
     stream: UnixStream,
-    request: Option<GroupControlRequest>,
+    request: Option<ServiceGroupControlRequest>,
     /// Whether the requested action has already been triggered.
     triggered: bool,
 }
@@ -80,7 +80,7 @@ pub enum ControlRequestAction {
     /// The response is not available yet.
     Wait,
     /// Send this response.
-    Respond(GroupControlResponse),
+    Respond(ServiceGroupControlResponse),
     /// Stop or restart the service with this index.
     ControlService(usize, ServiceControlRequest),
     /// Stop the whole group.
@@ -111,7 +111,7 @@ impl PendingControlRequest {
     /// is returned only once. `log` is `None` for a single command.
     pub fn next_action(
         &mut self,
-        group: &GroupStateMachine,
+        group: &ServiceGroupStateMachine,
         log: Option<&ServiceGroupLog>,
     ) -> ControlRequestAction {
         let triggered = std::mem::replace(&mut self.triggered, true);
@@ -134,31 +134,37 @@ impl PendingControlRequest {
                  start it again"
                     .into(),
             )),
-            Some(GroupControlRequest::Children) => ControlRequestAction::Respond(status_response(group)),
-            Some(GroupControlRequest::Log(query)) => match log.map(|log| log.lines(query)) {
+            Some(ServiceGroupControlRequest::Children) => {
+                ControlRequestAction::Respond(status_response(group))
+            }
+            Some(ServiceGroupControlRequest::Log(query)) => match log.map(|log| log.lines(query)) {
                 None => ControlRequestAction::Respond(error_response(
                     "logs are kept only for service groups; this command prints to its own terminal".into(),
                 )),
                 Some(lines) if lines.is_empty() && query.wait => ControlRequestAction::Wait,
-                Some(lines) => ControlRequestAction::Respond(GroupControlResponse {
+                Some(lines) => ControlRequestAction::Respond(ServiceGroupControlResponse {
                     lines,
-                    ..GroupControlResponse::default()
+                    ..ServiceGroupControlResponse::default()
                 }),
             },
-            Some(GroupControlRequest::Restart(_)) if log.is_none() => {
+            Some(ServiceGroupControlRequest::Restart(_)) if log.is_none() => {
                 let text =
                     "only services can be restarted; stop this command with `vagga _stop` and run it again";
                 ControlRequestAction::Respond(error_response(text.into()))
             }
-            Some(GroupControlRequest::Stop(name)) => control_service(name, ServiceControlRequest::Stop),
-            Some(GroupControlRequest::Restart(name)) => control_service(name, ServiceControlRequest::Restart),
-            Some(GroupControlRequest::End) if triggered => ControlRequestAction::Wait,
-            Some(GroupControlRequest::End) => ControlRequestAction::StopGroup,
+            Some(ServiceGroupControlRequest::Stop(name)) => {
+                control_service(name, ServiceControlRequest::Stop)
+            }
+            Some(ServiceGroupControlRequest::Restart(name)) => {
+                control_service(name, ServiceControlRequest::Restart)
+            }
+            Some(ServiceGroupControlRequest::End) if triggered => ControlRequestAction::Wait,
+            Some(ServiceGroupControlRequest::End) => ControlRequestAction::StopGroup,
         }
     }
 
     /// Sends the response. Errors are ignored, because the client may have disconnected.
-    pub fn response(self, response: &GroupControlResponse) {
+    pub fn response(self, response: &ServiceGroupControlResponse) {
         let send = || -> io::Result<()> {
             self.stream.set_nonblocking(false)?;
             self.stream.set_write_timeout(Some(RESPONSE_WRITE_TIMEOUT))?;
@@ -168,14 +174,14 @@ impl PendingControlRequest {
     }
 }
 
-fn error_response(error: String) -> GroupControlResponse {
-    GroupControlResponse {
+fn error_response(error: String) -> ServiceGroupControlResponse {
+    ServiceGroupControlResponse {
         error: Some(error),
-        ..GroupControlResponse::default()
+        ..ServiceGroupControlResponse::default()
     }
 }
 
-fn status_response(group: &GroupStateMachine) -> GroupControlResponse {
+fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlResponse {
     let (instant, wall) = (Instant::now(), SystemTime::now());
     let seconds = |at: Instant| {
         let wall = wall - instant.saturating_duration_since(at);
@@ -189,19 +195,19 @@ fn status_response(group: &GroupStateMachine) -> GroupControlResponse {
         since: status.since.map(seconds),
         restarts: status.restarts,
     });
-    GroupControlResponse {
+    ServiceGroupControlResponse {
         children: children.collect(),
-        ..GroupControlResponse::default()
+        ..ServiceGroupControlResponse::default()
     }
 }
 
 /// Sends `request` to a running group.
-pub fn send(mut stream: &UnixStream, request: &GroupControlRequest) -> io::Result<()> {
+pub fn send(mut stream: &UnixStream, request: &ServiceGroupControlRequest) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(request)?)
 }
 
 /// Waits for the response to a request. Returns `None` if the group exited without responding.
-pub fn receive(mut stream: UnixStream) -> io::Result<Option<GroupControlResponse>> {
+pub fn receive(mut stream: UnixStream) -> io::Result<Option<ServiceGroupControlResponse>> {
     let mut text = Vec::new();
     match stream.read_to_end(&mut text) {
         Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),

@@ -19,7 +19,7 @@ use std::os::unix::net::UnixStream;
 
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::vagga::network::namespaces::NetworkNamespaces;
-use crate::vagga::run::setup::registry::GroupRegistration;
+use crate::vagga::run::setup::registry::ServiceGroupRegistration;
 
 use super::control::PendingControlRequest;
 
@@ -30,10 +30,10 @@ pub const STILL_IN_USE_MESSAGE: u8 = b's';
 
 /// The control socket of a service group, with its client connections.
 #[derive(Debug)]
-pub struct GroupControlSocket {
+pub struct ServiceGroupControlSocket {
     /// The group's registration. This field is dropped first, so that a client whose connection closes no
     /// longer finds the group in the registry.
-    registration: Option<GroupRegistration>,
+    registration: Option<ServiceGroupRegistration>,
     clients: Vec<DependentCommandConnection>,
     /// Control requests that have not been answered yet.
     pub pending_requests: Vec<PendingControlRequest>,
@@ -52,10 +52,10 @@ struct DependentCommandConnection {
     notified_ready: bool,
 }
 
-impl GroupControlSocket {
+impl ServiceGroupControlSocket {
     /// Creates the control socket of a group or command that the user started directly.
-    pub fn for_standalone(registration: GroupRegistration) -> GroupControlSocket {
-        GroupControlSocket {
+    pub fn for_standalone(registration: ServiceGroupRegistration) -> ServiceGroupControlSocket {
+        ServiceGroupControlSocket {
             registration: Some(registration),
             clients: Vec::new(),
             pending_requests: Vec::new(),
@@ -69,9 +69,9 @@ impl GroupControlSocket {
     /// Without a `registration`, no other clients can connect.
     pub fn for_prerequisite(
         first_client: FdPassingSocket,
-        registration: Option<GroupRegistration>,
-    ) -> GroupControlSocket {
-        GroupControlSocket {
+        registration: Option<ServiceGroupRegistration>,
+    ) -> ServiceGroupControlSocket {
+        ServiceGroupControlSocket {
             registration,
             clients: vec![DependentCommandConnection {
                 connection: first_client,
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn group_stops_only_after_last_client_disconnects() {
         let (first, theirs) = client_connection();
-        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        let mut socket = ServiceGroupControlSocket::for_prerequisite(theirs, None);
         assert!(!socket.process_clients(false));
         assert!(!socket.process_clients(true) && !socket.process_clients(true));
         assert_eq!(first.receive().unwrap().unwrap().0, [READY_MESSAGE]);
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn last_client_receives_nothing_until_group_exits() {
         let (first, theirs) = client_connection();
-        let mut socket = GroupControlSocket::for_prerequisite(theirs, None);
+        let mut socket = ServiceGroupControlSocket::for_prerequisite(theirs, None);
         disconnect(&first);
         assert!(socket.process_clients(false) && socket.process_clients(false));
         let first = first.into_nonblocking().unwrap();

@@ -8,17 +8,17 @@ use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::time::Instant;
 
 use crate::cli::output::{print, print_stderr_colored};
-use crate::sys::poll::{self, PollCondition, SignalReceiver};
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::sys::tty;
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::sandbox::namespaces_refused;
 
-use super::background::BackgroundServices;
+use super::background::BackgroundServiceGroupHandle;
 use super::control::ControlRequestAction;
-use super::control_socket::GroupControlSocket;
-use super::group::{GroupStateMachine, ServiceGroupAction, ServiceGroupEvent};
+use super::control_socket::ServiceGroupControlSocket;
+use super::group::{ServiceGroupAction, ServiceGroupEvent, ServiceGroupStateMachine};
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::output::ServiceOutputForwarder;
 use super::process_handle::next_report;
@@ -26,7 +26,7 @@ pub use super::process_handle::ContainerProcessHandle;
 use super::relay::ReplacementOutputStreams;
 use super::status::TerminalStatusBlock as Block;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
-use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::setup::init_process;
 
 /// Signals that terminate vagga. It exits only after its child processes have exited.
@@ -63,7 +63,7 @@ pub struct CommandLauncher {
     banners: Vec<(Instant, String)>,
     fatal_signal: Option<i32>,
     /// The socket through which other commands use or control the services.
-    control_socket: Option<GroupControlSocket>,
+    control_socket: Option<ServiceGroupControlSocket>,
     /// The connection to each prerequisite group, and the message to print if that group exits.
     prerequisites: Vec<(OwnedFd, String)>,
     /// The status display at the bottom of the terminal.
@@ -110,13 +110,13 @@ impl CommandLauncher {
     }
 
     /// Sets the socket through which other commands can use or control the services.
-    pub fn set_control_socket(&mut self, control_socket: Option<GroupControlSocket>) {
+    pub fn set_control_socket(&mut self, control_socket: Option<ServiceGroupControlSocket>) {
         self.control_socket = control_socket;
     }
 
     /// Monitors the prerequisite groups `services`, and prints a message if one of them exits.
-    pub fn set_prerequisites(&mut self, services: &[&BackgroundServices]) {
-        let to_entry = |group: &&BackgroundServices| {
+    pub fn set_prerequisites(&mut self, services: &[&BackgroundServiceGroupHandle]) {
+        let to_entry = |group: &&BackgroundServiceGroupHandle| {
             Some((
                 group.connection_fd().try_clone_to_owned().ok()?,
                 group.unexpected_exit_message(),
@@ -126,7 +126,7 @@ impl CommandLauncher {
     }
 
     /// Lets a single command start as the terminal's foreground process group, if possible.
-    pub fn lend_terminal(&self, process: &ProcessSpec, group: &mut GroupStateMachine) {
+    pub fn lend_terminal(&self, process: &VaggaProcessSpec, group: &mut ServiceGroupStateMachine) {
         // With `wait-all-children`, terminal signals must reach all processes of the container, so vagga
         // keeps the terminal.
         if process.pid1 == Pid1Mode::wait && self.terminal.lend() {
@@ -135,7 +135,7 @@ impl CommandLauncher {
     }
 
     /// Starts `process` in new namespaces. Fails with exit code 121.
-    pub fn start(&self, process: &ProcessSpec) -> Result<ContainerProcessHandle, VaggaError> {
+    pub fn start(&self, process: &VaggaProcessSpec) -> Result<ContainerProcessHandle, VaggaError> {
         let fail = |what: &str, e: &io::Error| VaggaError::new(format!("{what}: {e}"));
         let (ours, theirs) = InitProcessChannel::pair().map_err(|e| {
             fail(
@@ -166,7 +166,7 @@ impl CommandLauncher {
         if let Err(e) = started {
             // The init process exits when its channel is closed.
             drop(ours);
-            let _ = process::wait(Some(child.pid), WaitOptions::default());
+            let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
             return Err(e);
         }
         Ok(ContainerProcessHandle::new(process, child, ours))
@@ -174,7 +174,7 @@ impl CommandLauncher {
 
     /// Runs the container's init process in a forked child. Never returns to the launcher's code, even on a
     /// panic.
-    pub fn run_init_process(&self, process: &ProcessSpec, channel: InitProcessChannel) -> ! {
+    pub fn run_init_process(&self, process: &VaggaProcessSpec, channel: InitProcessChannel) -> ! {
         for (stream, numbers) in self.streams.borrow().iter() {
             for number in numbers {
                 // If the redirection fails, the container keeps writing to vagga's own stream.
@@ -190,7 +190,7 @@ impl CommandLauncher {
     /// Starts and supervises the services of `group` until all have exited. Returns the exit code for vagga.
     pub fn supervise(
         &mut self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
     ) -> Result<u8, VaggaError> {
         let fail = |e: io::Error| {
@@ -244,10 +244,14 @@ impl CommandLauncher {
         }
     }
 
-    fn wait(&self, group: &GroupStateMachine, running: &[ContainerProcessHandle]) -> io::Result<()> {
+    fn wait(&self, group: &ServiceGroupStateMachine, running: &[ContainerProcessHandle]) -> io::Result<()> {
         let mut fds: Vec<BorrowedFd<'_>> = vec![self.signals.fd()];
         fds.extend(running.iter().filter_map(|r| Some(r.channel.as_ref()?.fd())));
-        fds.extend(self.control_socket.iter().flat_map(GroupControlSocket::fds));
+        fds.extend(
+            self.control_socket
+                .iter()
+                .flat_map(ServiceGroupControlSocket::fds),
+        );
         fds.extend(
             self.prerequisites
                 .iter()
@@ -261,17 +265,17 @@ impl CommandLauncher {
         fds.extend(output.iter().flat_map(ServiceOutputForwarder::readable));
         let banner = self.banners.iter().map(|(at, _)| *at).min();
         let deadline = [group.deadline(), banner].into_iter().flatten().min();
-        let writable = blocked.into_iter().map(PollCondition::Connected);
+        let writable = blocked.into_iter().map(FdPollCondition::Connected);
         poll::wait_with_conditions(&fds, writable, deadline).map(drop)
     }
 
-    fn forward_output(&self, group: &GroupStateMachine) {
+    fn forward_output(&self, group: &ServiceGroupStateMachine) {
         if let Some(output) = self.output.borrow_mut().as_mut() {
             output.forward(group.terminal_owner());
         }
     }
 
-    fn refresh_status_block(&self, group: &GroupStateMachine) {
+    fn refresh_status_block(&self, group: &ServiceGroupStateMachine) {
         if let Some(status_block) = self.status_block.borrow_mut().as_mut() {
             status_block.refresh(group, &self.terminal);
         }
@@ -287,7 +291,7 @@ impl CommandLauncher {
     /// left, starts its shutdown. That shutdown does not print the usual message about a received signal.
     fn serve_control_socket(
         &mut self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
     ) {
         let ready = group.is_ready();
@@ -304,7 +308,7 @@ impl CommandLauncher {
     /// Handles the pending control requests from other terminals.
     fn handle_control_requests(
         &mut self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
     ) {
         let pending_requests = self
@@ -347,7 +351,7 @@ impl CommandLauncher {
         });
     }
 
-    fn show_banners(&mut self, group: &GroupStateMachine) {
+    fn show_banners(&mut self, group: &ServiceGroupStateMachine) {
         if group.is_stopping() {
             self.banners.clear();
         }
@@ -361,7 +365,7 @@ impl CommandLauncher {
     }
 
     /// Handles the pending reports from the containers' init processes.
-    fn handle_reports(&self, group: &mut GroupStateMachine, processes: &mut ServiceProcessTable<'_>) {
+    fn handle_reports(&self, group: &mut ServiceGroupStateMachine, processes: &mut ServiceProcessTable<'_>) {
         for index in 0..processes.running.len() {
             while let Some(report) = next_report(processes.running.get_mut(index)) {
                 match report {
@@ -386,8 +390,12 @@ impl CommandLauncher {
 
     /// Reaps the containers' init processes that have exited. If a command runs as PID 1 itself, also reports
     /// to the group when that command is suspended.
-    fn reap(&self, group: &mut GroupStateMachine, processes: &mut ServiceProcessTable<'_>) -> io::Result<()> {
-        let options = WaitOptions {
+    fn reap(
+        &self,
+        group: &mut ServiceGroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+    ) -> io::Result<()> {
+        let options = ChildWaitOptions {
             nohang: true,
             stopped: true,
             continued: false,
@@ -432,7 +440,7 @@ impl CommandLauncher {
     /// Passes `event` to the group and performs the resulting actions.
     fn dispatch(
         &self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
         dispatch: ServiceGroupEvent,
     ) {
@@ -447,7 +455,7 @@ impl CommandLauncher {
 
     fn execute(
         &self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
         actions: Vec<ServiceGroupAction>,
     ) {
@@ -506,7 +514,7 @@ impl CommandLauncher {
 
     fn start_child(
         &self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
         index: usize,
     ) {
@@ -545,7 +553,7 @@ impl CommandLauncher {
 
     fn suspend(
         &self,
-        group: &mut GroupStateMachine,
+        group: &mut ServiceGroupStateMachine,
         processes: &mut ServiceProcessTable<'_>,
         signal: i32,
         whole_group: bool,

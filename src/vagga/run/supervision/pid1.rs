@@ -61,7 +61,7 @@ pub enum InitProcessAction {
 
 /// The state machine of a container's init process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InitStateMachine {
+pub struct ContainerInitStateMachine {
     /// Whether to wait for all processes rather than only for the command.
     wait_for_all: bool,
     /// The command's exit status, once it has exited.
@@ -70,10 +70,10 @@ pub struct InitStateMachine {
     suspend_requested: bool,
 }
 
-impl InitStateMachine {
+impl ContainerInitStateMachine {
     /// Creates the state machine. `wait_for_all` corresponds to `pid1mode: wait-all-children`.
-    pub fn new(wait_for_all: bool) -> InitStateMachine {
-        InitStateMachine {
+    pub fn new(wait_for_all: bool) -> ContainerInitStateMachine {
+        ContainerInitStateMachine {
             wait_for_all,
             exit_status: None,
             suspend_requested: false,
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn forwards_each_signal_to_its_target() {
-        let mut p = InitStateMachine::new(false);
+        let mut p = ContainerInitStateMachine::new(false);
         assert_eq!(
             p.step(InitProcessEvent::Signal(SIGINT)),
             [InitProcessAction::SignalGroup(SIGINT)]
@@ -154,7 +154,7 @@ mod tests {
             p.step(InitProcessEvent::Signal(SIGTTIN)),
             [InitProcessAction::SignalGroup(SIGTSTP)]
         );
-        let mut p = InitStateMachine::new(true);
+        let mut p = ContainerInitStateMachine::new(true);
         assert_eq!(
             p.step(InitProcessEvent::Signal(SIGTERM)),
             [InitProcessAction::SignalAll(SIGTERM)]
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn requested_suspension_is_not_reported() {
-        let mut p = InitStateMachine::new(false);
+        let mut p = ContainerInitStateMachine::new(false);
         p.step(InitProcessEvent::Signal(SIGTSTP));
         assert!(p.step(InitProcessEvent::Stopped(SIGTSTP)).is_empty());
         p.step(InitProcessEvent::Signal(SIGCONT));
@@ -177,7 +177,7 @@ mod tests {
     fn remaining_processes_are_terminated_or_awaited() {
         let status = ChildWaitStatus::Signaled(9);
         for last in [InitProcessEvent::NoProcessesLeft, InitProcessEvent::Deadline] {
-            let mut p = InitStateMachine::new(false);
+            let mut p = ContainerInitStateMachine::new(false);
             assert_eq!(
                 p.step(InitProcessEvent::Exited(status)),
                 [
@@ -191,7 +191,7 @@ mod tests {
             );
             assert_eq!(p.step(last), [InitProcessAction::Exit(137)]);
         }
-        let mut p = InitStateMachine::new(true);
+        let mut p = ContainerInitStateMachine::new(true);
         assert_eq!(
             p.step(InitProcessEvent::Exited(status)),
             [InitProcessAction::ReportExit(status)]
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn kill_request_kills_only_the_command() {
-        let mut p = InitStateMachine::new(false);
+        let mut p = ContainerInitStateMachine::new(false);
         assert_eq!(
             p.step(InitProcessEvent::KillRequested),
             [InitProcessAction::SignalCommand(libc::SIGKILL)]
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn terminal_is_not_granted_after_command_exits() {
-        let mut p = InitStateMachine::new(true);
+        let mut p = ContainerInitStateMachine::new(true);
         assert_eq!(
             p.step(InitProcessEvent::TerminalGranted),
             [

@@ -15,12 +15,14 @@ use std::thread;
 use std::time::Duration;
 
 use crate::daemon::ready_notification::{self, listener_owner};
-use crate::sys::fs::{FileKind, FileStatus};
-use crate::sys::listeners::ListenerOwner;
-use crate::sys::path::ConfinedRoot;
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::fs::{FileKind, FileStatMetadata};
+use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+};
 use crate::vagga::config::children::tcp_addresses;
-use crate::vagga::config::command::{CommandInfo, ServiceReadinessCheck};
+use crate::vagga::config::command::{ContainerCommandConfig, ServiceReadinessCheck};
 use crate::vagga::failure::VaggaError;
 
 use super::file_wait;
@@ -58,7 +60,7 @@ impl ReadinessProbe {
     /// rejected.
     pub fn new(
         ready: &ServiceReadinessCheck,
-        info: &CommandInfo,
+        info: &ContainerCommandConfig,
         shell: &[String],
     ) -> Result<ReadinessProbe, VaggaError> {
         let service_ip: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
@@ -122,7 +124,7 @@ fn silence_output() -> io::Result<()> {
 /// server left at the checked path.
 fn probe_until_ready(
     probe: &ReadinessProbe,
-    stale_socket: Option<FileStatus>,
+    stale_socket: Option<FileStatMetadata>,
     channel: &InitProcessChannel,
     start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<()> {
@@ -161,7 +163,7 @@ fn check_condition(
         ReadinessProbeCondition::File(path) => ready_notification::exists(path),
         ReadinessProbeCondition::Program(program) => match start(program) {
             Ok(pid) => {
-                let exit = process::wait(Some(pid), WaitOptions::default())?;
+                let exit = process::wait(Some(pid), ChildWaitOptions::default())?;
                 matches!(exit, Some((_, ChildWaitStatus::Exited(0))))
             }
             Err(_) => false,
@@ -170,10 +172,10 @@ fn check_condition(
 }
 
 /// Returns the metadata of the Unix socket at `path`, if there is one.
-fn socket_stat(path: &Path) -> Option<FileStatus> {
-    let stat = ConfinedRoot::open("/").and_then(|root| root.stat(path)).ok()?;
+fn socket_stat(path: &Path) -> Option<FileStatMetadata> {
+    let stat = ConfinedRootDir::open("/").and_then(|root| root.stat(path)).ok()?;
     // Ignore the access time, because it can change while the socket stays the same.
-    (stat.kind() == FileKind::Socket).then_some(FileStatus {
+    (stat.kind() == FileKind::Socket).then_some(FileStatMetadata {
         atime: stat.ctime,
         ..stat
     })
@@ -182,17 +184,17 @@ fn socket_stat(path: &Path) -> Option<FileStatus> {
 /// Returns whether another program on the host is listening on the checked port, such as another instance of
 /// the same server.
 fn is_port_in_use(condition: &ReadinessProbeCondition) -> bool {
-    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenerOwner::Other))
+    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenSocketOwnership::Other))
 }
 
 /// Returns whether the container is listening on `address`. Falls back to a connection attempt if the
 /// listener's owner is unknown, or if a non-loopback address has no local listener.
 fn is_listening(address: &SocketAddr) -> bool {
     match listener_owner(address) {
-        ListenerOwner::Candidate => true,
-        ListenerOwner::Other => false,
-        ListenerOwner::NoListener if address.ip().is_loopback() => false,
-        ListenerOwner::NoListener | ListenerOwner::Unknown => {
+        ListenSocketOwnership::Candidate => true,
+        ListenSocketOwnership::Other => false,
+        ListenSocketOwnership::NoListener if address.ip().is_loopback() => false,
+        ListenSocketOwnership::NoListener | ListenSocketOwnership::Unknown => {
             ready_notification::accepts_connection(&[*address], CONNECT_TIMEOUT)
         }
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::sys::poll;
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::planning::spec::VaggaProcessSpec;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;
@@ -30,7 +30,7 @@ pub struct ContainerProcessHandle {
 impl ContainerProcessHandle {
     /// Creates a handle for the init process `child`, which is connected through `channel`.
     pub fn new(
-        process: &ProcessSpec,
+        process: &VaggaProcessSpec,
         child: ChildProcess,
         channel: InitProcessChannel,
     ) -> ContainerProcessHandle {

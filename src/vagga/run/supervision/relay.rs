@@ -30,7 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A handle to the relay process. Output is forwarded until the handle is dropped.
 #[derive(Debug)]
-pub struct OutputRelay(UnixStream);
+pub struct OutputRelayProcessHandle(UnixStream);
 
 /// Replacement stdout and stderr streams for services, each with the file descriptor numbers that it
 /// replaces.
@@ -49,9 +49,9 @@ pub struct ForwardedOutputStream {
     pub is_terminal: bool,
 }
 
-impl OutputRelay {
+impl OutputRelayProcessHandle {
     /// Forks the relay process. Returns its handle and the streams to give to the services.
-    pub fn start() -> io::Result<(OutputRelay, ReplacementOutputStreams)> {
+    pub fn start() -> io::Result<(OutputRelayProcessHandle, ReplacementOutputStreams)> {
         let (ours, theirs) = UnixStream::pair()?;
         let (streams, sources) = create_streams(false)?;
         if let ForkOutcome::Child = process::fork(NamespaceFlags::empty())? {
@@ -63,7 +63,7 @@ impl OutputRelay {
             let result = detached.and_then(|()| run_relay(theirs, sources));
             process::exit_now(if result.is_ok() { 0 } else { 1 })
         }
-        Ok((OutputRelay(ours), streams))
+        Ok((OutputRelayProcessHandle(ours), streams))
     }
 
     /// Waits until the output written so far has been forwarded. Call this before the command exits.

@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 use crate::vagga::config::command::CommonCommandOptions;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
-use crate::vagga::run::planning::spec::ProcessSpec;
+use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::setup::persistent::PendingVolumeInit;
 use crate::vagga::run::setup::spawner;
 
 use super::background::PrerequisiteServices;
-use super::control_socket::GroupControlSocket;
-use super::group::{GroupStateMachine, ServiceSupervisionRules, SupervisionPolicy};
+use super::control_socket::ServiceGroupControlSocket;
+use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{CommandLauncher, ServiceProcessTable};
 
 /// Runs `process` and returns its exit code. `register` is called after the start, and returns the control
 /// socket through which other terminals reach the command.
 pub fn run(
-    mut process: ProcessSpec,
+    mut process: VaggaProcessSpec,
     common: &CommonCommandOptions,
     prerequisites: &PrerequisiteServices<'_>,
-    register: impl FnOnce() -> Option<GroupControlSocket>,
+    register: impl FnOnce() -> Option<ServiceGroupControlSocket>,
 ) -> Result<u8, VaggaError> {
     let mut launcher = CommandLauncher::new(None, None)?;
     launcher.set_prerequisites(prerequisites.services);
@@ -29,7 +29,7 @@ pub fn run(
     if !prerequisites.services.is_empty() {
         process.environ.bypass_proxy_for(&LOOPBACK_HOSTS);
     }
-    let mut group = GroupStateMachine::new(SupervisionPolicy::Single);
+    let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     group.add("command", ServiceSupervisionRules::default());
     launcher.lend_terminal(&process, &mut group);
     let mut running = Some(match prerequisites.network {
@@ -65,7 +65,7 @@ pub fn set_banner(launcher: &mut CommandLauncher, common: &CommonCommandOptions)
 /// prerequisite services.
 pub fn finish(
     launcher: &CommandLauncher,
-    processes: Vec<ProcessSpec>,
+    processes: Vec<VaggaProcessSpec>,
     result: Result<u8, VaggaError>,
 ) -> Result<u8, VaggaError> {
     let mut pending_volumes = Vec::new();

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::vagga::config::command::ServiceRestartPolicy;
-use crate::vagga::config::{ChildCommand, CommandInfo, SuperviseInfo};
+use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
 use crate::vagga::failure::{exit, VaggaError};
 
 use super::background::PrerequisiteServices;
-use super::control_socket::GroupControlSocket;
-use super::group::{GroupStateMachine, ServiceSupervisionRules, SupervisionPolicy};
+use super::control_socket::ServiceGroupControlSocket;
+use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{CommandLauncher, ServiceProcessTable};
 use super::output::ServiceOutputForwarder;
 use super::single::{finish, set_banner};
@@ -17,7 +17,7 @@ use super::status::TerminalStatusBlock;
 use crate::vagga::network::hosts;
 use crate::vagga::network::topology::shared_hosts;
 use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
-use crate::vagga::run::planning::spec::{CommandRunContext, NameResolutionFiles, ProcessSpec};
+use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaInvocationContext, VaggaProcessSpec};
 use crate::vagga::run::setup::group_network::{effective_config, ServiceGroupNetwork};
 use crate::vagga::run::setup::{isolated_network, socket, spawner};
 use crate::vagga::run::UserCommandArguments;
@@ -25,12 +25,12 @@ use crate::vagga::run::UserCommandArguments;
 /// Runs the service group and returns its exit code. Other commands that depend on the services connect
 /// through `control_socket`.
 pub fn run(
-    context: &CommandRunContext<'_>,
+    context: &VaggaInvocationContext<'_>,
     name: &str,
-    info: &SuperviseInfo,
+    info: &ServiceGroupConfig,
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
-    mut control_socket: Option<GroupControlSocket>,
+    mut control_socket: Option<ServiceGroupControlSocket>,
 ) -> Result<u8, VaggaError> {
     let children = select_services(&info.children, &args.only, &args.exclude);
     if children.is_empty() {
@@ -76,7 +76,7 @@ pub fn run(
     // A prerequisite group leaves the terminal to the command that depends on it.
     let is_prerequisite = control_socket
         .as_ref()
-        .is_some_and(GroupControlSocket::is_prerequisite);
+        .is_some_and(ServiceGroupControlSocket::is_prerequisite);
     let show_status = !is_prerequisite && context.project.settings.status_block;
     let status = if show_status {
         TerminalStatusBlock::new(name)
@@ -123,22 +123,22 @@ pub fn run(
 
 /// Builds the process spec of each service, including its name resolution for the group's network.
 fn plan_services(
-    context: &CommandRunContext<'_>,
+    context: &VaggaInvocationContext<'_>,
     name: &str,
-    children: &[(&str, &ChildCommand)],
+    children: &[(&str, &ServiceCommandConfig)],
     network: Option<&ServiceGroupNetwork>,
     variables: &[(String, String)],
-) -> Result<Vec<ProcessSpec>, VaggaError> {
+) -> Result<Vec<VaggaProcessSpec>, VaggaError> {
     let shared = match network {
         Some(_) => None,
         None => shared_name_resolution(children),
     };
     let no_proxy_hosts = internal_hosts(children);
-    let plan_service = |(index, (child, command)): (usize, &(&str, &ChildCommand))| {
+    let plan_service = |(index, (child, command)): (usize, &(&str, &ServiceCommandConfig))| {
         let fixed = service_variables(name, child, variables);
         let name_resolution = network.and_then(|n| n.name_resolution(index)).or(shared.as_ref());
         let service = Some(*child);
-        let mut process = CommandRunContext {
+        let mut process = VaggaInvocationContext {
             service,
             name_resolution,
             ..*context
@@ -146,7 +146,7 @@ fn plan_services(
         .plan_process(&effective_config(command), &[], &fixed)?;
         process.environ.bypass_proxy_for(&no_proxy_hosts);
         // Network isolation applies to the group as a whole, not to individual services.
-        Ok(ProcessSpec {
+        Ok(VaggaProcessSpec {
             isolate_network: false,
             ..process
         })
@@ -155,7 +155,7 @@ fn plan_services(
 }
 
 /// Returns the names and addresses that the services use to reach each other. These must bypass any proxy.
-fn internal_hosts<'a>(children: &[(&'a str, &'a ChildCommand)]) -> Vec<&'a str> {
+fn internal_hosts<'a>(children: &[(&'a str, &'a ServiceCommandConfig)]) -> Vec<&'a str> {
     let mut all = LOOPBACK_HOSTS.to_vec();
     for (name, command) in children {
         let network = command.info().network.as_ref();
@@ -171,7 +171,7 @@ fn internal_hosts<'a>(children: &[(&'a str, &'a ChildCommand)]) -> Vec<&'a str> 
 }
 
 /// Returns a hosts file that lets services in a shared network resolve each other by name.
-fn shared_name_resolution(children: &[(&str, &ChildCommand)]) -> Option<NameResolutionFiles> {
+fn shared_name_resolution(children: &[(&str, &ServiceCommandConfig)]) -> Option<NameResolutionFiles> {
     let hosts = shared_hosts(&hosts::contents(), children.iter().map(|(name, _)| *name))?;
     Some(NameResolutionFiles {
         hosts: hosts.into_bytes(),
@@ -180,11 +180,11 @@ fn shared_name_resolution(children: &[(&str, &ChildCommand)]) -> Option<NameReso
 }
 
 fn build_group(
-    info: &SuperviseInfo,
+    info: &ServiceGroupConfig,
     grace: Duration,
-    children: &[(&str, &ChildCommand)],
-) -> GroupStateMachine {
-    let mut group = GroupStateMachine::new(SupervisionPolicy::Supervise {
+    children: &[(&str, &ServiceCommandConfig)],
+) -> ServiceGroupStateMachine {
+    let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise {
         mode: info.mode,
         grace,
     });
@@ -196,7 +196,10 @@ fn build_group(
 
 /// Returns the supervision rules of a service. Dependencies that are not among the selected services are
 /// ignored.
-fn supervision_rules(info: &CommandInfo, children: &[(&str, &ChildCommand)]) -> ServiceSupervisionRules {
+fn supervision_rules(
+    info: &ContainerCommandConfig,
+    children: &[(&str, &ServiceCommandConfig)],
+) -> ServiceSupervisionRules {
     let index = |name: &String| children.iter().position(|(n, _)| n == name);
     ServiceSupervisionRules {
         after: info.after.iter().filter_map(index).collect(),
@@ -210,11 +213,11 @@ fn supervision_rules(info: &CommandInfo, children: &[(&str, &ChildCommand)]) -> 
 /// Selects services by name or tag. Returns the services that match `only` if it is not empty, or else all
 /// that do not match `exclude`.
 pub fn select_services<'a>(
-    children: &'a BTreeMap<String, ChildCommand>,
+    children: &'a BTreeMap<String, ServiceCommandConfig>,
     only: &[String],
     exclude: &[String],
-) -> Vec<(&'a str, &'a ChildCommand)> {
-    let is_in = |list: &[String], name: &String, child: &ChildCommand| {
+) -> Vec<(&'a str, &'a ServiceCommandConfig)> {
+    let is_in = |list: &[String], name: &String, child: &ServiceCommandConfig| {
         let tags = &child.info().common.tags;
         list.iter().any(|word| word == name || tags.contains(word))
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The desired or actual state of a role on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RoleGoal {
+pub enum RoleDeploymentState {
     /// The role is rendered from the inputs that have this fingerprint.
     Rendered(String),
     /// The role is removed from this node.
@@ -14,7 +14,7 @@ pub enum RoleGoal {
 
 /// A failed render or removal of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RenderFailure {
+pub struct RoleRenderFailure {
     /// The error message for the operator.
     pub message: String,
     /// Whether the role's commands may have run before the failure.
@@ -64,9 +64,9 @@ pub enum RoleRenderState {
 #[derive(Debug, Clone, Default)]
 pub struct RenderQueueEntry {
     /// The desired state, or `None` if no schedule has arrived since the daemon started.
-    goal: Option<RoleGoal>,
-    reached: Option<RoleGoal>,
-    in_progress: Option<RoleGoal>,
+    goal: Option<RoleDeploymentState>,
+    reached: Option<RoleDeploymentState>,
+    in_progress: Option<RoleDeploymentState>,
     /// Whether files or processes of the role may exist on this node.
     may_be_present: bool,
     is_forced: bool,
@@ -103,7 +103,7 @@ impl RenderQueueEntry {
 
     /// Returns whether the role has left the schedule but has not been removed from this node yet.
     pub fn is_leaving(&self) -> bool {
-        self.goal == Some(RoleGoal::Removed)
+        self.goal == Some(RoleDeploymentState::Removed)
     }
 
     /// Returns the time of the next retry in milliseconds, if the last attempt failed.
@@ -111,7 +111,7 @@ impl RenderQueueEntry {
         (self.needs_work() && self.failures > 0).then_some(self.not_before)
     }
 
-    fn set_goal(&mut self, goal: RoleGoal, now: u64) {
+    fn set_goal(&mut self, goal: RoleDeploymentState, now: u64) {
         // If the role is still queued in an older deployment (batch of renders), take it out of that queue.
         // The role will join the next deployment.
         self.is_queued = false;
@@ -132,14 +132,14 @@ impl RenderQueueEntry {
 
 /// The render queue, which tracks all roles on this node.
 #[derive(Debug, Clone, Default)]
-pub struct RenderQueue {
+pub struct RoleRenderQueue {
     limits: RenderQueueLimits,
     roles: BTreeMap<String, RenderQueueEntry>,
 }
 
-impl RenderQueue {
+impl RoleRenderQueue {
     /// Creates a queue. `known` lists the roles that may have left files on this node.
-    pub fn new(limits: RenderQueueLimits, known: impl IntoIterator<Item = String>) -> RenderQueue {
+    pub fn new(limits: RenderQueueLimits, known: impl IntoIterator<Item = String>) -> RoleRenderQueue {
         let role = |name| {
             let role = RenderQueueEntry {
                 may_be_present: true,
@@ -147,7 +147,7 @@ impl RenderQueue {
             };
             (name, role)
         };
-        RenderQueue {
+        RoleRenderQueue {
             limits,
             roles: known.into_iter().map(role).collect(),
         }
@@ -163,12 +163,12 @@ impl RenderQueue {
     pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: u64) {
         for (name, role) in &mut self.roles {
             if !fingerprints.contains_key(name) {
-                role.set_goal(RoleGoal::Removed, now);
+                role.set_goal(RoleDeploymentState::Removed, now);
             }
         }
         for (name, fingerprint) in fingerprints {
             let role = self.roles.entry(name).or_default();
-            role.set_goal(RoleGoal::Rendered(fingerprint), now);
+            role.set_goal(RoleDeploymentState::Rendered(fingerprint), now);
         }
         self.drop_removed();
     }
@@ -214,7 +214,7 @@ impl RenderQueue {
     }
 
     /// Marks the next queued role as running and returns it, if a render slot is free.
-    pub fn start_next(&mut self, now: u64) -> Option<(String, RoleGoal)> {
+    pub fn start_next(&mut self, now: u64) -> Option<(String, RoleDeploymentState)> {
         let used_slots = self.slot_expiry_times().filter(|end| now < *end).count();
         if used_slots >= self.limits.max_parallel.max(1) {
             return None;
@@ -239,7 +239,7 @@ impl RenderQueue {
     }
 
     /// Records the result of a render or removal.
-    pub fn finish(&mut self, name: &str, result: Result<(), RenderFailure>, now: u64) {
+    pub fn finish(&mut self, name: &str, result: Result<(), RoleRenderFailure>, now: u64) {
         let Some(role) = self.roles.get_mut(name) else {
             return;
         };
@@ -247,7 +247,7 @@ impl RenderQueue {
         role.since = now;
         match result {
             Ok(()) => {
-                role.may_be_present = goal != Some(RoleGoal::Removed);
+                role.may_be_present = goal != Some(RoleDeploymentState::Removed);
                 role.reached = goal;
                 role.error = None;
                 role.failures = 0;

@@ -15,15 +15,15 @@ fn fingerprints(roles: &[(&str, &str)]) -> BTreeMap<String, String> {
     roles.iter().map(to_owned).collect()
 }
 
-fn failure(may_have_side_effects: bool) -> Result<(), RenderFailure> {
-    Err(RenderFailure {
+fn failure(may_have_side_effects: bool) -> Result<(), RoleRenderFailure> {
+    Err(RoleRenderFailure {
         message: "no".into(),
         may_have_side_effects,
     })
 }
 
 #[derive(Debug, Clone, Copy)]
-enum QueueTestEvent {
+enum RenderQueueTestEvent {
     SetGoals(&'static [(&'static str, &'static str)]),
     Force,
     Start,
@@ -31,35 +31,35 @@ enum QueueTestEvent {
     AdvanceTime,
 }
 
-const EVENTS: [QueueTestEvent; 10] = [
-    QueueTestEvent::SetGoals(&[]),
-    QueueTestEvent::SetGoals(&[("a", "1")]),
-    QueueTestEvent::SetGoals(&[("a", "2"), ("b", "1")]),
-    QueueTestEvent::SetGoals(&[("b", "1")]),
-    QueueTestEvent::Force,
-    QueueTestEvent::Start,
-    QueueTestEvent::End(None),
-    QueueTestEvent::End(Some(true)),
-    QueueTestEvent::End(Some(false)),
-    QueueTestEvent::AdvanceTime,
+const EVENTS: [RenderQueueTestEvent; 10] = [
+    RenderQueueTestEvent::SetGoals(&[]),
+    RenderQueueTestEvent::SetGoals(&[("a", "1")]),
+    RenderQueueTestEvent::SetGoals(&[("a", "2"), ("b", "1")]),
+    RenderQueueTestEvent::SetGoals(&[("b", "1")]),
+    RenderQueueTestEvent::Force,
+    RenderQueueTestEvent::Start,
+    RenderQueueTestEvent::End(None),
+    RenderQueueTestEvent::End(Some(true)),
+    RenderQueueTestEvent::End(Some(false)),
+    RenderQueueTestEvent::AdvanceTime,
 ];
 
 /// The queue under test, together with a model of the roles that are really present on the node.
 #[derive(Clone, Default)]
-struct QueueModel {
-    queue: RenderQueue,
+struct RenderQueueTestModel {
+    queue: RoleRenderQueue,
     present: BTreeSet<String>,
-    working: Option<(String, RoleGoal)>,
+    working: Option<(String, RoleDeploymentState)>,
     now: u64,
 }
 
-impl QueueModel {
-    fn handle(&mut self, event: QueueTestEvent) {
+impl RenderQueueTestModel {
+    fn handle(&mut self, event: RenderQueueTestEvent) {
         match event {
-            QueueTestEvent::SetGoals(roles) => self.queue.set_goals(fingerprints(roles), self.now),
-            QueueTestEvent::Force => self.queue.force_all(self.now),
-            QueueTestEvent::AdvanceTime => self.now += 10_000,
-            QueueTestEvent::Start => {
+            RenderQueueTestEvent::SetGoals(roles) => self.queue.set_goals(fingerprints(roles), self.now),
+            RenderQueueTestEvent::Force => self.queue.force_all(self.now),
+            RenderQueueTestEvent::AdvanceTime => self.now += 10_000,
+            RenderQueueTestEvent::Start => {
                 if self.queue.has_unassigned_work(self.now) {
                     self.queue.open_deployment("D", self.now);
                 }
@@ -68,12 +68,12 @@ impl QueueModel {
                     self.working = Some(started);
                 }
             }
-            QueueTestEvent::End(failed) => {
+            RenderQueueTestEvent::End(failed) => {
                 let Some((role, goal)) = self.working.take() else {
                     return;
                 };
                 match (failed, goal) {
-                    (None, RoleGoal::Removed) => self.present.remove(&role),
+                    (None, RoleDeploymentState::Removed) => self.present.remove(&role),
                     (None | Some(true), _) => self.present.insert(role.clone()),
                     _ => false,
                 };
@@ -91,11 +91,11 @@ impl QueueModel {
 
     /// Lets every further render succeed, then checks that only role `a` remains and the queue is idle.
     fn settle(mut self) {
-        self.handle(QueueTestEvent::SetGoals(&[("a", "9")]));
+        self.handle(RenderQueueTestEvent::SetGoals(&[("a", "9")]));
         self.queue.force_all(self.now);
         for _ in 0..6 {
-            self.handle(QueueTestEvent::Start);
-            self.handle(QueueTestEvent::End(None));
+            self.handle(RenderQueueTestEvent::Start);
+            self.handle(RenderQueueTestEvent::End(None));
         }
         assert_eq!(self.queue.roles.keys().collect::<Vec<_>>(), ["a"]);
         assert_eq!(self.queue.roles["a"].state(), RoleRenderState::Applied);
@@ -105,7 +105,7 @@ impl QueueModel {
     }
 }
 
-fn explore(model: &QueueModel, depth: u32, seen: &mut u64) {
+fn explore(model: &RenderQueueTestModel, depth: u32, seen: &mut u64) {
     for event in EVENTS {
         let mut next = model.clone();
         next.handle(event);
@@ -121,9 +121,9 @@ fn explore(model: &QueueModel, depth: u32, seen: &mut u64) {
 #[test]
 fn every_event_sequence_converges_without_losing_roles() {
     let mut seen = 0;
-    let model = QueueModel {
-        queue: RenderQueue::new(LIMITS, []),
-        ..QueueModel::default()
+    let model = RenderQueueTestModel {
+        queue: RoleRenderQueue::new(LIMITS, []),
+        ..RenderQueueTestModel::default()
     };
     explore(&model, 4, &mut seen);
     assert_eq!(seen, 111_110);
@@ -131,7 +131,7 @@ fn every_event_sequence_converges_without_losing_roles() {
 
 #[test]
 fn failed_role_backs_off_while_other_roles_continue() {
-    let mut queue = RenderQueue::new(LIMITS, []);
+    let mut queue = RoleRenderQueue::new(LIMITS, []);
     queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
     let mut now = 0;
     for wait in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
@@ -155,19 +155,22 @@ fn failed_role_backs_off_while_other_roles_continue() {
 
 #[test]
 fn known_roles_are_untouched_until_first_schedule() {
-    let mut queue = RenderQueue::new(LIMITS, ["old".to_string()]);
+    let mut queue = RoleRenderQueue::new(LIMITS, ["old".to_string()]);
     queue.force_all(0);
     assert!(!queue.has_unassigned_work(u64::MAX) && queue.deadline(0).is_none());
     queue.set_goals(fingerprints(&[]), 5);
     queue.open_deployment("D", 5);
-    assert_eq!(queue.start_next(5), Some(("old".into(), RoleGoal::Removed)));
+    assert_eq!(
+        queue.start_next(5),
+        Some(("old".into(), RoleDeploymentState::Removed))
+    );
     queue.finish("old", Ok(()), 6);
     assert!(queue.roles.is_empty());
 }
 
 #[test]
 fn newest_schedule_takes_over_queued_roles() {
-    let mut queue = RenderQueue::new(LIMITS, []);
+    let mut queue = RoleRenderQueue::new(LIMITS, []);
     queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
     queue.open_deployment("D1", 0);
     assert_eq!(queue.start_next(0).unwrap().0, "a");
@@ -180,7 +183,7 @@ fn newest_schedule_takes_over_queued_roles() {
     assert!(!queue.is_open("D1"));
     assert_eq!(
         queue.start_next(2),
-        Some(("b".into(), RoleGoal::Rendered("3".into())))
+        Some(("b".into(), RoleDeploymentState::Rendered("3".into())))
     );
     queue.finish("b", Ok(()), 3);
     assert!(
@@ -191,7 +194,7 @@ fn newest_schedule_takes_over_queued_roles() {
 
 #[test]
 fn slow_render_releases_its_slot() {
-    let mut queue = RenderQueue::new(LIMITS, []);
+    let mut queue = RoleRenderQueue::new(LIMITS, []);
     queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 5);
     queue.open_deployment("D", 5);
     assert_eq!(queue.start_next(5).unwrap().0, "a");

@@ -8,8 +8,8 @@ fn write(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
 }
 
-pub fn settings(dir: &Path) -> DistributionSettings {
-    DistributionSettings {
+pub fn settings(dir: &Path) -> ImageDistributionSettings {
+    ImageDistributionSettings {
         config: dir.into(),
         storage: "/var/lib/verwalter".into(),
         schedule: dir.join("schedule.json"),
@@ -22,12 +22,12 @@ pub fn settings(dir: &Path) -> DistributionSettings {
 }
 
 /// Writes and loads an `accept.yaml` that has the first sample key as its owner, followed by `extra_yaml`.
-pub fn load_rules(dir: &Path, extra_yaml: &str) -> Result<Option<AcceptRules>, String> {
+pub fn load_rules(dir: &Path, extra_yaml: &str) -> Result<Option<DeployAcceptanceRules>, String> {
     write(
         &dir.join(ACCEPT_FILE),
         &format!("owners: [\"{}\"]\n{extra_yaml}", PUBLIC_KEY.trim()),
     );
-    AcceptRules::read(&settings(dir))
+    DeployAcceptanceRules::read(&settings(dir))
 }
 
 fn other_public_key() -> String {
@@ -38,7 +38,7 @@ fn other_public_key() -> String {
 #[test]
 fn rules_require_accept_file_and_have_defaults() {
     let t = TestTempDir::new();
-    assert_eq!(AcceptRules::read(&settings(&t.0)), Ok(None));
+    assert_eq!(DeployAcceptanceRules::read(&settings(&t.0)), Ok(None));
     let none = load_rules(&t.0, "").unwrap().unwrap();
     assert!(!none.accepts("shop") && none.disk_reserve == DiskSpaceReserve::Percent(10));
     let all = load_rules(&t.0, "applications: {'*': {}, blog: {keys: [ci]}}\nfree: 5%")
@@ -89,12 +89,12 @@ fn invalid_settings_are_reported_with_position() {
         ("owners:\n- ssh-rsa AAAA x", "accept.yaml:2:3: "),
     ] {
         write(&t.0.join(ACCEPT_FILE), text);
-        let error = AcceptRules::read(&settings(&t.0)).unwrap_err();
+        let error = DeployAcceptanceRules::read(&settings(&t.0)).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
     load_rules(&t.0, "").unwrap();
     fs::set_permissions(t.0.join(ACCEPT_FILE), fs::Permissions::from_mode(0o664)).unwrap();
-    assert!(AcceptRules::read(&settings(&t.0))
+    assert!(DeployAcceptanceRules::read(&settings(&t.0))
         .unwrap_err()
         .contains("chmod go-w"));
 }

@@ -24,13 +24,13 @@ use serde_json::{Map, Value};
 
 use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
 use self::payload::DeployPayload;
-use self::upload::{ReleaseUploader, UploadError};
-use self::verification::ConfigVerifier;
+use self::upload::{ReleaseUploadError, ReleaseUploader};
+use self::verification::DeployedConfigVerifier;
 use super::listing;
-use super::manifest::{SignedRelease, CONFIGURATION};
-use super::messages::{DeployPreflight, ReleaseRolloutStatus};
+use super::manifest::{SignedReleaseManifest, CONFIGURATION};
+use super::messages::{DeployPreflightInfo, ReleaseRolloutStatus};
 use crate::cli::output::{print, print_stderr};
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::secrets::{file, Ed25519PrivateKey};
 use crate::sys::monotonic;
 use crate::sys::poll::{self, SignalReceiver};
@@ -82,7 +82,7 @@ struct DeploySession<'a> {
     last_response_at: Option<u64>,
     monitor: Option<RolloutMonitor>,
     /// Checks on the result of a configuration deployment. `None` for images.
-    verification: Option<ConfigVerifier>,
+    verification: Option<DeployedConfigVerifier>,
     /// Whether the deployment removes or changes a deploy key file on the node that receives the upload.
     changes_keys: bool,
 }
@@ -106,9 +106,9 @@ impl DeployOptions {
         while let Some(address) = session.candidates.pop_front() {
             let reason = match session.deploy_via(address) {
                 Ok(code) => return Ok(code),
-                Err(UploadError::Fatal(reason)) => return Err(reason),
-                Err(UploadError::RejectedByNode(reason)) => refusal.insert(reason).clone(),
-                Err(UploadError::Unreachable(reason)) => {
+                Err(ReleaseUploadError::Fatal(reason)) => return Err(reason),
+                Err(ReleaseUploadError::RejectedByNode(reason)) => refusal.insert(reason).clone(),
+                Err(ReleaseUploadError::Unreachable(reason)) => {
                     let should_retry = session
                         .last_response_at
                         .is_some_and(|at| monotonic::millis() < at + RECONNECT_TIMEOUT_MS);
@@ -159,11 +159,11 @@ impl DeploySession<'_> {
     ///
     /// If the node fails, the caller can call this function again with another node. That call uploads only
     /// the data that the other node lacks, and continues to follow the same rollout.
-    fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, UploadError> {
+    fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, ReleaseUploadError> {
         let application = &self.deployment.application;
-        let mut uploader =
-            ReleaseUploader::new(address, self.key, self.deployment.rate).map_err(UploadError::Fatal)?;
-        let preflight: DeployPreflight = uploader.get(&format!("/v1/terms/{application}"))?;
+        let mut uploader = ReleaseUploader::new(address, self.key, self.deployment.rate)
+            .map_err(ReleaseUploadError::Fatal)?;
+        let preflight: DeployPreflightInfo = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(monotonic::millis());
         for other in preflight.other_nodes.values() {
             if !self.seen_addresses.contains(other) {
@@ -177,7 +177,7 @@ impl DeploySession<'_> {
             application
         };
         if let Some(reason) = &preflight.refusal {
-            return Err(UploadError::RejectedByNode(format!(
+            return Err(ReleaseUploadError::RejectedByNode(format!(
                 "{} does not accept {subject}: {reason}",
                 preflight.node
             )));
@@ -185,16 +185,16 @@ impl DeploySession<'_> {
         if application == CONFIGURATION
             && !self.deployment.is_partial
             && omitted::revokes_all_keys(self.payload.directories(), &preflight)
-                .map_err(UploadError::Fatal)?
+                .map_err(ReleaseUploadError::Fatal)?
         {
             self.payload
                 .add_empty_directory(omitted::KEYS_DIR)
-                .map_err(UploadError::Fatal)?;
+                .map_err(ReleaseUploadError::Fatal)?;
         }
         let (release, layout) = self
             .payload
             .prepare_for_node(self.deployment, self.key, &preflight)
-            .map_err(UploadError::Fatal)?;
+            .map_err(ReleaseUploadError::Fatal)?;
         if release.is_configuration() && self.monitor.is_none() {
             self.compare_directories(&release, &layout, &preflight);
         }
@@ -228,9 +228,9 @@ impl DeploySession<'_> {
     /// existing keys.
     fn compare_directories(
         &mut self,
-        release: &SignedRelease,
-        layout: &ImageLayout,
-        preflight: &DeployPreflight,
+        release: &SignedReleaseManifest,
+        layout: &ImageBlockLayout,
+        preflight: &DeployPreflightInfo,
     ) {
         let sent = &release.manifest.directories;
         for (name, before) in preflight
@@ -256,24 +256,24 @@ impl DeploySession<'_> {
     fn follow_rollout(
         &mut self,
         uploader: &mut ReleaseUploader,
-        release: &SignedRelease,
-    ) -> Result<i32, UploadError> {
+        release: &SignedReleaseManifest,
+    ) -> Result<i32, ReleaseUploadError> {
         let wait = self.deployment.wait.as_millis() as u64;
         let monitor = self
             .monitor
             .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, monotonic::millis()));
         if release.is_configuration() && self.verification.is_none() {
             let deadline = (wait > 0).then(|| monotonic::millis() + wait);
-            self.verification = Some(ConfigVerifier::new(
+            self.verification = Some(DeployedConfigVerifier::new(
                 &release.manifest,
                 self.changes_keys,
                 deadline,
             ));
         }
-        let fail = |e: std::io::Error| UploadError::Fatal(format!("signals: {e}"));
+        let fail = |e: std::io::Error| ReleaseUploadError::Fatal(format!("signals: {e}"));
         let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
         let result = loop {
-            let status: Result<ReleaseRolloutStatus, UploadError> =
+            let status: Result<ReleaseRolloutStatus, ReleaseUploadError> =
                 uploader.get(&format!("/v1/follow/{}", release.name()));
             if let Some(signal) = signals.drain().map_err(fail)?.first() {
                 print_stderr(&format!(

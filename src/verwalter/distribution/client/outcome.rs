@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cli::units;
-use crate::verwalter::distribution::ipc::RoleRunState;
+use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
 
@@ -148,10 +148,10 @@ impl RolloutMonitor {
                 .filter(|runs| runs.version == *version)
                 .map(|runs| &runs.state)
             {
-                Some(RoleRunState::Running) => {
+                Some(RoleHealthLevel::Running) => {
                     one_time_messages.push(format!("{version} is running on {name}"))
                 }
-                Some(RoleRunState::Failing(reason)) => {
+                Some(RoleHealthLevel::Failing(reason)) => {
                     self.failures.insert(name.clone(), reason.clone());
                     one_time_messages.push(format!("{version} failed on {name}"));
                 }
@@ -178,7 +178,7 @@ impl RolloutMonitor {
             let runs = node
                 .active_version
                 .as_ref()
-                .filter(|runs| runs.state == RoleRunState::Running);
+                .filter(|runs| runs.state == RoleHealthLevel::Running);
             runs.is_some_and(|runs| {
                 runs.version == self.version || status.newer_versions.contains(&runs.version)
             })
@@ -339,7 +339,7 @@ impl RolloutMonitor {
                 .as_ref()
                 .filter(|runs| runs.version == self.version)
                 .map(|runs| &runs.state);
-            if let Some(RoleRunState::Failing(reason)) = state {
+            if let Some(RoleHealthLevel::Failing(reason)) = state {
                 lines.extend(format_failure(host, reason));
                 has_problem = true;
             } else if node.image_fraction < 1.0 {
@@ -402,7 +402,7 @@ fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, usize)
         let runs = node
             .active_version
             .as_ref()
-            .is_some_and(|runs| runs.version == version && runs.state == RoleRunState::Running);
+            .is_some_and(|runs| runs.version == version && runs.state == RoleHealthLevel::Running);
         runs && node
             .scheduled
             .as_ref()

@@ -8,18 +8,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{read_key, DeployOptions};
 use crate::cli::output::print_stderr;
-use crate::image::description::{ImageDescription, ImageEntryAttributes};
-use crate::image::layout::ImageLayout;
+use crate::image::description::{ImageEntryAttributes, ImageIndexAndAttributes};
+use crate::image::layout::ImageBlockLayout;
 use crate::image::scan::{describe, describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::calendar::{self, UtcDateTime};
 use crate::sys::fs::{for_each_entry, FileKind};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::verwalter::distribution::manifest::{
-    image_name, ManifestImage, ReleaseManifest, SignedRelease, CONFIGURATION,
+    image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::DeployPreflight;
+use crate::verwalter::distribution::messages::DeployPreflightInfo;
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -27,7 +27,7 @@ const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
 /// A scanned image or configuration that is ready to be signed and uploaded.
 pub struct DeployPayload {
     /// The image layout with the local file owners, before ID mapping.
-    layout: ImageLayout,
+    layout: ImageBlockLayout,
     /// The top-level directories of a configuration. Empty for an image.
     directories: Vec<String>,
     /// The content of the `.sig` file next to the image, if there is one. This signature applies to the image
@@ -53,12 +53,13 @@ impl DeployPayload {
         if let Some(reason) = described.exceeded_limit {
             return Err(fail(&reason));
         }
-        let mut layout = ImageLayout::parse(&(described.index + &described.attributes)).map_err(|e| {
-            fail(&format!(
+        let mut layout =
+            ImageBlockLayout::parse(&(described.index + &described.attributes)).map_err(|e| {
+                fail(&format!(
                 "these files cannot be deployed because the file list generated from them is invalid ({e}); \
                  remove or change the files that break this rule"
             ))
-        })?;
+            })?;
         if is_configuration && layout.size() > MAX_CONFIGURATION_BYTES {
             return Err(fail(
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
@@ -110,8 +111,8 @@ impl DeployPayload {
         &mut self,
         options: &DeployOptions,
         key: &Ed25519PrivateKey,
-        preflight: &DeployPreflight,
-    ) -> Result<(SignedRelease, ImageLayout), String> {
+        preflight: &DeployPreflightInfo,
+    ) -> Result<(SignedReleaseManifest, ImageBlockLayout), String> {
         if let Some(other) = self
             .directories
             .iter()
@@ -134,7 +135,7 @@ impl DeployPayload {
             None => self.layout.clone(),
         };
         let sign = || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
-        let image = ManifestImage {
+        let image = ReleaseManifestImageRef {
             name: image_name(&options.application, &layout.id),
             id: layout.id.clone(),
             signature: self
@@ -170,22 +171,22 @@ impl DeployPayload {
             signed_at,
             supersedes: is_image,
         };
-        let release = SignedRelease::new(manifest, key).ok_or_else(|| {
+        let release = SignedReleaseManifest::new(manifest, key).ok_or_else(|| {
             format!(
                 "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
                  another authorized key with --key",
                 options.key.display()
             )
         })?;
-        Ok((SignedRelease::parse(&release.text)?, layout))
+        Ok((SignedReleaseManifest::parse(&release.text)?, layout))
     }
 }
 
-fn scan_image(path: &Path) -> io::Result<ImageDescription> {
+fn scan_image(path: &Path) -> io::Result<ImageIndexAndAttributes> {
     if path.is_file() {
         return describe_file(&File::open(path)?);
     }
-    let root = ConfinedRoot::open(path)?;
+    let root = ConfinedRootDir::open(path)?;
     for_each_entry(&root, &mut |path, stat| {
         let file_type = match stat.kind() {
             FileKind::Dir | FileKind::File | FileKind::Symlink => return Ok(()),
@@ -205,8 +206,8 @@ fn scan_image(path: &Path) -> io::Result<ImageDescription> {
 
 /// Scans the subdirectories of `path` and adds their names to `names`. Other entries, such as a README or
 /// `.git`, are not deployed.
-fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageDescription> {
-    let root = ConfinedRoot::open(path)?;
+fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageIndexAndAttributes> {
+    let root = ConfinedRootDir::open(path)?;
     for entry in root.read_dir(".")? {
         let name = entry.name.to_string_lossy();
         match entry.kind {

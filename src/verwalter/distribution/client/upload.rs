@@ -12,10 +12,10 @@ use super::progress::UploadProgressBar;
 use crate::cli::units::size;
 use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
 use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
-use crate::image::layout::{block_digest, ImageLayout};
+use crate::image::layout::{block_digest, ImageBlockLayout};
 use crate::secrets::Ed25519PrivateKey;
 use crate::sys::{calendar, monotonic};
-use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::messages::MissingImageData;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::distribution::reader::{self, ImageBlockReader};
@@ -34,7 +34,7 @@ const MAX_UPLOAD_ROUNDS: usize = 5;
 const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reason why a deployment through one node failed.
-pub enum UploadError {
+pub enum ReleaseUploadError {
     /// The node did not respond. A retry or another node may succeed.
     Unreachable(String),
     /// This node cannot accept the release, but another node may.
@@ -81,7 +81,7 @@ impl<'a> ReleaseUploader<'a> {
     }
 
     /// Sends a GET request for `path` and decodes the JSON response.
-    pub fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, UploadError> {
+    pub fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ReleaseUploadError> {
         self.request(HttpMethod::Get, path, Vec::new())
     }
 
@@ -90,7 +90,7 @@ impl<'a> ReleaseUploader<'a> {
         method: HttpMethod,
         path: &str,
         body: Vec<u8>,
-    ) -> Result<T, UploadError> {
+    ) -> Result<T, ReleaseUploadError> {
         let response = self
             .remote
             .send_all(vec![self.signed_call(method, path, body)])
@@ -115,24 +115,24 @@ impl<'a> ReleaseUploader<'a> {
     fn decode_response<T: DeserializeOwned>(
         &mut self,
         response: Result<ReceivedHttpResponse, String>,
-    ) -> Result<T, UploadError> {
+    ) -> Result<T, ReleaseUploadError> {
         let response = response.map_err(|reason| match reason.contains("refused") {
-            true => UploadError::Unreachable(format!(
+            true => ReleaseUploadError::Unreachable(format!(
                 "{}: the deployment port is closed; check that verwalter is running on that node and has \
                  an accept.yaml",
                 self.address
             )),
-            false => UploadError::Unreachable(reason),
+            false => ReleaseUploadError::Unreachable(reason),
         })?;
         self.last_response_at = monotonic::millis();
         let failure = if response.status == 507 {
-            UploadError::RejectedByNode
+            ReleaseUploadError::RejectedByNode
         } else {
-            UploadError::Fatal
+            ReleaseUploadError::Fatal
         };
         let decoded = serde_json::from_value(parse_json_response(response).map_err(failure)?);
         decoded.map_err(|e| {
-            UploadError::Fatal(format!(
+            ReleaseUploadError::Fatal(format!(
                 "{}: unexpected response: {e}; check that this is the address of a verwalter node",
                 self.address
             ))
@@ -154,10 +154,10 @@ impl<'a> ReleaseUploader<'a> {
 
     /// Waits until at most `max_in_flight` uploads are pending. Returns the number of bytes acknowledged in
     /// the meantime.
-    fn drain(&mut self, max_in_flight: usize) -> Result<u64, UploadError> {
+    fn drain(&mut self, max_in_flight: usize) -> Result<u64, ReleaseUploadError> {
         let mut acknowledged = 0;
         while self.in_flight.len() > max_in_flight {
-            let (id, response) = self.remote.receive().map_err(UploadError::Fatal)?;
+            let (id, response) = self.remote.receive().map_err(ReleaseUploadError::Fatal)?;
             let (started_at, bytes) = self.in_flight.remove(&id).unwrap_or_default();
             let delay_ms = self.decode_response::<u64>(response)?.min(60_000);
             self.paused_until = self.last_response_at + delay_ms;
@@ -188,11 +188,11 @@ impl<'a> ReleaseUploader<'a> {
     /// If `node_name` is given, a summary of the upload is printed.
     pub fn send(
         &mut self,
-        release: &SignedRelease,
-        layout: &ImageLayout,
+        release: &SignedReleaseManifest,
+        layout: &ImageBlockLayout,
         path: &Path,
         mut node_name: Option<&String>,
-    ) -> Result<bool, UploadError> {
+    ) -> Result<bool, ReleaseUploadError> {
         let name = &release.image().name;
         let mut rounds = 0;
         while rounds < MAX_UPLOAD_ROUNDS {
@@ -205,7 +205,7 @@ impl<'a> ReleaseUploader<'a> {
                 MissingImageData::Blocks(text) => {
                     let missing = block_ranges::decode(&text, layout.block_count());
                     let missing = missing
-                        .ok_or_else(|| UploadError::Fatal(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;
+                        .ok_or_else(|| ReleaseUploadError::Fatal(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;
                     let missing: Vec<usize> = missing.into_iter().flatten().collect();
                     if let Some(node_name) = node_name.take() {
                         let (all, files, missing_size) = (
@@ -225,14 +225,14 @@ impl<'a> ReleaseUploader<'a> {
             }
             rounds += 1;
         }
-        Err(UploadError::RejectedByNode(format!(
+        Err(ReleaseUploadError::RejectedByNode(format!(
             "{} still reports missing image data after several uploads; check `verwalter status` and \
              `journalctl -u verwalter` on that node",
             self.address
         )))
     }
 
-    fn upload_index(&mut self, name: &str, layout: &ImageLayout) -> Result<(), UploadError> {
+    fn upload_index(&mut self, name: &str, layout: &ImageBlockLayout) -> Result<(), ReleaseUploadError> {
         let index = layout.description();
         let index = (index.index + &index.attributes).into_bytes();
         let mut offset = 0;
@@ -250,12 +250,12 @@ impl<'a> ReleaseUploader<'a> {
     fn upload_blocks(
         &mut self,
         name: &str,
-        layout: &ImageLayout,
+        layout: &ImageBlockLayout,
         path: &Path,
         mut rest: &[usize],
-    ) -> Result<(), UploadError> {
+    ) -> Result<(), ReleaseUploadError> {
         let mut reader = ImageBlockReader::new(path, layout)
-            .map_err(|e| UploadError::Fatal(format!("{}: {e}", path.display())))?;
+            .map_err(|e| ReleaseUploadError::Fatal(format!("{}: {e}", path.display())))?;
         let mut progress = UploadProgressBar::new(total_block_bytes(layout, rest));
         while !rest.is_empty() {
             let batch;
@@ -263,7 +263,7 @@ impl<'a> ReleaseUploader<'a> {
             let body = read_batch(&mut reader, layout, batch);
             self.put(
                 &format!("/v1/blocks/{name}"),
-                body.map_err(|reason| UploadError::Fatal(format!("{}: {reason}", path.display())))?,
+                body.map_err(|reason| ReleaseUploadError::Fatal(format!("{}: {reason}", path.display())))?,
             );
             progress.add(self.drain(if rest.is_empty() { 0 } else { self.window() })?);
         }
@@ -271,14 +271,14 @@ impl<'a> ReleaseUploader<'a> {
     }
 }
 
-fn total_block_bytes(layout: &ImageLayout, numbers: &[usize]) -> u64 {
+fn total_block_bytes(layout: &ImageBlockLayout, numbers: &[usize]) -> u64 {
     let locations = numbers.iter().filter_map(|number| layout.block_location(*number));
     locations.map(|location| location.length as u64).sum()
 }
 
 fn read_batch(
     reader: &mut ImageBlockReader,
-    layout: &ImageLayout,
+    layout: &ImageBlockLayout,
     block_numbers: &[usize],
 ) -> Result<Vec<u8>, String> {
     let mut body = (block_ranges::encode(block_numbers.iter().copied()) + "\n").into_bytes();

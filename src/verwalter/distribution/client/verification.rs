@@ -11,11 +11,11 @@ const LEADER_TIMEOUT_MS: u64 = 20_000;
 const APPLY_TIMEOUT_MS: u64 = 200_000;
 
 /// The lines to print and the exit code of a finished verification.
-type VerificationResult = (Vec<String>, i32);
+type ConfigVerificationResult = (Vec<String>, i32);
 
 /// Verifies that a deployed configuration has taken effect on all nodes.
 #[derive(Debug)]
-pub struct ConfigVerifier {
+pub struct DeployedConfigVerifier {
     version: String,
     directories: Vec<String>,
     /// Whether this deployment removes or changes a key file on the node that receives the upload.
@@ -25,9 +25,13 @@ pub struct ConfigVerifier {
     installed_at: Option<u64>,
 }
 
-impl ConfigVerifier {
-    pub fn new(manifest: &ReleaseManifest, changes_keys: bool, deadline: Option<u64>) -> ConfigVerifier {
-        ConfigVerifier {
+impl DeployedConfigVerifier {
+    pub fn new(
+        manifest: &ReleaseManifest,
+        changes_keys: bool,
+        deadline: Option<u64>,
+    ) -> DeployedConfigVerifier {
+        DeployedConfigVerifier {
             version: manifest.version.clone(),
             directories: manifest.directories.clone(),
             changes_keys,
@@ -46,7 +50,7 @@ impl ConfigVerifier {
         status: &ReleaseRolloutStatus,
         success: Vec<String>,
         now: u64,
-    ) -> Option<VerificationResult> {
+    ) -> Option<ConfigVerificationResult> {
         let waited = now - *self.installed_at.get_or_insert(now);
         let mut unrevoked = self.unrevoked_keys(status);
         if !unrevoked.is_empty() {
@@ -93,7 +97,7 @@ impl ConfigVerifier {
         success: Vec<String>,
         waited: u64,
         is_timed_out: bool,
-    ) -> Option<VerificationResult> {
+    ) -> Option<ConfigVerificationResult> {
         let nodes = status.nodes.iter();
         let reports: Vec<(&String, &ConfigActivationReport)> = nodes
             .filter_map(|(node, node_status)| Some((node, node_status.activation.as_ref()?)))
@@ -215,7 +219,7 @@ mod tests {
     fn verdict(status: &ReleaseRolloutStatus, waited: u64) -> Option<(String, i32)> {
         let mut manifest = sample_manifest("v2");
         manifest.directories = vec!["keys".into(), "scheduler".into()];
-        let mut verification = ConfigVerifier::new(&manifest, true, Some(900_000));
+        let mut verification = DeployedConfigVerifier::new(&manifest, true, Some(900_000));
         verification.installed_at = Some(0);
         let (lines, code) = verification.step(status, vec!["in force".into()], waited)?;
         Some((lines.join("\n"), code))

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use super::{DistributionRequest, PeerRequestOutcome};
+use super::{ImageDistributionRequest, PeerRequestOutcome};
 use crate::cluster::SeededRng;
-use crate::verwalter::distribution::messages::NodeAnnouncement;
+use crate::verwalter::distribution::messages::NodeReleaseAnnouncement;
 
 /// Minimum interval between two announcements to the same peer.
 const ANNOUNCE_INTERVAL_MS: u64 = 200;
@@ -23,9 +23,9 @@ const WITHHELD_BLOCKS_BAN: (u32, u64) = (3, 60_000);
 
 /// The state that the image exchange keeps for another node.
 #[derive(Debug, Clone)]
-pub struct DistributionPeer {
+pub struct ImageDistributionPeer {
     pub address: SocketAddr,
-    pub announcement: NodeAnnouncement,
+    pub announcement: NodeReleaseAnnouncement,
     /// Whether the peer's announcement may list a release that this node lacks.
     pub may_have_new_releases: bool,
     /// Revision of the last local announcement that the peer has received.
@@ -45,11 +45,11 @@ pub struct DistributionPeer {
     withheld_count: u32,
 }
 
-impl DistributionPeer {
-    pub fn new(address: SocketAddr) -> DistributionPeer {
-        DistributionPeer {
+impl ImageDistributionPeer {
+    pub fn new(address: SocketAddr) -> ImageDistributionPeer {
+        ImageDistributionPeer {
             address,
-            announcement: NodeAnnouncement::default(),
+            announcement: NodeReleaseAnnouncement::default(),
             may_have_new_releases: false,
             acked_revision: 0,
             next_announce_at: 0,
@@ -76,7 +76,7 @@ impl DistributionPeer {
     /// then probably receiving blocks too, and will soon have some to offer.
     pub fn record_outcome(
         &mut self,
-        request: &DistributionRequest,
+        request: &ImageDistributionRequest,
         outcome: PeerRequestOutcome,
         random: &mut SeededRng,
         is_progressing: bool,
@@ -84,8 +84,9 @@ impl DistributionPeer {
     ) {
         let backoff = |(first, max): (u64, u64), attempts: u32| now + (first << attempts.min(16)).min(max);
         if outcome == PeerRequestOutcome::Unreachable {
-            self.withheld_count +=
-                u32::from(self.unreachable_count == 0 && matches!(request, DistributionRequest::Blocks(..)));
+            self.withheld_count += u32::from(
+                self.unreachable_count == 0 && matches!(request, ImageDistributionRequest::Blocks(..)),
+            );
             if self.withheld_count >= WITHHELD_BLOCKS_BAN.0 {
                 let reason = "announces image blocks but does not send them; ignoring that node for a minute";
                 (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN.1, reason)), 0);
@@ -99,7 +100,7 @@ impl DistributionPeer {
         }
         self.unreachable_count = 0;
         match (request, outcome) {
-            (DistributionRequest::Announce(_, count), _) => {
+            (ImageDistributionRequest::Announce(_, count), _) => {
                 (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL_MS)
             }
             (_, PeerRequestOutcome::NotAvailable) => {

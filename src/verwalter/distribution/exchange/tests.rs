@@ -31,7 +31,7 @@ struct SimulatedImageStore {
 struct SimulatedExchangeNode {
     kind: SimulatedNodeBehavior,
     zone: &'static str,
-    exchange: ImageExchange,
+    exchange: ImageExchangeStateMachine,
     disk: SimulatedImageStore,
     /// Number of pieces that this node has sent.
     sent: usize,
@@ -41,7 +41,7 @@ struct SimulatedExchangeNode {
     busy_until: u64,
 }
 
-impl DownloadNeeds for SimulatedImageStore {
+impl MissingImageDataLookup for SimulatedImageStore {
     fn needs_manifest(&self, _: &str, _: &str) -> bool {
         !self.has_version
     }
@@ -55,7 +55,13 @@ impl DownloadNeeds for SimulatedImageStore {
 
 /// A response in transit: arrival time, index of the requesting node, request, outcome and the piece that it
 /// carries.
-type InFlightResponse = (u64, usize, DistributionRequest, PeerRequestOutcome, Option<usize>);
+type InFlightResponse = (
+    u64,
+    usize,
+    ImageDistributionRequest,
+    PeerRequestOutcome,
+    Option<usize>,
+);
 
 struct ImageExchangeSimulation {
     nodes: Vec<SimulatedExchangeNode>,
@@ -79,7 +85,7 @@ impl ImageExchangeSimulation {
                     kind,
                     SimulatedNodeBehavior::Corrupt | SimulatedNodeBehavior::Withholding
                 );
-            let mut exchange = ImageExchange::new(number as u64);
+            let mut exchange = ImageExchangeStateMachine::new(number as u64);
             let others = (0..kinds.len()).filter(|other| *other != number);
             exchange.set_peers(
                 &others
@@ -125,7 +131,7 @@ impl ImageExchangeSimulation {
             .filter(|(_, node)| node.kind != SimulatedNodeBehavior::Dead)
         {
             let tenths = (node.disk.pieces.len() * 10 / PIECE_COUNT) as f64 / 10.0;
-            node.exchange.set_announcement(NodeAnnouncement {
+            node.exchange.set_announcement(NodeReleaseAnnouncement {
                 node: number.to_string(),
                 zone: node.zone.into(),
                 accepted_applications: ["shop".to_string()].into(),
@@ -142,7 +148,7 @@ impl ImageExchangeSimulation {
                     .map(|_| (IMAGE.into(), tenths.max(0.01)))
                     .into_iter()
                     .collect(),
-                ..NodeAnnouncement::default()
+                ..NodeReleaseAnnouncement::default()
             });
             requests.extend(
                 node.exchange
@@ -157,17 +163,17 @@ impl ImageExchangeSimulation {
             let peer: usize = request.peer_name().parse().unwrap();
             let (at, outcome, piece) = match (&request, self.nodes[peer].kind) {
                 (_, SimulatedNodeBehavior::Dead)
-                | (DistributionRequest::Blocks(..), SimulatedNodeBehavior::Withholding) => {
+                | (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Withholding) => {
                     (at + 5000, PeerRequestOutcome::Unreachable, None)
                 }
-                (DistributionRequest::Blocks(..), SimulatedNodeBehavior::Corrupt) => {
+                (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Corrupt) => {
                     (at, PeerRequestOutcome::Corrupt, None)
                 }
-                (DistributionRequest::Blocks(.., share), _) => self.send(peer, number, *share, at),
+                (ImageDistributionRequest::Blocks(.., share), _) => self.send(peer, number, *share, at),
                 _ => (at, PeerRequestOutcome::Success, None),
             };
             self.cross_zone_indexes += usize::from(
-                matches!(request, DistributionRequest::Index(..))
+                matches!(request, ImageDistributionRequest::Index(..))
                     && self.nodes[peer].zone != self.nodes[number].zone,
             );
             self.in_flight.push((at, number, request, outcome, piece));
@@ -178,7 +184,7 @@ impl ImageExchangeSimulation {
         &mut self,
         from: usize,
         to: usize,
-        share: BlockShard,
+        share: ImageBlockShard,
         at: u64,
     ) -> (u64, PeerRequestOutcome, Option<usize>) {
         let missing = (0..PIECE_COUNT).filter(|piece| !self.nodes[to].disk.pieces.contains(piece));
@@ -215,13 +221,15 @@ impl ImageExchangeSimulation {
         let node = &mut self.nodes[number];
         node.exchange.complete_request(&request, outcome, self.now);
         match (request, outcome) {
-            (DistributionRequest::Announce(..), PeerRequestOutcome::Success) => {
+            (ImageDistributionRequest::Announce(..), PeerRequestOutcome::Success) => {
                 node.exchange.receive_announcement(theirs);
                 self.nodes[peer].exchange.receive_announcement(ours);
             }
-            (DistributionRequest::Manifest(..), PeerRequestOutcome::Success) => node.disk.has_version = true,
-            (DistributionRequest::Index(..), PeerRequestOutcome::Success) => node.disk.has_index = true,
-            (DistributionRequest::Blocks(..), PeerRequestOutcome::Success) => {
+            (ImageDistributionRequest::Manifest(..), PeerRequestOutcome::Success) => {
+                node.disk.has_version = true
+            }
+            (ImageDistributionRequest::Index(..), PeerRequestOutcome::Success) => node.disk.has_index = true,
+            (ImageDistributionRequest::Blocks(..), PeerRequestOutcome::Success) => {
                 node.disk.pieces.extend(piece);
                 node.last_received_at = self.now;
             }

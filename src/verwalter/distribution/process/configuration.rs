@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::DistributionProcess;
-use crate::verwalter::distribution::ipc::RoleRunState;
-use crate::verwalter::distribution::manifest::{SignedRelease, CONFIGURATION};
-use crate::verwalter::distribution::messages::{NodeAnnouncement, ReleaseRolloutStatus};
+use super::ImageDistributionProcess;
+use crate::verwalter::distribution::ipc::RoleHealthLevel;
+use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use crate::verwalter::distribution::messages::{NodeReleaseAnnouncement, ReleaseRolloutStatus};
 
 /// Adds two facts about each node to `status`, the rollout status of the configuration `release`. The facts
 /// are whether the node works with the new configuration, and which revoked deploy keys it may still accept.
 pub(super) fn complete_status(
-    process: &mut DistributionProcess,
-    release: &SignedRelease,
+    process: &mut ImageDistributionProcess,
+    release: &SignedReleaseManifest,
     status: &mut ReleaseRolloutStatus,
 ) {
     for announcement in process.exchange.announcements() {
@@ -30,17 +30,17 @@ pub(super) fn complete_status(
 }
 
 fn unrevoked_keys(
-    process: &DistributionProcess,
-    release: &SignedRelease,
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
     status: &ReleaseRolloutStatus,
 ) -> BTreeMap<String, BTreeSet<String>> {
     // A node that runs release 0.10.0 does not report which keys it accepts. For such a node, the installed
     // configuration version shows whether the revocation has arrived.
-    let is_confirmed_by_version = |announcement: &NodeAnnouncement| {
+    let is_confirmed_by_version = |announcement: &NodeReleaseAnnouncement| {
         let installed = announcement
             .active_versions
             .get(CONFIGURATION)
-            .filter(|active| active.state == RoleRunState::Running);
+            .filter(|active| active.state == RoleHealthLevel::Running);
         announcement.grants.is_none()
             && installed.is_some_and(|active| {
                 active.version == release.manifest.version || status.newer_versions.contains(&active.version)

@@ -7,19 +7,19 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::routes::RequestRejection;
-use super::{configuration, reports, DistributionProcess};
+use super::routes::DistributionApiRejection;
+use super::{configuration, reports, ImageDistributionProcess};
 use crate::cli::units;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::image::description::MAX_DESCRIPTION_BYTES;
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::sys::calendar::UtcDateTime;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
 use crate::verwalter::distribution::manifest::{
-    application_of, is_application_name, SignedRelease, CONFIGURATION,
+    application_of, is_application_name, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::{DeployPreflight, MissingImageData};
+use crate::verwalter::distribution::messages::{DeployPreflightInfo, MissingImageData};
 use crate::verwalter::distribution::{auth, block_ranges, listing, release_variables};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
@@ -32,7 +32,7 @@ const MAX_PENDING_INDEX_UPLOADS: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct PendingIndexUploads {
     partial: VecDeque<(String, Vec<u8>)>,
-    complete: VecDeque<(String, ImageLayout)>,
+    complete: VecDeque<(String, ImageBlockLayout)>,
 }
 
 fn take_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
@@ -51,11 +51,11 @@ fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
 ///
 /// Reloads the rules first, so that a revocation takes effect immediately.
 fn authorize_request(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<AuthorizedSigner, RequestRejection> {
+) -> Result<AuthorizedSigner, DistributionApiRejection> {
     process.reload_rules_and_keys();
     let signer =
         auth::authenticate(&process.rules, request, now.wall / 1000).map_err(|reason| (401, reason))?;
@@ -70,11 +70,11 @@ fn authorize_request(
 }
 
 pub(super) fn handle_preflight(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, RequestRejection> {
+) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
     let sandbox = process.store.sandbox(&process.rules, application);
     let others = process
@@ -92,7 +92,7 @@ pub(super) fn handle_preflight(
         .directories()
         .iter()
         .filter(|_| application == CONFIGURATION);
-    Ok(HttpResponse::json(&DeployPreflight {
+    Ok(HttpResponse::json(&DeployPreflightInfo {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
         newest: process
@@ -115,11 +115,11 @@ pub(super) fn handle_preflight(
 }
 
 pub(super) fn handle_index_upload(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     [image, offset, length]: [&&str; 3],
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, RequestRejection> {
+) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
     let bad_request = |reason: String| (400, reason);
     let number = |text: &str| {
@@ -147,7 +147,7 @@ pub(super) fn handle_index_upload(
         true => push_upload(
             &mut process.uploads.complete,
             image,
-            ImageLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
+            ImageBlockLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
                 bad_request(format!(
                     "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
                      verwalter version as the nodes"
@@ -160,11 +160,11 @@ pub(super) fn handle_index_upload(
 }
 
 pub(super) fn handle_manifest_upload(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, RequestRejection> {
-    let parsed = SignedRelease::parse(&String::from_utf8_lossy(&request.body));
+) -> Result<HttpResponse, DistributionApiRejection> {
+    let parsed = SignedReleaseManifest::parse(&String::from_utf8_lossy(&request.body));
     let application = parsed
         .as_ref()
         .map(|release| release.manifest.application.clone());
@@ -235,11 +235,11 @@ pub(super) fn handle_manifest_upload(
 
 /// Runs the checks that do not need the image: signature, variables, name conflicts and clock skew.
 fn validate_release(
-    process: &DistributionProcess,
+    process: &ImageDistributionProcess,
     signer: &AuthorizedSigner,
-    release: SignedRelease,
+    release: SignedReleaseManifest,
     now: ClockReading,
-) -> Result<SignedRelease, RequestRejection> {
+) -> Result<SignedReleaseManifest, DistributionApiRejection> {
     let manifest = &release.manifest;
     if !release.is_signed_by(&signer.key) || process.rules.find_signer(&manifest.key) != Some(signer) {
         return Err((
@@ -289,11 +289,11 @@ fn validate_release(
 }
 
 pub(super) fn handle_block_upload(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     image: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, RequestRejection> {
+) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
     process.store.mark_uploading(image, now.monotonic);
     process
@@ -312,11 +312,11 @@ pub(super) fn handle_block_upload(
 }
 
 pub(super) fn handle_rollout_status(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     [application, version]: [&&str; 2],
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<HttpResponse, RequestRejection> {
+) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
     let release = process
         .store

@@ -18,21 +18,23 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream;
 
-use super::accept::AcceptRules;
-use super::exchange::{DistributionRequest, ImageExchange};
-use super::ipc::{DistributionInputs, DistributionReport, DistributionSettings, JsonLineChannel};
-use super::manifest::SignedRelease;
+use super::accept::DeployAcceptanceRules;
+use super::exchange::{ImageDistributionRequest, ImageExchangeStateMachine};
+use super::ipc::{
+    ImageDistributionInputs, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
+};
+use super::manifest::SignedReleaseManifest;
 use super::rate_limit::TransferRateLimiter;
 use super::store::configuration::ConfigInstaller;
-use super::store::retention::ImageRetention;
-use super::store::revocations::PendingKeyRevocations;
+use super::store::retention::ImageRetentionTracker;
+use super::store::revocations::PendingDeployKeyRevocations;
 use super::store::schedule_reader::ScheduleImageReader;
 use super::store::ImageStore;
 use super::volumes::{self, PersistentVolumeConfigs};
 use super::MAX_BATCH_BYTES;
-use crate::cluster::{ClockReading, ClusterKeyring, DualClock};
+use crate::cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
 use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
-use crate::sys::poller::{EpollEventBuffer, EpollPoller, PollInterest};
+use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use crate::sys::{descriptors, inheritance, memory, random};
 
 /// Program name that makes the verwalter executable run as the distribution process.
@@ -55,37 +57,37 @@ const RETAINED_HEAP_BYTES: i32 = 16 << 20;
 const IDLE_TRIM_DELAY_MS: u64 = 3000;
 
 /// The state of the distribution process.
-struct DistributionProcess {
-    settings: DistributionSettings,
-    clock: DualClock,
+struct ImageDistributionProcess {
+    settings: ImageDistributionSettings,
+    clock: WallAndMonotonicClock,
     poller: EpollPoller,
     server: HttpServer,
     client: HttpClient,
     daemon_channel: JsonLineChannel,
     keys: ClusterKeyring,
-    rules: AcceptRules,
+    rules: DeployAcceptanceRules,
     /// The error from the last attempt to reload the rules or the cluster keys.
     rules_error: Option<String>,
-    inputs: DistributionInputs,
+    inputs: ImageDistributionInputs,
     store: ImageStore,
     installer: ConfigInstaller,
-    retention: ImageRetention,
-    revocations: PendingKeyRevocations,
+    retention: ImageRetentionTracker,
+    revocations: PendingDeployKeyRevocations,
     persistent_configs: PersistentVolumeConfigs,
     schedule_reader: ScheduleImageReader,
-    exchange: ImageExchange,
-    pending_requests: BTreeMap<HttpRequestId, DistributionRequest>,
+    exchange: ImageExchangeStateMachine,
+    pending_requests: BTreeMap<HttpRequestId, ImageDistributionRequest>,
     uploads: deploy_api::PendingIndexUploads,
     /// For each application, the newest release that this node has rejected or replaced with another
     /// manifest, and the reason.
-    rejected_releases: BTreeMap<String, (SignedRelease, String)>,
+    rejected_releases: BTreeMap<String, (SignedReleaseManifest, String)>,
     /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
     active_block_responses: Vec<(HttpConnectionId, bool)>,
     send_limiter: TransferRateLimiter,
     receive_limiter: TransferRateLimiter,
     /// Whether the set of wanted images must be recomputed because one of its inputs has changed.
     needs_reconcile: bool,
-    last_report: Option<DistributionReport>,
+    last_report: Option<ImageDistributionReport>,
 }
 
 /// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
@@ -93,7 +95,7 @@ pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
     let process = serde_json::from_str(&settings)
         .map_err(|e| format!("this internal process must be started by the verwalter daemon (invalid settings argument: {e})"))
-        .and_then(DistributionProcess::start);
+        .and_then(ImageDistributionProcess::start);
     match process.and_then(|mut process| process.run()) {
         Ok(()) => 0,
         Err(error) => {
@@ -103,8 +105,8 @@ pub fn main() -> i32 {
     }
 }
 
-impl DistributionProcess {
-    fn start(settings: DistributionSettings) -> Result<DistributionProcess, String> {
+impl ImageDistributionProcess {
+    fn start(settings: ImageDistributionSettings) -> Result<ImageDistributionProcess, String> {
         let socket = descriptors::take_inherited(DAEMON_SOCKET_FD)
             .ok_or("this internal process must be started by the verwalter daemon")?;
         inheritance::lower_priority();
@@ -113,9 +115,9 @@ impl DistributionProcess {
         let daemon_channel = JsonLineChannel::new(UnixStream::from(socket)).map_err(to_message)?;
         let poller = EpollPoller::new().map_err(to_message)?;
         poller
-            .add(&daemon_channel, DAEMON_TOKEN, PollInterest::Read)
+            .add(&daemon_channel, DAEMON_TOKEN, EpollInterest::Read)
             .map_err(to_message)?;
-        let rules = AcceptRules::read(&settings)?.ok_or_else(|| {
+        let rules = DeployAcceptanceRules::read(&settings)?.ok_or_else(|| {
             format!(
                 "{} is missing, so this node accepts no deployments; `verwalter init` or `verwalter join` creates it",
                 settings.config.join(super::accept::ACCEPT_FILE).display()
@@ -136,15 +138,15 @@ impl DistributionProcess {
         server.listen(address).map_err(|e| format!("{address}: {e}"))?;
         server.mark_as_bulk_traffic().map_err(to_message)?;
         let dir = settings.storage.join("carry");
-        Ok(DistributionProcess {
+        Ok(ImageDistributionProcess {
             store: ImageStore::open(&dir)?,
             installer: ConfigInstaller::open(&dir.join("installed.json")),
-            retention: ImageRetention::open(&dir.join("good.json")),
-            revocations: PendingKeyRevocations::open(&dir.join("revoked.json")),
+            retention: ImageRetentionTracker::open(&dir.join("good.json")),
+            revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
             persistent_configs: PersistentVolumeConfigs::new(),
             schedule_reader: ScheduleImageReader::new(&settings.schedule),
             settings,
-            clock: DualClock::default(),
+            clock: WallAndMonotonicClock::default(),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             poller,
             server,
@@ -152,8 +154,10 @@ impl DistributionProcess {
             keys,
             rules,
             rules_error: None,
-            inputs: DistributionInputs::default(),
-            exchange: ImageExchange::new(u64::from_ne_bytes(random::bytes().map_err(to_message)?)),
+            inputs: ImageDistributionInputs::default(),
+            exchange: ImageExchangeStateMachine::new(u64::from_ne_bytes(
+                random::bytes().map_err(to_message)?,
+            )),
             pending_requests: BTreeMap::new(),
             uploads: deploy_api::PendingIndexUploads::default(),
             rejected_releases: BTreeMap::new(),
@@ -193,7 +197,7 @@ impl DistributionProcess {
                 }
             }
             // Wait for the daemon's first message, because the needed images are unknown until then.
-            if self.inputs == DistributionInputs::default() {
+            if self.inputs == ImageDistributionInputs::default() {
                 continue;
             }
             let now = self.clock.read();
@@ -211,7 +215,7 @@ impl DistributionProcess {
         }
     }
 
-    fn apply_inputs(&mut self, inputs: DistributionInputs) {
+    fn apply_inputs(&mut self, inputs: ImageDistributionInputs) {
         if inputs.needed_images != self.inputs.needed_images {
             self.store.releases.clear_declined();
         }
@@ -230,7 +234,7 @@ impl DistributionProcess {
     /// Reloads the rules and the cluster keys. After an error, the previous ones stay active.
     fn reload_rules_and_keys(&mut self) {
         self.rules_error = self.keys.reload().err();
-        let rules = AcceptRules::read(&self.settings).unwrap_or_else(|error| {
+        let rules = DeployAcceptanceRules::read(&self.settings).unwrap_or_else(|error| {
             self.rules_error = Some(error);
             None
         });

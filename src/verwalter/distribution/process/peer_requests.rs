@@ -2,14 +2,14 @@
 
 use std::io;
 
-use super::{reports, DistributionProcess};
+use super::{reports, ImageDistributionProcess};
 use crate::cluster::{api_client, auth as cluster, ClockReading};
 use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::image::description::MAX_DESCRIPTION_BYTES;
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::sys::random;
-use crate::verwalter::distribution::exchange::{DistributionRequest, PeerRequestOutcome};
-use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::exchange::{ImageDistributionRequest, PeerRequestOutcome};
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::{auth, block_ranges};
 
 /// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
@@ -19,30 +19,32 @@ const PEER_IDLE_TIMEOUT_MS: u64 = 5000;
 /// Lifetime of the authorization token in a request to a peer.
 const AUTH_TOKEN_LIFETIME_SECS: u64 = 60;
 
-fn request_path(request: &DistributionRequest) -> String {
+fn request_path(request: &ImageDistributionRequest) -> String {
     match request {
-        DistributionRequest::Announce(..) => "/v1/news".into(),
-        DistributionRequest::Manifest(_, name) => format!("/v1/version/{name}"),
-        DistributionRequest::Index(_, image) => format!("/v1/index/{image}"),
-        DistributionRequest::Blocks(_, image, shard) if shard.is_cross_zone => format!("/v1/far/{image}"),
-        DistributionRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
+        ImageDistributionRequest::Announce(..) => "/v1/news".into(),
+        ImageDistributionRequest::Manifest(_, name) => format!("/v1/version/{name}"),
+        ImageDistributionRequest::Index(_, image) => format!("/v1/index/{image}"),
+        ImageDistributionRequest::Blocks(_, image, shard) if shard.is_cross_zone => {
+            format!("/v1/far/{image}")
+        }
+        ImageDistributionRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
     }
 }
 
 pub(super) fn send_request(
-    process: &mut DistributionProcess,
-    request: DistributionRequest,
+    process: &mut ImageDistributionProcess,
+    request: ImageDistributionRequest,
     now: ClockReading,
 ) {
     let (method, body, limit) = match &request {
-        DistributionRequest::Announce(..) => (
+        ImageDistributionRequest::Announce(..) => (
             HttpMethod::Post,
             serde_json::to_vec(process.exchange.local_announcement()).unwrap_or_default(),
             super::MAX_BODY_BYTES,
         ),
-        DistributionRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
-        DistributionRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
-        DistributionRequest::Blocks(_, image, shard) => {
+        ImageDistributionRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
+        ImageDistributionRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
+        ImageDistributionRequest::Blocks(_, image, shard) => {
             let missing = shard.select_blocks(
                 process
                     .store
@@ -98,7 +100,7 @@ pub(super) fn send_request(
 }
 
 pub(super) fn handle_response(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     id: HttpRequestId,
     response: io::Result<ReceivedHttpResponse>,
     now: ClockReading,
@@ -135,14 +137,14 @@ pub(super) fn handle_response(
 
 /// Verifies a response and stores its content. Returns an error if the content is invalid.
 fn apply_response(
-    process: &mut DistributionProcess,
-    request: &DistributionRequest,
+    process: &mut ImageDistributionProcess,
+    request: &ImageDistributionRequest,
     body: &[u8],
     now: ClockReading,
 ) -> Result<PeerRequestOutcome, String> {
     let body = match request {
-        DistributionRequest::Index(..) | DistributionRequest::Blocks(..) => Some(body),
-        DistributionRequest::Announce(..) | DistributionRequest::Manifest(..) => {
+        ImageDistributionRequest::Index(..) | ImageDistributionRequest::Blocks(..) => Some(body),
+        ImageDistributionRequest::Announce(..) | ImageDistributionRequest::Manifest(..) => {
             auth::verify_response_mac(process.keys.all(), &request_path(request), body)
         }
     };
@@ -157,11 +159,11 @@ fn apply_response(
             .map_or(PeerRequestOutcome::NotAvailable, |()| PeerRequestOutcome::Success)
     };
     match request {
-        DistributionRequest::Announce(..) => process
+        ImageDistributionRequest::Announce(..) => process
             .exchange
             .receive_announcement(serde_json::from_slice(body).map_err(|e| e.to_string())?),
-        DistributionRequest::Manifest(_, name) => {
-            let release = SignedRelease::parse(&String::from_utf8_lossy(body))?;
+        ImageDistributionRequest::Manifest(_, name) => {
+            let release = SignedReleaseManifest::parse(&String::from_utf8_lossy(body))?;
             let is_forged = process
                 .rules
                 .find_signer(&release.manifest.key)
@@ -173,8 +175,8 @@ fn apply_response(
             }
             return Ok(storage_outcome(store_release(process, release)));
         }
-        DistributionRequest::Index(_, name) => {
-            let layout = ImageLayout::parse(&String::from_utf8_lossy(body))?;
+        ImageDistributionRequest::Index(_, name) => {
+            let layout = ImageBlockLayout::parse(&String::from_utf8_lossy(body))?;
             let Some(release) = process.store.release_for_image(name) else {
                 return Ok(PeerRequestOutcome::NotAvailable);
             };
@@ -188,7 +190,7 @@ fn apply_response(
                 process.store.indexes.add(release.image(), &layout),
             ));
         }
-        DistributionRequest::Blocks(_, name, _) => {
+        ImageDistributionRequest::Blocks(_, name, _) => {
             process
                 .receive_limiter
                 .record_transfer(body.len(), process.rules.rate(), now.monotonic);
@@ -203,7 +205,10 @@ fn apply_response(
     Ok(PeerRequestOutcome::Success)
 }
 
-fn store_release(process: &mut DistributionProcess, release: SignedRelease) -> Result<(), String> {
+fn store_release(
+    process: &mut ImageDistributionProcess,
+    release: SignedReleaseManifest,
+) -> Result<(), String> {
     let (manifest, versions) = (&release.manifest, &mut process.store.releases);
     if release.is_configuration() && !process.rules.is_signed_by_owner(&release) {
         let reason = format!(
@@ -242,7 +247,7 @@ fn store_release(process: &mut DistributionProcess, release: SignedRelease) -> R
             log::error!("{reason}");
             process.rejected_releases.insert(
                 manifest.application.clone(),
-                (SignedRelease::clone(existing), reason),
+                (SignedReleaseManifest::clone(existing), reason),
             );
         }
     }

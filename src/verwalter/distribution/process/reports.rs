@@ -5,20 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::DistributionProcess;
+use super::ImageDistributionProcess;
 use crate::cluster::ClockReading;
-use crate::verwalter::distribution::accept::AcceptRules;
+use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::{
-    DistributionReport, ImageDetails, ReleaseInfo, RoleImageUsage, RoleRunState,
+    ImageDistributionReport, ImageOriginAndRetention, ReleaseInfo, RoleHealthLevel, RoleImageUsage,
 };
-use crate::verwalter::distribution::manifest::{application_of, SignedRelease, CONFIGURATION};
+use crate::verwalter::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{
-    ActiveVersionStatus, NodeAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
+    ActiveVersionStatus, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
 };
 use crate::verwalter::distribution::release_variables;
 
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
-pub(super) fn signer_name<'a>(rules: &'a AcceptRules, release: &'a SignedRelease) -> &'a str {
+pub(super) fn signer_name<'a>(
+    rules: &'a DeployAcceptanceRules,
+    release: &'a SignedReleaseManifest,
+) -> &'a str {
     rules
         .find_signer(&release.manifest.key)
         .map_or(&release.manifest.key, |authorized| &authorized.name)
@@ -31,7 +34,7 @@ fn applications(role: &RoleImageUsage) -> impl Iterator<Item = &str> {
 /// Returns the active version of each application on this node, with its health. If roles use several
 /// versions, the newest version is reported. The health is the worst state among the roles that use that
 /// version.
-pub(super) fn active_versions(process: &DistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
+pub(super) fn active_versions(process: &ImageDistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
     let roles = process.inputs.roles.values();
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
     let running = |application: &str| {
@@ -56,10 +59,10 @@ pub(super) fn active_versions(process: &DistributionProcess) -> BTreeMap<String,
 }
 
 pub(super) fn build_announcement(
-    process: &DistributionProcess,
+    process: &ImageDistributionProcess,
     mut active: BTreeMap<String, ActiveVersionStatus>,
     now: ClockReading,
-) -> NodeAnnouncement {
+) -> NodeReleaseAnnouncement {
     let store = &process.store;
     active.extend(
         process
@@ -67,7 +70,7 @@ pub(super) fn build_announcement(
             .status(store)
             .map(|running| (CONFIGURATION.into(), running)),
     );
-    let mut announcement = NodeAnnouncement {
+    let mut announcement = NodeReleaseAnnouncement {
         node: process.settings.hostname.clone(),
         zone: process.settings.zone.clone(),
         accepted_applications: store.accepted_applications.clone(),
@@ -104,7 +107,7 @@ pub(super) fn build_announcement(
 }
 
 /// Returns an error message if no reachable node has the complete `image` or is receiving an upload of it.
-fn unavailable_image_error(process: &DistributionProcess, image: &str, fraction: f64) -> Option<String> {
+fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, fraction: f64) -> Option<String> {
     if process.exchange.announcements().any(|announcement| {
         announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
     }) {
@@ -126,9 +129,9 @@ fn unavailable_image_error(process: &DistributionProcess, image: &str, fraction:
     ))
 }
 
-pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport {
-    let (mut report, store) = (DistributionReport::default(), &process.store);
-    let all: Vec<&NodeAnnouncement> = process.exchange.announcements().collect();
+pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistributionReport {
+    let (mut report, store) = (ImageDistributionReport::default(), &process.store);
+    let all: Vec<&NodeReleaseAnnouncement> = process.exchange.announcements().collect();
     for release in store
         .image_releases()
         .filter(|release| !release.is_configuration())
@@ -138,7 +141,7 @@ pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport 
             .iter()
             .filter_map(|announcement| Some((announcement.node.clone(), *announcement.images.get(image)?)));
         report.images.insert(image.clone(), fractions.collect());
-        let details = ImageDetails {
+        let details = ImageOriginAndRetention {
             version: release.manifest.version.clone(),
             by: signer_name(&process.rules, release).into(),
             retention: store.path(image).map(|_| process.retention.reason(image)),
@@ -146,7 +149,7 @@ pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport 
         report.notes.insert(image.clone(), details);
     }
     // Include unreachable nodes, so that a short outage does not hide a release from the scheduler.
-    let all_nodes: Vec<&NodeAnnouncement> = all
+    let all_nodes: Vec<&NodeReleaseAnnouncement> = all
         .into_iter()
         .chain(
             process
@@ -179,7 +182,7 @@ pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport 
     report.image_dirs.clone_from(&store.image_dirs);
     let configuration = process.installer.status(store);
     report.configuration = configuration
-        .filter(|active| active.state == RoleRunState::Running)
+        .filter(|active| active.state == RoleHealthLevel::Running)
         .map(|active| active.version);
     report
 }
@@ -191,8 +194,8 @@ pub(super) fn build_report(process: &DistributionProcess) -> DistributionReport 
 /// without checking variable names. An unknown key is treated as a deploy key, because it may be a revoked
 /// one.
 fn scheduler_variables(
-    rules: &AcceptRules,
-    release: &SignedRelease,
+    rules: &DeployAcceptanceRules,
+    release: &SignedReleaseManifest,
     warnings: &mut Vec<String>,
 ) -> Map<String, Value> {
     let rejected: Vec<_> = release_variables::violations(release)
@@ -211,10 +214,10 @@ fn scheduler_variables(
 /// Adds the usable releases of `application` to `report`. A release is included if one of `nodes` has its
 /// complete image, or if this node needs that image.
 fn add_releases(
-    report: &mut DistributionReport,
-    process: &DistributionProcess,
+    report: &mut ImageDistributionReport,
+    process: &ImageDistributionProcess,
     application: &str,
-    nodes: &[&NodeAnnouncement],
+    nodes: &[&NodeReleaseAnnouncement],
 ) {
     let oldest_first = process
         .store
@@ -256,8 +259,8 @@ fn add_releases(
 }
 
 pub(super) fn rollout_status(
-    process: &mut DistributionProcess,
-    release: &SignedRelease,
+    process: &mut ImageDistributionProcess,
+    release: &SignedReleaseManifest,
 ) -> ReleaseRolloutStatus {
     let (application, image) = (&release.manifest.application, &release.image().name);
     let versions = &process.store.releases;
@@ -348,7 +351,7 @@ mod tests {
             let mut warnings = Vec::new();
             let variables = scheduler_variables(
                 &rules,
-                &SignedRelease::new(manifest, signer).unwrap(),
+                &SignedReleaseManifest::new(manifest, signer).unwrap(),
                 &mut warnings,
             );
             assert_eq!(

@@ -17,7 +17,7 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
-use super::{deploy_api, DistributionProcess};
+use super::{deploy_api, ImageDistributionProcess};
 use crate::cluster::{auth as cluster, ClockReading};
 use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
@@ -32,11 +32,11 @@ use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 const MAX_CONCURRENT_BLOCK_RESPONSES: (usize, usize) = (3, 1);
 
 /// The HTTP status code and error message of a rejected request.
-pub(super) type RequestRejection = (u16, String);
+pub(super) type DistributionApiRejection = (u16, String);
 
 /// Dispatches `request` to its handler and sends the response.
 pub(super) fn handle_request(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     id: HttpConnectionId,
     request: &HttpRequest,
     now: ClockReading,
@@ -66,23 +66,24 @@ pub(super) fn handle_request(
             }
         }
     };
-    let error_response = |(status, message): RequestRejection| match HttpResponse::error(status, &message) {
-        response if status == 401 => response.header(
-            "WWW-Authenticate",
-            crate::verwalter::distribution::auth::AUTH_SCHEME.trim_end(),
-        ),
-        response => response,
-    };
+    let error_response =
+        |(status, message): DistributionApiRejection| match HttpResponse::error(status, &message) {
+            response if status == 401 => response.header(
+                "WWW-Authenticate",
+                crate::verwalter::distribution::auth::AUTH_SCHEME.trim_end(),
+            ),
+            response => response,
+        };
     process.server.respond(id, result.unwrap_or_else(error_response));
 }
 
 fn handle_peer_request(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     id: HttpConnectionId,
     parts: &[&str],
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<Vec<u8>, RequestRejection> {
+) -> Result<Vec<u8>, DistributionApiRejection> {
     let not_found = || {
         (
             404,
@@ -127,12 +128,12 @@ fn handle_peer_request(
 }
 
 fn serve_blocks(
-    process: &mut DistributionProcess,
+    process: &mut ImageDistributionProcess,
     (id, is_cross_zone): (HttpConnectionId, bool),
     image: &str,
     requested: &[u8],
     now: ClockReading,
-) -> Result<Option<Vec<u8>>, RequestRejection> {
+) -> Result<Option<Vec<u8>>, DistributionApiRejection> {
     let server = &process.server;
     process
         .active_block_responses

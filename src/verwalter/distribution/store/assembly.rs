@@ -22,19 +22,19 @@ pub use self::disk_space::check_space_for_image;
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
 use crate::image::content_digest;
 use crate::image::layout::{
-    block_digest, ImageEntryKind, ImageLayout, ImageLayoutEntry, SINGLE_FILE_ENTRY_NAME,
+    block_digest, ImageBlockLayout, ImageEntryKind, ImageLayoutEntry, SINGLE_FILE_ENTRY_NAME,
 };
 use crate::sys::at;
 use crate::sys::fs::{replace, FileTimestamp};
 use crate::sys::monotonic;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 use crate::verwalter::distribution::block_ranges;
-use crate::verwalter::distribution::manifest::ManifestImage;
+use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 
 /// Name prefix of partial images. lithos and `lithos_clean` ignore entries with this prefix.
 const PARTIAL_IMAGE_PREFIX: &str = ".carry.";
-/// Time budget of one call to `ImageAssembly::search_local_blocks`, which blocks the event loop.
+/// Time budget of one call to `ImageAssembler::search_local_blocks`, which blocks the event loop.
 const SEARCH_TIME_SLICE_MS: u64 = 50;
 
 /// A complete local image whose files and blocks a new image can reuse instead of downloading them.
@@ -43,17 +43,17 @@ pub struct ReusableImage {
     /// The name of the image's directory or file.
     pub name: String,
     /// The image's files and blocks.
-    pub layout: Rc<ImageLayout>,
+    pub layout: Rc<ImageBlockLayout>,
 }
 
 /// An image that is being assembled from reused and downloaded blocks.
 #[derive(Debug)]
-pub struct ImageAssembly {
-    layout: Rc<ImageLayout>,
+pub struct ImageAssembler {
+    layout: Rc<ImageBlockLayout>,
     /// The directory that contains the application's images.
-    images: ConfinedRoot,
-    dir: ConfinedRoot,
-    image: ManifestImage,
+    images: ConfinedRootDir,
+    dir: ConfinedRootDir,
+    image: ReleaseManifestImageRef,
     reserve: DiskSpaceReserve,
     has_block: Vec<bool>,
     blocks_left: usize,
@@ -70,18 +70,18 @@ struct LocalBlockSearch {
     blocks: HashMap<[u8; 32], (Rc<Path>, u64)>,
 }
 
-impl ImageAssembly {
+impl ImageAssembler {
     /// Starts or resumes assembling `image` in the directory `images`.
     ///
     /// The set of missing blocks is only accurate after `search_local_blocks` has finished. Error messages
     /// are one line and name the image.
     pub fn start(
         images: &Path,
-        image: &ManifestImage,
-        layout: &Rc<ImageLayout>,
+        image: &ReleaseManifestImageRef,
+        layout: &Rc<ImageBlockLayout>,
         base_images: &[ReusableImage],
         reserve: DiskSpaceReserve,
-    ) -> Result<ImageAssembly, String> {
+    ) -> Result<ImageAssembler, String> {
         let fail = |e: io::Error| format!("{}: {e}", images.join(&image.name).display());
         check_space_for_image(images, &image.name, layout, base_images, reserve)?;
         let mut builder = fs::DirBuilder::new();
@@ -91,8 +91,8 @@ impl ImageAssembly {
             .mode(0o700)
             .create(images.join(&temporary))
             .map_err(fail)?;
-        let images = ConfinedRoot::open(images).map_err(fail)?;
-        let mut assembly = ImageAssembly {
+        let images = ConfinedRootDir::open(images).map_err(fail)?;
+        let mut assembly = ImageAssembler {
             has_block: vec![false; layout.block_count()],
             blocks_left: layout.block_count(),
             layout: Rc::clone(layout),
@@ -107,7 +107,7 @@ impl ImageAssembly {
     }
 
     /// Returns the layout of the image being assembled.
-    pub fn layout(&self) -> Rc<ImageLayout> {
+    pub fn layout(&self) -> Rc<ImageBlockLayout> {
         Rc::clone(&self.layout)
     }
 
@@ -391,7 +391,7 @@ impl ImageAssembly {
 
 /// Splits a batch into numbered blocks. Returns `None` if it is malformed or a block does not match its
 /// digest.
-fn parse_verified_batch<'a>(layout: &ImageLayout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
+fn parse_verified_batch<'a>(layout: &ImageBlockLayout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
     let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
     let numbers = block_ranges::decode(std::str::from_utf8(line).ok()?, layout.block_count())?;
     let mut rest = rest.get(1..)?;
@@ -422,7 +422,7 @@ pub fn partial_images(images: &Path) -> Vec<(String, PathBuf)> {
 }
 
 /// Returns whether the `.sig` file next to `image` matches its signature. Always true for an unsigned image.
-pub fn has_current_signature_file(images: &Path, image: &ManifestImage) -> bool {
+pub fn has_current_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> bool {
     let read_existing = || fs::read_to_string(images.join(format!("{}.sig", image.name))).unwrap_or_default();
     image
         .signature
@@ -431,7 +431,7 @@ pub fn has_current_signature_file(images: &Path, image: &ManifestImage) -> bool 
 }
 
 /// Writes the `.sig` file next to `image` if the image has a signature.
-pub fn write_signature_file(images: &Path, image: &ManifestImage) -> io::Result<()> {
+pub fn write_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> io::Result<()> {
     let file = images.join(format!("{}.sig", image.name));
     let line = image
         .signature
@@ -473,7 +473,7 @@ impl LocalBlockSearch {
 /// Creates `entry` if it is a symlink, and applies its metadata.
 ///
 /// The owner is set first, because `chown` clears the setuid and setgid bits and file capabilities.
-fn apply_metadata(dir: &ConfinedRoot, entry: &ImageLayoutEntry) -> io::Result<()> {
+fn apply_metadata(dir: &ConfinedRootDir, entry: &ImageLayoutEntry) -> io::Result<()> {
     let (path, a) = (&entry.path, &entry.attributes);
     if let ImageEntryKind::Link(text) = &entry.kind {
         match dir.symlink(text, path) {

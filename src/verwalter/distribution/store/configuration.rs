@@ -15,12 +15,12 @@ use nix::fcntl::{renameat2, RenameFlags};
 use super::releases::ReleaseManifestStore;
 use super::{load_state, save_state, ImageStore, RETRY_INTERVAL_MS};
 use crate::sys::calendar;
-use crate::sys::fs::{copy_tree, FileTimestamp, TreeCopyOptions};
-use crate::sys::path::ConfinedRoot;
-use crate::verwalter::distribution::accept::{check_replaceable, AcceptRules};
-use crate::verwalter::distribution::ipc::RoleRunState;
+use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
+use crate::sys::path::ConfinedRootDir;
+use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptanceRules};
+use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::manifest::{SignedRelease, CONFIGURATION};
+use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::ActiveVersionStatus;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
@@ -41,8 +41,8 @@ fn install_order(name: &str) -> usize {
 /// name.
 pub fn effective_releases(
     versions: &ReleaseManifestStore,
-    rules: &AcceptRules,
-) -> BTreeMap<String, Rc<SignedRelease>> {
+    rules: &DeployAcceptanceRules,
+) -> BTreeMap<String, Rc<SignedReleaseManifest>> {
     let mut found = BTreeMap::new();
     for release in versions.for_application(CONFIGURATION) {
         let names = release.manifest.directories.iter();
@@ -81,8 +81,11 @@ impl ConfigInstaller {
         }
     }
 
-    fn pending_directories<'a>(&self, store: &'a ImageStore) -> Vec<(&'a String, &'a Rc<SignedRelease>)> {
-        let is_newer = |(name, release): &(&String, &Rc<SignedRelease>)| {
+    fn pending_directories<'a>(
+        &self,
+        store: &'a ImageStore,
+    ) -> Vec<(&'a String, &'a Rc<SignedReleaseManifest>)> {
+        let is_newer = |(name, release): &(&String, &Rc<SignedReleaseManifest>)| {
             let installed = self.installed.get(*name);
             installed.is_none_or(|(signed, version)| (*signed, &**version) < release.recency())
         };
@@ -93,11 +96,12 @@ impl ConfigInstaller {
 
     /// Installs the new configuration directories once all of them are downloaded. Returns whether it
     /// attempted an installation.
-    pub fn install_pending(&mut self, store: &ImageStore, rules: &AcceptRules, now: u64) -> bool {
+    pub fn install_pending(&mut self, store: &ImageStore, rules: &DeployAcceptanceRules, now: u64) -> bool {
         self.failure.take_if(|(_, retry_at)| *retry_at <= now);
         let due = self.pending_directories(store);
-        let is_downloaded =
-            |(_, release): &(&String, &Rc<SignedRelease>)| store.path(&release.image().name).is_some();
+        let is_downloaded = |(_, release): &(&String, &Rc<SignedReleaseManifest>)| {
+            store.path(&release.image().name).is_some()
+        };
         if self.failure.is_some() || due.is_empty() || !due.iter().all(is_downloaded) {
             return false;
         }
@@ -123,9 +127,9 @@ impl ConfigInstaller {
             .version
             .clone();
         let state = match &self.failure {
-            Some((error, _)) => RoleRunState::Failing(vec![error.clone()]),
-            None if self.pending_directories(store).is_empty() => RoleRunState::Running,
-            None => RoleRunState::Starting,
+            Some((error, _)) => RoleHealthLevel::Failing(vec![error.clone()]),
+            None if self.pending_directories(store).is_empty() => RoleHealthLevel::Running,
+            None => RoleHealthLevel::Starting,
         };
         Some(ActiveVersionStatus {
             version,
@@ -147,9 +151,9 @@ impl ConfigInstaller {
 
 fn install(
     store: &ImageStore,
-    rules: &AcceptRules,
+    rules: &DeployAcceptanceRules,
     name: &str,
-    release: &SignedRelease,
+    release: &SignedReleaseManifest,
 ) -> Result<(), String> {
     let image = release.image();
     let found = store.path(&image.name).zip(rules.directories().get(name));
@@ -189,7 +193,7 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
         .ok_or(io::ErrorKind::InvalidInput)?;
     std::fs::create_dir_all(parent_path)?;
     let (parent, dir) = (
-        ConfinedRoot::open(parent_path)?,
+        ConfinedRootDir::open(parent_path)?,
         std::fs::File::open(parent_path)?,
     );
     let [new, previous] = ["new", "former"].map(|end| format!(".{}.{end}", dir_name.to_string_lossy()));
@@ -201,13 +205,13 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
         nsec: 0,
     });
     copy_tree(
-        &ConfinedRoot::open(from)?,
+        &ConfinedRootDir::open(from)?,
         name,
         &parent,
         &new,
-        &TreeCopyOptions {
+        &DirTreeCopyOptions {
             times,
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         },
     )?;
     nix::unistd::syncfs(&dir)?;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use super::assembly::{self, ImageAssembly};
+use super::assembly::{self, ImageAssembler};
 use super::indexes::ImageIndexStore;
 use super::send_counts::BlockSendCounts;
 use super::RETRY_INTERVAL_MS;
-use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
 /// The download state of an image on this node.
@@ -16,7 +16,7 @@ pub enum ImageDownloadState {
     /// A release refers to the image, but the download has not started.
     NotStarted,
     /// The image is being assembled from blocks.
-    Assembling(Box<ImageAssembly>),
+    Assembling(Box<ImageAssembler>),
     /// The image is complete and installed in its directory.
     Complete,
 }
@@ -25,7 +25,7 @@ pub enum ImageDownloadState {
 #[derive(Debug)]
 pub struct ImageStoreEntry {
     /// The newest release that uses the image.
-    pub release: Rc<SignedRelease>,
+    pub release: Rc<SignedReleaseManifest>,
     /// The directory that stores the image. `None` if this node does not accept the application.
     pub dir: Option<PathBuf>,
     pub has_index: bool,
@@ -43,7 +43,7 @@ pub struct ImageStoreEntry {
 }
 
 impl ImageStoreEntry {
-    pub fn new(release: &Rc<SignedRelease>, now: u64) -> ImageStoreEntry {
+    pub fn new(release: &Rc<SignedReleaseManifest>, now: u64) -> ImageStoreEntry {
         ImageStoreEntry {
             release: Rc::clone(release),
             dir: None,

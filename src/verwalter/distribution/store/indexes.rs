@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::sys::fs::replace;
-use crate::verwalter::distribution::manifest::ManifestImage;
+use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 
 /// Number of indexes cached in memory. An index takes about 1% of the size of its image.
 const CACHE_CAPACITY: usize = 3;
@@ -17,7 +17,7 @@ const CACHE_CAPACITY: usize = 3;
 pub struct ImageIndexStore {
     dir: PathBuf,
     /// Cached indexes, with the most recently used one last.
-    recent: RefCell<Vec<Rc<ImageLayout>>>,
+    recent: RefCell<Vec<Rc<ImageBlockLayout>>>,
 }
 
 impl ImageIndexStore {
@@ -30,21 +30,21 @@ impl ImageIndexStore {
     }
 
     /// Returns whether the index of `image` is on disk.
-    pub fn has(&self, image: &ManifestImage) -> bool {
+    pub fn has(&self, image: &ReleaseManifestImageRef) -> bool {
         self.dir.join(&image.name).exists()
     }
 
     /// Returns the serialized index of `image`, including the file attributes.
-    pub fn read_serialized(&self, image: &ManifestImage) -> Option<String> {
+    pub fn read_serialized(&self, image: &ReleaseManifestImageRef) -> Option<String> {
         fs::read_to_string(self.dir.join(&image.name)).ok()
     }
 
     /// Returns the parsed index of `image`. A corrupt index is deleted, so that it is downloaded again.
-    pub fn get(&self, image: &ManifestImage) -> Option<Rc<ImageLayout>> {
+    pub fn get(&self, image: &ReleaseManifestImageRef) -> Option<Rc<ImageBlockLayout>> {
         let mut recent = self.recent.borrow_mut();
         let layout = match recent.iter().position(|layout| layout.id == image.id) {
             Some(at) => recent.remove(at),
-            None => match ImageLayout::parse(&self.read_serialized(image)?) {
+            None => match ImageBlockLayout::parse(&self.read_serialized(image)?) {
                 Ok(layout) if layout.id == image.id => Rc::new(layout),
                 _ => {
                     self.remove(&image.name);
@@ -60,7 +60,7 @@ impl ImageIndexStore {
     }
 
     /// Writes the index of `image` to disk.
-    pub fn add(&self, image: &ManifestImage, layout: &ImageLayout) -> Result<(), String> {
+    pub fn add(&self, image: &ReleaseManifestImageRef, layout: &ImageBlockLayout) -> Result<(), String> {
         let path = self.dir.join(&image.name);
         let description = layout.description();
         replace(

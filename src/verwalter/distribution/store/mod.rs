@@ -30,18 +30,18 @@ use std::rc::Rc;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 
-use self::assembly::{ImageAssembly, ReusableImage};
+use self::assembly::{ImageAssembler, ReusableImage};
 use self::image::{ImageDownloadState, ImageStoreEntry};
 use self::indexes::ImageIndexStore;
 use self::releases::ReleaseManifestStore;
-use super::accept::AcceptRules;
-use super::exchange::DownloadNeeds;
-use super::ipc::DistributionInputs;
-use super::manifest::{application_of, SignedRelease, CONFIGURATION};
+use super::accept::DeployAcceptanceRules;
+use super::exchange::MissingImageDataLookup;
+use super::ipc::ImageDistributionInputs;
+use super::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
 use super::reader::{self, ImageBlockReader};
 use super::sandbox::SandboxImageSettings;
 use crate::cluster::ClockReading;
-use crate::image::layout::ImageLayout;
+use crate::image::layout::ImageBlockLayout;
 use crate::sys::fs::{remove_tree, replace};
 
 /// Delay before a failed download or installation is retried.
@@ -72,12 +72,12 @@ pub struct ImageStore {
     needed: BTreeSet<String>,
     /// For each configuration directory, the release from which it should be installed, indexed by directory
     /// name.
-    effective_config: BTreeMap<String, Rc<SignedRelease>>,
+    effective_config: BTreeMap<String, Rc<SignedReleaseManifest>>,
     /// Time of the last call to `reconcile`.
     reconciled_at: u64,
 }
 
-impl DownloadNeeds for ImageStore {
+impl MissingImageDataLookup for ImageStore {
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool {
         // Fetch the manifests of all applications, even if this node does not accept their images. This node
         // may become the leader, and the scheduler needs all releases.
@@ -117,7 +117,11 @@ impl ImageStore {
     }
 
     /// Returns the image settings of `application`, or the reason why this node does not accept it.
-    pub fn sandbox(&self, rules: &AcceptRules, application: &str) -> Result<SandboxImageSettings, String> {
+    pub fn sandbox(
+        &self,
+        rules: &DeployAcceptanceRules,
+        application: &str,
+    ) -> Result<SandboxImageSettings, String> {
         match (rules.accepts(application), application) {
             (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
             (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
@@ -129,7 +133,7 @@ impl ImageStore {
     }
 
     /// Returns the newest release that uses `image`.
-    pub fn release_for_image(&self, image: &str) -> Option<&Rc<SignedRelease>> {
+    pub fn release_for_image(&self, image: &str) -> Option<&Rc<SignedReleaseManifest>> {
         self.images.get(image).map(|image| &image.release)
     }
 
@@ -142,7 +146,7 @@ impl ImageStore {
     }
 
     /// Returns, for each known image, the newest release that uses the image.
-    pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+    pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedReleaseManifest>> {
         self.images.values().map(|image| &image.release)
     }
 
@@ -162,7 +166,12 @@ impl ImageStore {
     ///
     /// The wanted images are: images that roles need, images being uploaded to this node, the newest version
     /// of each accepted application, and the effective configuration.
-    pub fn reconcile(&mut self, rules: &AcceptRules, inputs: &DistributionInputs, now: ClockReading) {
+    pub fn reconcile(
+        &mut self,
+        rules: &DeployAcceptanceRules,
+        inputs: &ImageDistributionInputs,
+        now: ClockReading,
+    ) {
         self.reconciled_at = now.monotonic;
         self.effective_config = configuration::effective_releases(&self.releases, rules);
         self.needed = self.needed_images(inputs);
@@ -203,7 +212,7 @@ impl ImageStore {
         self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
     }
 
-    fn needed_images(&self, inputs: &DistributionInputs) -> BTreeSet<String> {
+    fn needed_images(&self, inputs: &ImageDistributionInputs) -> BTreeSet<String> {
         let mut needed = inputs.needed_images.clone();
         for (role, rollout) in &inputs.rollouts {
             let images = inputs.roles.get(role).into_iter().flat_map(|role| &role.images);
@@ -228,9 +237,9 @@ impl ImageStore {
                 || needed.contains(name)
                 || effective_config.values().any(|effective| **effective == *release)
         });
-        let mut releases: Vec<&Rc<SignedRelease>> = self.releases.all().collect();
+        let mut releases: Vec<&Rc<SignedReleaseManifest>> = self.releases.all().collect();
         releases.sort_by(|a, b| a.recency().cmp(&b.recency()));
-        let newest: BTreeMap<&String, &Rc<SignedRelease>> = releases
+        let newest: BTreeMap<&String, &Rc<SignedReleaseManifest>> = releases
             .into_iter()
             .map(|release| (&release.image().name, release))
             .collect();
@@ -257,7 +266,7 @@ impl ImageStore {
         &mut self,
         name: &str,
         sandboxes: &BTreeMap<String, SandboxImageSettings>,
-        rules: &AcceptRules,
+        rules: &DeployAcceptanceRules,
         now: u64,
     ) {
         let Some(release) = self.release_for_image(name).cloned() else {
@@ -268,7 +277,7 @@ impl ImageStore {
             .zip(self.indexes.get(release.image()));
         let started = found.map(|(sandbox, layout)| {
             sandbox.check_image(&layout, &release)?;
-            ImageAssembly::start(
+            ImageAssembler::start(
                 &sandbox.image_dir,
                 release.image(),
                 &layout,
@@ -295,9 +304,9 @@ impl ImageStore {
             .images
             .values()
             .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
-        let mut releases: Vec<&SignedRelease> = complete.map(|image| &*image.release).collect();
+        let mut releases: Vec<&SignedReleaseManifest> = complete.map(|image| &*image.release).collect();
         releases.sort_by(|a, b| b.recency().cmp(&a.recency()));
-        let to_base_image = |release: &SignedRelease| {
+        let to_base_image = |release: &SignedReleaseManifest| {
             let layout = self.indexes.get(release.image())?;
             Some(ReusableImage {
                 name: release.image().name.clone(),
@@ -344,9 +353,9 @@ impl ImageStore {
     pub fn check_disk_space(
         &self,
         name: &str,
-        layout: &ImageLayout,
+        layout: &ImageBlockLayout,
         sandbox: &SandboxImageSettings,
-        rules: &AcceptRules,
+        rules: &DeployAcceptanceRules,
     ) -> Result<(), String> {
         assembly::check_space_for_image(
             &sandbox.image_dir,

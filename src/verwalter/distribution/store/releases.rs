@@ -9,14 +9,14 @@ use super::list_directory;
 use crate::sys::fs::replace;
 use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
 use crate::verwalter::distribution::ipc::RoleImageUsage;
-use crate::verwalter::distribution::manifest::SignedRelease;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 
 /// The signed manifests of all releases known to this node.
 #[derive(Debug)]
 pub struct ReleaseManifestStore {
     dir: PathBuf,
     /// Manifests, indexed by `APPLICATION/VERSION`.
-    by_name: BTreeMap<String, Rc<SignedRelease>>,
+    by_name: BTreeMap<String, Rc<SignedReleaseManifest>>,
     precedence_by_name: BTreeMap<String, String>,
     /// Manifests that this node has deleted or rejected and must not fetch again. Each entry is a release
     /// name and the precedence key that identifies one manifest with that name.
@@ -37,7 +37,7 @@ impl ReleaseManifestStore {
             .flat_map(|application| list_directory(application))
         {
             let read = fs::read_to_string(&path).map_err(|e| e.to_string());
-            match read.and_then(|text| SignedRelease::parse(&text)) {
+            match read.and_then(|text| SignedReleaseManifest::parse(&text)) {
                 Ok(release) if dir.join(release.name()) == path => versions.insert(release),
                 Ok(_) => log::warn!(
                     "ignoring {}: the release name in the file does not match the file name; the \
@@ -53,14 +53,14 @@ impl ReleaseManifestStore {
         versions
     }
 
-    fn insert(&mut self, release: SignedRelease) {
+    fn insert(&mut self, release: SignedReleaseManifest) {
         self.precedence_by_name
             .insert(release.name(), release.precedence_key());
         self.by_name.insert(release.name(), Rc::new(release));
     }
 
     /// Saves `release`, replacing any release with the same name. Fails if it cannot be written to disk.
-    pub fn add(&mut self, release: SignedRelease) -> Result<(), String> {
+    pub fn add(&mut self, release: SignedReleaseManifest) -> Result<(), String> {
         let path = self.dir.join(release.name());
         let dir = path.parent().unwrap_or(&path);
         let written = fs::create_dir_all(dir).and_then(|()| replace(&path, release.text.as_bytes(), 0o600));
@@ -70,12 +70,12 @@ impl ReleaseManifestStore {
     }
 
     /// Looks up a release by its name, `APPLICATION/VERSION`.
-    pub fn get(&self, name: &str) -> Option<&Rc<SignedRelease>> {
+    pub fn get(&self, name: &str) -> Option<&Rc<SignedReleaseManifest>> {
         self.by_name.get(name)
     }
 
     /// Returns all known releases.
-    pub fn all(&self) -> impl Iterator<Item = &Rc<SignedRelease>> {
+    pub fn all(&self) -> impl Iterator<Item = &Rc<SignedReleaseManifest>> {
         self.by_name.values()
     }
 
@@ -91,7 +91,7 @@ impl ReleaseManifestStore {
     }
 
     /// Returns the releases of `application`, newest first.
-    pub fn for_application(&self, application: &str) -> Vec<&Rc<SignedRelease>> {
+    pub fn for_application(&self, application: &str) -> Vec<&Rc<SignedReleaseManifest>> {
         let from = self
             .by_name
             .range(format!("{application}/")..)
@@ -104,7 +104,7 @@ impl ReleaseManifestStore {
     }
 
     /// Returns the release of `application` that the variables of `role` refer to.
-    pub fn for_role(&self, application: &str, role: &RoleImageUsage) -> Option<&Rc<SignedRelease>> {
+    pub fn for_role(&self, application: &str, role: &RoleImageUsage) -> Option<&Rc<SignedReleaseManifest>> {
         let mut candidates = self.for_application(application);
         candidates.retain(|release| role.images.contains(&release.image().name));
         let named = candidates
@@ -122,7 +122,7 @@ impl ReleaseManifestStore {
     }
 
     /// Marks `release` as unwanted, so that it is not fetched again.
-    pub fn decline(&mut self, release: &SignedRelease) {
+    pub fn decline(&mut self, release: &SignedReleaseManifest) {
         self.declined.insert((release.name(), release.precedence_key()));
     }
 
@@ -132,14 +132,15 @@ impl ReleaseManifestStore {
     }
 
     /// Deletes the oldest releases of each application, except those for which `must_keep` returns true.
-    pub fn prune(&mut self, must_keep: impl Fn(&SignedRelease) -> bool) {
+    pub fn prune(&mut self, must_keep: impl Fn(&SignedReleaseManifest) -> bool) {
         let applications = self.applications().into_iter();
         let old = applications.flat_map(|application| {
             self.for_application(application)
                 .into_iter()
                 .skip(MAX_RETAINED_RELEASES)
         });
-        let old: Vec<Rc<SignedRelease>> = old.filter(|release| !must_keep(release)).cloned().collect();
+        let old: Vec<Rc<SignedReleaseManifest>> =
+            old.filter(|release| !must_keep(release)).cloned().collect();
         for release in old {
             self.decline(&release);
             self.by_name.remove(&release.name());
@@ -164,7 +165,7 @@ mod tests {
         let release = |number: u64| {
             let mut manifest = sample_manifest(&format!("v{number}"));
             manifest.signed_at = number;
-            SignedRelease::new(manifest, &key).unwrap()
+            SignedReleaseManifest::new(manifest, &key).unwrap()
         };
         (1..=23).for_each(|number| versions.add(release(number)).unwrap());
         versions.prune(|release| release.manifest.version == "v2");

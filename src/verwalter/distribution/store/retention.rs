@@ -13,8 +13,8 @@ use super::{load_state, save_state, ImageStore};
 use crate::daemon::executable;
 use crate::image::NEEDED_IMAGES_FILE;
 use crate::sys::fs::replace;
-use crate::verwalter::distribution::accept::AcceptRules;
-use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleRunState};
+use crate::verwalter::distribution::accept::DeployAcceptanceRules;
+use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
 use crate::verwalter::distribution::messages::ActiveVersionStatus;
 
 /// Time for which a version must run before it counts as known good.
@@ -30,7 +30,7 @@ const CLEANER_POLL_INTERVAL_MS: u64 = 200;
 
 /// Tracks which images must be retained and triggers the removal of the others.
 #[derive(Debug)]
-pub struct ImageRetention {
+pub struct ImageRetentionTracker {
     file: PathBuf,
     /// The last known good images of each application, most recent first.
     known_good: BTreeMap<String, Vec<String>>,
@@ -40,7 +40,7 @@ pub struct ImageRetention {
     /// The retention reason of each image, indexed by image name.
     reasons: BTreeMap<String, ImageRetentionReason>,
     /// The retained and removable images at the time of the last cleanup.
-    last_lists: RetentionLists,
+    last_lists: ImageRetentionLists,
     cleaner: Option<Child>,
     /// Time of the next check if nothing changes before then.
     next_check_at: Option<u64>,
@@ -48,17 +48,17 @@ pub struct ImageRetention {
 }
 
 /// The retained and the removable image names of each image directory.
-type RetentionLists = BTreeMap<PathBuf, (BTreeSet<String>, BTreeSet<String>)>;
+type ImageRetentionLists = BTreeMap<PathBuf, (BTreeSet<String>, BTreeSet<String>)>;
 
-impl ImageRetention {
+impl ImageRetentionTracker {
     /// Creates a tracker that persists the known good images in `file`.
-    pub fn open(file: &Path) -> ImageRetention {
-        ImageRetention {
+    pub fn open(file: &Path) -> ImageRetentionTracker {
+        ImageRetentionTracker {
             file: file.into(),
             known_good: load_state(file),
             probation: BTreeMap::new(),
             reasons: BTreeMap::new(),
-            last_lists: RetentionLists::new(),
+            last_lists: ImageRetentionLists::new(),
             cleaner: None,
             next_check_at: None,
             error: None,
@@ -76,7 +76,7 @@ impl ImageRetention {
         let mut probation = BTreeMap::new();
         for (application, running) in active_versions
             .iter()
-            .filter(|(_, running)| running.state == RoleRunState::Running)
+            .filter(|(_, running)| running.state == RoleHealthLevel::Running)
         {
             let Some(release) = store.releases.get(&format!("{application}/{}", running.version)) else {
                 continue;
@@ -111,7 +111,7 @@ impl ImageRetention {
     pub fn collect_garbage(
         &mut self,
         store: &ImageStore,
-        rules: &AcceptRules,
+        rules: &DeployAcceptanceRules,
         schedule_reader: &ScheduleImageReader,
         now: u64,
     ) -> bool {
@@ -148,7 +148,7 @@ impl ImageRetention {
     fn current_reasons(
         &self,
         store: &ImageStore,
-        rules: &AcceptRules,
+        rules: &DeployAcceptanceRules,
     ) -> BTreeMap<String, ImageRetentionReason> {
         let mut reasons = BTreeMap::new();
         for application in store.releases.applications() {
@@ -257,8 +257,11 @@ impl ImageRetention {
     }
 }
 
-fn retention_lists(store: &ImageStore, reasons: &BTreeMap<String, ImageRetentionReason>) -> RetentionLists {
-    let mut lists = RetentionLists::new();
+fn retention_lists(
+    store: &ImageStore,
+    reasons: &BTreeMap<String, ImageRetentionReason>,
+) -> ImageRetentionLists {
+    let mut lists = ImageRetentionLists::new();
     for (name, image) in store
         .images
         .iter()

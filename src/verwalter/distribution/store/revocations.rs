@@ -11,14 +11,14 @@ use crate::verwalter::distribution::accept::DeployKeyGrants;
 
 /// The deploy key permissions that this node has revoked, but that other nodes may still accept.
 #[derive(Debug)]
-pub struct PendingKeyRevocations {
+pub struct PendingDeployKeyRevocations {
     file: PathBuf,
     revoked: DeployKeyGrants,
 }
 
-impl PendingKeyRevocations {
-    pub fn open(file: &Path) -> PendingKeyRevocations {
-        PendingKeyRevocations {
+impl PendingDeployKeyRevocations {
+    pub fn open(file: &Path) -> PendingDeployKeyRevocations {
+        PendingDeployKeyRevocations {
             file: file.into(),
             revoked: load_state(file),
         }
@@ -67,8 +67,8 @@ mod tests {
             DeployKeyGrants::from([("SHA256:x shop -".into(), "ci".into())]),
             DeployKeyGrants::new(),
         );
-        PendingKeyRevocations::open(&file).update(with_key.clone(), &without_key);
-        let mut revocations = PendingKeyRevocations::open(&file);
+        PendingDeployKeyRevocations::open(&file).update(with_key.clone(), &without_key);
+        let mut revocations = PendingDeployKeyRevocations::open(&file);
         assert!(revocations.accepted_by(Some(&with_key)).contains("ci"));
         assert!(revocations.accepted_by(None).contains("ci"));
         assert!(revocations.accepted_by(Some(&without_key)).is_empty());

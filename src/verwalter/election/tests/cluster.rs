@@ -11,11 +11,11 @@ use super::super::packet_filter::ElectionPacketFilter;
 use super::super::role::ElectionRole;
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
-    LeaderElection,
+    LeaderElectionStateMachine,
 };
 use crate::cluster::{MachineId, SeededRng};
-use crate::verwalter::exchange::{self, ScheduleExchange};
-use crate::verwalter::schedule::Schedule;
+use crate::verwalter::exchange::{self, ScheduleExchangeStateMachine};
+use crate::verwalter::schedule::ClusterSchedule;
 
 /// Interval at which each node receives its peer list.
 const PEER_LIST_INTERVAL_MS: u64 = 1000;
@@ -37,8 +37,8 @@ pub struct SimulatedNetworkConditions {
 
 pub struct SimulatedElectionNode {
     pub id: MachineId,
-    pub election: LeaderElection,
-    pub exchange: ScheduleExchange,
+    pub election: LeaderElectionStateMachine,
+    pub exchange: ScheduleExchangeStateMachine,
     pub up: bool,
     pub can_receive: bool,
     pub can_send: bool,
@@ -53,7 +53,7 @@ pub struct SimulatedElectionNode {
     /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
     durable: DurableElectionState,
-    disk: Option<Rc<Schedule>>,
+    disk: Option<Rc<ClusterSchedule>>,
     settings: ElectionSettings,
     filter: ElectionPacketFilter,
     next_peer_list_at: u64,
@@ -66,9 +66,9 @@ enum ElectionSimulationEvent {
     Packet(usize, usize, Rc<ElectionPacket>),
     /// The first node requests the schedule of the second node.
     Request(usize, usize),
-    Response(usize, usize, Option<Rc<Schedule>>),
+    Response(usize, usize, Option<Rc<ClusterSchedule>>),
     /// The scheduler run of a leader finishes. The fields are the node, its epoch and the schedule.
-    Computed(usize, u64, Rc<Schedule>),
+    Computed(usize, u64, Rc<ClusterSchedule>),
 }
 
 pub struct SimulatedElectionCluster {
@@ -113,8 +113,13 @@ impl SimulatedElectionNode {
         let durable = DurableElectionState::default();
         SimulatedElectionNode {
             id: settings.id,
-            election: LeaderElection::new(settings, durable, SeededRng::new(random.next_u64()), clock_offset),
-            exchange: ScheduleExchange::new(None, SeededRng::new(random.next_u64())),
+            election: LeaderElectionStateMachine::new(
+                settings,
+                durable,
+                SeededRng::new(random.next_u64()),
+                clock_offset,
+            ),
+            exchange: ScheduleExchangeStateMachine::new(None, SeededRng::new(random.next_u64())),
             up: true,
             can_receive: true,
             can_send: true,
@@ -344,7 +349,7 @@ impl SimulatedElectionCluster {
                 .find(|m| !data.contains_key(m))
                 .map(|m| (m, Value::Null)),
         );
-        let schedule = Schedule::new(data, 1_900_000_000_000 + self.now, self.nodes[n].id);
+        let schedule = ClusterSchedule::new(data, 1_900_000_000_000 + self.now, self.nodes[n].id);
         self.enqueue(
             SCHEDULER_RUN_MS,
             ElectionSimulationEvent::Computed(n, epoch, Rc::new(schedule)),
@@ -419,8 +424,9 @@ impl SimulatedElectionCluster {
         let random = SeededRng::new(self.random.next_u64());
         let node = &mut self.nodes[n];
         (node.up, node.next_peer_list_at) = (true, self.now);
-        node.exchange = ScheduleExchange::new(node.disk.clone(), random.clone());
-        node.election = LeaderElection::new(node.settings, node.durable, random, node.clock(self.now));
+        node.exchange = ScheduleExchangeStateMachine::new(node.disk.clone(), random.clone());
+        node.election =
+            LeaderElectionStateMachine::new(node.settings, node.durable, random, node.clock(self.now));
         self.note(n, "starts");
         self.reschedule(n);
     }
@@ -492,13 +498,13 @@ impl SimulatedElectionCluster {
     }
 }
 
-fn schedule_keys(schedule: &Schedule) -> String {
+fn schedule_keys(schedule: &ClusterSchedule) -> String {
     let keys: Vec<_> = schedule.data().keys().map(String::as_str).collect();
     keys.join(" ")
 }
 
 /// Describes a node's election state for the scenario log.
-pub fn describe(election: &LeaderElection) -> String {
+pub fn describe(election: &LeaderElectionStateMachine) -> String {
     let epoch = election.epoch;
     match &election.role {
         ElectionRole::Waiting => match election.status().promoting {

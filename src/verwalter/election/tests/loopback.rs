@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket,
-    ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElection,
+    ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine,
     MAX_PACKET_BYTES,
 };
 use super::cluster::id;
-use crate::cluster::{ClusterKey, ClusterKeyring, MachineId, SeededRng};
-use crate::verwalter::schedule::ScheduleStamp;
+use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
+use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Returns the CPU time of the current thread in nanoseconds. See proc_pid_schedstat(5).
 fn thread_cpu_time_ns() -> u64 {
@@ -28,7 +28,7 @@ struct LoopbackElectionNode {
 
 impl LoopbackElectionNode {
     fn send(&self, message: ElectionMessage, to: &[MachineId]) {
-        let stamp = ScheduleStamp {
+        let stamp = ScheduleIdentityStamp {
             timestamp: 1,
             hash: "0f".repeat(20),
             origin: self.id,
@@ -59,7 +59,7 @@ impl LoopbackElectionNode {
             force_leader: false,
         };
         let seed = u64::from(self.id.as_bytes()[7]);
-        let mut election = LeaderElection::new(
+        let mut election = LeaderElectionStateMachine::new(
             settings,
             DurableElectionState::default(),
             SeededRng::new(seed),
@@ -120,7 +120,7 @@ fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {
                 .collect(),
             codec: ElectionPacketCodec {
                 cluster: "idle".to_string(),
-                keys: ClusterKeyring::from_keys(vec![ClusterKey::new(b"0123456789abcdef")]),
+                keys: ClusterKeyring::from_keys(vec![ClusterSecretKey::new(b"0123456789abcdef")]),
             },
         });
     let threads: Vec<_> = nodes

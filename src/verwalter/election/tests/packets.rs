@@ -10,9 +10,9 @@ use super::super::{
     ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionPacketCodec, ElectionPacketFilter,
     MAX_NAME_BYTES, MAX_PACKET_BYTES,
 };
-use crate::cluster::{ClusterKey, ClusterKeyring, MachineId};
-use crate::verwalter::facts::{NodeFacts, MAX_ZONE_BYTES};
-use crate::verwalter::schedule::ScheduleStamp;
+use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
+use crate::verwalter::facts::{NodeZoneAndResources, MAX_ZONE_BYTES};
+use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 fn id(digit: u8) -> MachineId {
     MachineId::from_bytes(&[digit; 16]).unwrap()
@@ -21,7 +21,7 @@ fn id(digit: u8) -> MachineId {
 fn codec_with_key() -> ElectionPacketCodec {
     ElectionPacketCodec {
         cluster: "shop".to_string(),
-        keys: ClusterKeyring::from_keys(vec![ClusterKey::new(b"0123456789abcdef")]),
+        keys: ClusterKeyring::from_keys(vec![ClusterSecretKey::new(b"0123456789abcdef")]),
     }
 }
 
@@ -46,7 +46,7 @@ fn packets() -> Vec<ElectionPacket> {
             cluster_size: known,
         },
     ];
-    let stamp = ScheduleStamp {
+    let stamp = ScheduleIdentityStamp {
         timestamp: u64::MAX,
         hash: "0f".repeat(20),
         origin: id(0x33),
@@ -63,7 +63,7 @@ fn packets() -> Vec<ElectionPacket> {
         errors: if n == 6 { u32::MAX } else { 0 },
         services_revision: if n == 6 { u64::MAX } else { 0 },
         hostname: "h".repeat([0, MAX_NAME_BYTES][n % 2]),
-        facts: NodeFacts {
+        facts: NodeZoneAndResources {
             zone: "z".repeat([0, MAX_ZONE_BYTES][n % 2]),
             memory: [0, u32::MAX][n % 2],
             cpus: [0, u32::MAX][n % 2],

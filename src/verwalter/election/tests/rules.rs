@@ -6,7 +6,7 @@ use super::super::timing::{
 };
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
-    ElectionSettings, LeaderElection,
+    ElectionSettings, LeaderElectionStateMachine,
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
@@ -20,14 +20,14 @@ fn settings() -> ElectionSettings {
 }
 
 /// Returns node 0 of a three-node cluster, started at time 1 with the persisted state `durable`.
-fn started_node(durable: DurableElectionState) -> LeaderElection {
-    let mut election = LeaderElection::new(settings(), durable, SeededRng::new(1), 1);
+fn started_node(durable: DurableElectionState) -> LeaderElectionStateMachine {
+    let mut election = LeaderElectionStateMachine::new(settings(), durable, SeededRng::new(1), 1);
     election.step(ElectionEvent::Peers(&[id(1), id(2)]), 1, &mut Vec::new());
     election
 }
 
 fn step(
-    election: &mut LeaderElection,
+    election: &mut LeaderElectionStateMachine,
     from: usize,
     epoch: u64,
     sent: u64,

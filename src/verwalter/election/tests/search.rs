@@ -21,7 +21,7 @@ use super::super::role::ElectionRole;
 use super::super::timing::MINORITY_LEADER_DELAY_MS;
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
-    ElectionSettings, LeaderElection,
+    ElectionSettings, LeaderElectionStateMachine,
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
@@ -61,15 +61,15 @@ enum InjectedPersistenceFault {
 
 /// One node of the model, with its persisted state and its clock.
 #[derive(Clone, Debug)]
-struct ModelNode {
-    election: LeaderElection,
+struct ElectionModelNode {
+    election: LeaderElectionStateMachine,
     disk: DurableElectionState,
     now: u64,
     timers: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum ModelEvent {
+enum ElectionModelEvent {
     Timer,
     Restart,
     Message(u16),
@@ -77,10 +77,10 @@ enum ModelEvent {
 
 /// One possible outcome of an event: the node's new state, the messages it sent, and whether it crashed. An
 /// event has several outcomes if the node can crash while handling it.
-type ModelTransition = (u32, Vec<u16>, bool);
+type ElectionModelTransition = (u32, Vec<u16>, bool);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-struct ModelClusterState {
+struct ElectionModelClusterState {
     nodes: [u32; MAX_NODES],
     sent: [u64; MESSAGE_BITSET_WORDS],
     /// For each epoch, the node that became the leader with a quorum, as its index plus 1. The value 0 means
@@ -91,10 +91,10 @@ struct ModelClusterState {
 
 struct ElectionModelChecker {
     bounds: ModelCheckBounds,
-    nodes: Vec<ModelNode>,
+    nodes: Vec<ElectionModelNode>,
     numbers: HashMap<String, u32>,
     messages: Vec<(usize, usize, ElectionMessage)>,
-    effects: HashMap<(u32, ModelEvent), Vec<ModelTransition>>,
+    effects: HashMap<(u32, ElectionModelEvent), Vec<ElectionModelTransition>>,
 }
 
 /// The result of a model check. `Ok` holds the number of visited states. `Err` holds an epoch that has two
@@ -115,7 +115,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
         messages: Vec::new(),
         effects: HashMap::new(),
     };
-    let mut state = ModelClusterState {
+    let mut state = ElectionModelClusterState {
         nodes: [0; MAX_NODES],
         sent: [0; MESSAGE_BITSET_WORDS],
         leaders: [0; MAX_EPOCHS],
@@ -163,16 +163,16 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
 }
 
 impl ElectionModelChecker {
-    fn start(&self, n: usize, disk: DurableElectionState, now: u64) -> ModelNode {
+    fn start(&self, n: usize, disk: DurableElectionState, now: u64) -> ElectionModelNode {
         let settings = ElectionSettings {
             id: id(n),
             allow_minority: self.bounds.minority,
             force_leader: false,
         };
-        let mut election = LeaderElection::new(settings, disk, SeededRng::new(0), now);
+        let mut election = LeaderElectionStateMachine::new(settings, disk, SeededRng::new(0), now);
         let all: Vec<_> = (0..self.bounds.nodes).map(id).collect();
         election.step(ElectionEvent::Peers(&all), now, &mut Vec::new());
-        ModelNode {
+        ElectionModelNode {
             election,
             disk,
             now,
@@ -182,7 +182,7 @@ impl ElectionModelChecker {
 
     /// Returns the integer that represents the state of `node`, so that equal states share one integer.
     /// Fields that cannot affect votes are normalized first.
-    fn intern_node(&mut self, mut node: ModelNode) -> u32 {
+    fn intern_node(&mut self, mut node: ElectionModelNode) -> u32 {
         node.election.random = SeededRng::new(0);
         node.election.attempts = 1;
         node.election.lost_leader = None;
@@ -194,18 +194,21 @@ impl ElectionModelChecker {
         number
     }
 
-    fn successors(&mut self, state: &ModelClusterState) -> Result<Vec<ModelClusterState>, u64> {
+    fn successors(
+        &mut self,
+        state: &ElectionModelClusterState,
+    ) -> Result<Vec<ElectionModelClusterState>, u64> {
         let mut next = Vec::new();
         for n in 0..self.bounds.nodes {
-            self.apply(state, n, ModelEvent::Timer, &mut next)?;
+            self.apply(state, n, ElectionModelEvent::Timer, &mut next)?;
             if state.restarts < self.bounds.restarts {
-                self.apply(state, n, ModelEvent::Restart, &mut next)?;
+                self.apply(state, n, ElectionModelEvent::Restart, &mut next)?;
             }
         }
         for at in 0..self.messages.len() {
             if state.sent[at / 64] >> (at % 64) & 1 == 1 {
                 let to = self.messages[at].1;
-                self.apply(state, to, ModelEvent::Message(at as u16), &mut next)?;
+                self.apply(state, to, ElectionModelEvent::Message(at as u16), &mut next)?;
             }
         }
         Ok(next)
@@ -215,10 +218,10 @@ impl ElectionModelChecker {
     /// an epoch gets two leaders.
     fn apply(
         &mut self,
-        state: &ModelClusterState,
+        state: &ElectionModelClusterState,
         n: usize,
-        cause: ModelEvent,
-        next: &mut Vec<ModelClusterState>,
+        cause: ElectionModelEvent,
+        next: &mut Vec<ElectionModelClusterState>,
     ) -> Result<(), u64> {
         let key = (state.nodes[n], cause);
         if !self.effects.contains_key(&key) {
@@ -231,7 +234,7 @@ impl ElectionModelChecker {
             if restarts > self.bounds.restarts || after.epoch > self.bounds.epochs {
                 continue;
             }
-            let mut state = ModelClusterState { restarts, ..*state };
+            let mut state = ElectionModelClusterState { restarts, ..*state };
             state.nodes[n] = *node;
             for at in sent {
                 state.sent[usize::from(*at) / 64] |= 1 << (at % 64);
@@ -248,12 +251,12 @@ impl ElectionModelChecker {
         Ok(())
     }
 
-    fn effects(&mut self, n: usize, number: u32, cause: ModelEvent) -> Vec<ModelTransition> {
+    fn effects(&mut self, n: usize, number: u32, cause: ElectionModelEvent) -> Vec<ElectionModelTransition> {
         let mut node = self.nodes[number as usize].clone();
         let mut actions = Vec::new();
         match cause {
-            ModelEvent::Timer if node.timers == self.bounds.timers => return Vec::new(),
-            ModelEvent::Timer => {
+            ElectionModelEvent::Timer if node.timers == self.bounds.timers => return Vec::new(),
+            ElectionModelEvent::Timer => {
                 node.timers += 1;
                 let late = if self.bounds.minority {
                     MINORITY_LEADER_DELAY_MS
@@ -275,12 +278,16 @@ impl ElectionModelChecker {
                     return effects;
                 }
             }
-            ModelEvent::Restart => {
+            ElectionModelEvent::Restart => {
                 let fresh = self.start(n, node.disk, node.now + 1);
                 let timers = node.timers;
-                return vec![(self.intern_node(ModelNode { timers, ..fresh }), Vec::new(), true)];
+                return vec![(
+                    self.intern_node(ElectionModelNode { timers, ..fresh }),
+                    Vec::new(),
+                    true,
+                )];
             }
-            ModelEvent::Message(at) => {
+            ElectionModelEvent::Message(at) => {
                 let (from, _, message) = self.messages[usize::from(at)];
                 let event = ElectionEvent::Message(id(from), message);
                 node.election.step(event, node.now, &mut actions);
@@ -290,7 +297,7 @@ impl ElectionModelChecker {
     }
 
     /// Simulates that all peers grant the node's pre-vote.
-    fn grant_pre_votes(&self, node: &mut ModelNode, requested_at: u64) -> Vec<ElectionAction> {
+    fn grant_pre_votes(&self, node: &mut ElectionModelNode, requested_at: u64) -> Vec<ElectionAction> {
         let mut actions = Vec::new();
         let yes = ElectionMessage {
             epoch: node.election.epoch + 1,
@@ -311,9 +318,9 @@ impl ElectionModelChecker {
     fn perform(
         &mut self,
         n: usize,
-        mut node: ModelNode,
+        mut node: ElectionModelNode,
         mut actions: Vec<ElectionAction>,
-    ) -> Vec<ModelTransition> {
+    ) -> Vec<ElectionModelTransition> {
         if self.bounds.fault == InjectedPersistenceFault::WritesLate {
             actions.sort_by_key(|action| matches!(action, ElectionAction::Persist(_)));
         }
@@ -342,7 +349,7 @@ impl ElectionModelChecker {
                 let fresh = self.start(n, node.disk, node.now + 1);
                 let timers = node.timers;
                 effects.push((
-                    self.intern_node(ModelNode { timers, ..fresh }),
+                    self.intern_node(ElectionModelNode { timers, ..fresh }),
                     sent.clone(),
                     true,
                 ));

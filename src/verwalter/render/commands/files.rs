@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-use super::pattern::CapturingGlob;
+use super::pattern::CapturingGlobPattern;
 use crate::sys::fs::replace_owned;
 
 /// The name and the text of each section of a file that `!SplitText` splits.
@@ -100,7 +100,7 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<SplitTextS
 /// changed. Only a failed rename or removal can leave a partial update.
 pub fn write_sections(
     sections: &SplitTextSections,
-    dest: &CapturingGlob,
+    dest: &CapturingGlobPattern,
     mode: Option<u32>,
 ) -> Result<Vec<PathBuf>, String> {
     let mut destinations = Vec::new();
@@ -155,7 +155,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 
 /// Removes the files that match `pattern` and whose captured part is not in `keep`. Returns the removed
 /// paths.
-pub fn clean(pattern: &CapturingGlob, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
+pub fn clean(pattern: &CapturingGlobPattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
     let files = pattern.find_files().map_err(|e| e.to_string())?;
     let mut removed = Vec::new();
     for (path, _) in files.into_iter().filter(|(_, part)| !keep.contains(part)) {
@@ -214,7 +214,7 @@ mod tests {
         for name in ["a.conf", "c.conf", ".h.conf", "d.txt"] {
             fs::write(t.0.join(name), "old").unwrap();
         }
-        let dest = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        let dest = CapturingGlobPattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
         let names = || {
             let names = fs::read_dir(&t.0)
                 .unwrap()
@@ -259,7 +259,7 @@ mod tests {
         let before = owner();
         assert_eq!(copy(&src, &dest, Some(0o600)), Ok(true));
         assert_eq!(owner(), before);
-        let pattern = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        let pattern = CapturingGlobPattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
         write_sections(&split_sections("# FILE a\nnewer").unwrap(), &pattern, None).unwrap();
         assert_eq!(owner(), before);
     }
@@ -270,7 +270,7 @@ mod tests {
         for name in ["a.conf", "b.conf", "x.txt", "list"] {
             fs::write(t.0.join(name), "  a\n\n").unwrap();
         }
-        let pattern = CapturingGlob::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        let pattern = CapturingGlobPattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
         let keep = read_keep_list(&t.0.join("list")).unwrap();
         assert_eq!(clean(&pattern, &keep).unwrap(), [t.0.join("b.conf")]);
         assert!(t.0.join("a.conf").exists() && t.0.join("x.txt").exists());

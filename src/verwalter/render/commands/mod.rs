@@ -8,11 +8,11 @@ use std::fmt::{self, Display};
 
 use regex::Regex;
 
-use self::pattern::CapturingGlob;
+use self::pattern::CapturingGlobPattern;
 
 /// A command from a render file that is ready to run.
 #[derive(Debug)]
-pub enum RenderStep {
+pub enum PreparedRenderCommand {
     /// Runs a program. Holds the program name and its arguments.
     Run(Vec<String>),
     /// Runs a program as root. Holds the program name and its arguments.
@@ -35,14 +35,14 @@ pub enum RenderStep {
         /// The regex that every section name must match.
         validate: Regex,
         /// The pattern for the destination paths.
-        dest: CapturingGlob,
+        dest: CapturingGlobPattern,
         /// The permissions of the destination files.
         mode: Option<u32>,
     },
     /// Removes files that match a pattern.
     Clean {
         /// The pattern for the files to remove.
-        pattern: CapturingGlob,
+        pattern: CapturingGlobPattern,
         /// The path of a file that lists the names to keep.
         keep_list: String,
     },
@@ -52,38 +52,40 @@ pub enum RenderStep {
         /// The directories to check. A change in any of them triggers the commands.
         dirs: Vec<String>,
         /// The commands to run after a change.
-        steps: Vec<RenderStep>,
+        steps: Vec<PreparedRenderCommand>,
     },
     /// Records the current size of the external log `NAME/path`.
     PeekLog(String),
 }
 
-impl Display for RenderStep {
+impl Display for PreparedRenderCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mode = match self {
-            RenderStep::Copy { mode, .. } | RenderStep::Split { mode, .. } => *mode,
+            PreparedRenderCommand::Copy { mode, .. } | PreparedRenderCommand::Split { mode, .. } => *mode,
             _ => None,
         };
         match self {
-            RenderStep::Run(argv) => write!(f, "Cmd {argv:?}"),
-            RenderStep::RunAsRoot(argv) => write!(f, "RootCommand {argv:?}"),
-            RenderStep::Copy { src, dest, .. } => write!(f, "Copy {src:?} -> {dest:?}"),
-            RenderStep::Split { src, dest, .. } => write!(f, "SplitText {src:?} -> {:?}", dest.text()),
-            RenderStep::Clean { pattern, keep_list } => {
+            PreparedRenderCommand::Run(argv) => write!(f, "Cmd {argv:?}"),
+            PreparedRenderCommand::RunAsRoot(argv) => write!(f, "RootCommand {argv:?}"),
+            PreparedRenderCommand::Copy { src, dest, .. } => write!(f, "Copy {src:?} -> {dest:?}"),
+            PreparedRenderCommand::Split { src, dest, .. } => {
+                write!(f, "SplitText {src:?} -> {:?}", dest.text())
+            }
+            PreparedRenderCommand::Clean { pattern, keep_list } => {
                 write!(
                     f,
                     "CleanFiles {:?}, except those in {keep_list:?}",
                     pattern.text()
                 )
             }
-            RenderStep::Condition { dirs: folders, steps } => {
+            PreparedRenderCommand::Condition { dirs: folders, steps } => {
                 write!(
                     f,
                     "Condition: {} commands if something in {folders:?} has changed",
                     steps.len()
                 )
             }
-            RenderStep::PeekLog(name) => write!(f, "PeekLog {name:?}"),
+            PreparedRenderCommand::PeekLog(name) => write!(f, "PeekLog {name:?}"),
         }?;
         match mode {
             Some(mode) => write!(f, " (mode {mode:04o})"),

@@ -15,7 +15,7 @@ const MAX_SCANNED_ENTRIES: usize = 100_000;
 
 /// A parsed glob pattern with a capture group.
 #[derive(Debug, Clone)]
-pub struct CapturingGlob {
+pub struct CapturingGlobPattern {
     /// The directory in which the search starts: the longest path prefix without wildcards.
     base: PathBuf,
     /// The number of path components below `base`, or `None` if the depth is unlimited.
@@ -26,9 +26,9 @@ pub struct CapturingGlob {
     prefix_and_suffix: (String, String),
 }
 
-impl CapturingGlob {
+impl CapturingGlobPattern {
     /// Parses a glob pattern. The error is a message for the operator.
-    pub fn parse(text: &str) -> Result<CapturingGlob, String> {
+    pub fn parse(text: &str) -> Result<CapturingGlobPattern, String> {
         let invalid = |reason: &str| Err(format!("{text:?}: {reason}"));
         if !text.starts_with('/') {
             return invalid("the pattern must start with /");
@@ -44,7 +44,7 @@ impl CapturingGlob {
         let literal_count = names.iter().take_while(|name| is_literal(name)).count();
         let base = names.get(..literal_count).unwrap_or_default().join("/");
         let is_recursive = names.iter().any(|name| name.trim_matches(['(', ')']) == "**");
-        Ok(CapturingGlob {
+        Ok(CapturingGlobPattern {
             base: Path::new("/").join(base),
             depth: (!is_recursive).then_some(names.len() - literal_count),
             regex: glob_to_regex(text).map_err(|reason| format!("{text:?}: {reason}"))?,
@@ -210,22 +210,23 @@ mod tests {
             ("/srv/v[.]+/(*)", "/srv/v.+/a", Some("a")),
             ("/srv/[*]/(*)", "/srv/b/a", None),
         ] {
-            let found = CapturingGlob::parse(pattern).unwrap().capture(path);
+            let found = CapturingGlobPattern::parse(pattern).unwrap().capture(path);
             assert_eq!(found.as_deref(), part, "{pattern} {path}");
         }
         for pattern in ["(*)", "/srv/*", "/srv/(*", "/srv/(a)(", "/srv/([a", ""] {
-            assert!(CapturingGlob::parse(pattern).is_err(), "{pattern}");
+            assert!(CapturingGlobPattern::parse(pattern).is_err(), "{pattern}");
         }
     }
 
     #[test]
     fn substitute_rejects_parts_that_escape_pattern() {
-        let pattern = CapturingGlob::parse("/srv/(*).ini").unwrap();
+        let pattern = CapturingGlobPattern::parse("/srv/(*).ini").unwrap();
         assert_eq!(pattern.substitute("a"), Some("/srv/a.ini".into()));
         for part in ["", "../a", ".a", "a/b", "a\n/b"] {
             assert_eq!(pattern.substitute(part), None, "{part:?}");
         }
-        let role_pattern = CapturingGlob::parse(&format!("/srv/{}/(*)", escape_glob("a*(b)["))).unwrap();
+        let role_pattern =
+            CapturingGlobPattern::parse(&format!("/srv/{}/(*)", escape_glob("a*(b)["))).unwrap();
         assert_eq!(role_pattern.capture("/srv/a*(b)[/x").as_deref(), Some("x"));
         assert_eq!(role_pattern.capture("/srv/aa(b)[/x"), None);
     }
@@ -240,7 +241,8 @@ mod tests {
         }
         let found = |pattern: &str| -> Vec<String> {
             let pattern =
-                CapturingGlob::parse(&format!("{}/{pattern}", escape_glob(t.0.to_str().unwrap()))).unwrap();
+                CapturingGlobPattern::parse(&format!("{}/{pattern}", escape_glob(t.0.to_str().unwrap())))
+                    .unwrap();
             pattern
                 .find_files()
                 .unwrap()

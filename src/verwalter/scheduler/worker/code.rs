@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::verwalter::runtime::files;
 
 /// The maximum combined size of the scheduler's files.
@@ -64,22 +64,22 @@ pub struct LuaModuleSource<'a> {
 /// The files of a scheduler: its Lua files, keyed by path without the extension, and its WebAssembly module
 /// if there is one.
 #[derive(Debug, Default)]
-pub struct SchedulerCode {
+pub struct SchedulerSourceFiles {
     files: BTreeMap<String, Vec<u8>>,
     module: Option<Vec<u8>>,
 }
 
-impl SchedulerCode {
+impl SchedulerSourceFiles {
     /// Reads the scheduler directory recursively. Symlinks cannot escape the directory.
     ///
     /// Fails with a one-line message if a file or directory is unreadable, or if the files exceed
     /// `MAX_CODE_BYTES` in total.
-    pub fn read(root: &ConfinedRoot) -> Result<SchedulerCode, String> {
+    pub fn read(root: &ConfinedRootDir) -> Result<SchedulerSourceFiles, String> {
         let listing = files::list(root);
         if let Some((dir, reason)) = listing.problems.first() {
             return Err(format!("{SCHEDULER_DIR}/{}: {reason}", dir.display()));
         }
-        let mut code = SchedulerCode::default();
+        let mut code = SchedulerSourceFiles::default();
         let mut remaining_bytes = MAX_CODE_BYTES;
         for path in listing.files {
             if path == Path::new(WASM_SCHEDULER_FILE) {
@@ -101,11 +101,11 @@ impl SchedulerCode {
 
     /// Creates scheduler code from pairs of module name and Lua source.
     #[cfg(test)]
-    pub fn from_texts(texts: &[(&str, &str)]) -> SchedulerCode {
+    pub fn from_texts(texts: &[(&str, &str)]) -> SchedulerSourceFiles {
         let files = texts
             .iter()
             .map(|(name, text)| (name.to_string(), text.as_bytes().to_vec()));
-        SchedulerCode {
+        SchedulerSourceFiles {
             files: files.collect(),
             module: None,
         }
@@ -192,7 +192,7 @@ fn strip_bom_and_shebang(mut text: Vec<u8>) -> Vec<u8> {
 }
 
 /// Reads a file. Fails if it is unreadable or larger than `limit` bytes.
-pub fn read_file(root: &ConfinedRoot, path: &Path, limit: usize) -> Result<Vec<u8>, String> {
+pub fn read_file(root: &ConfinedRootDir, path: &Path, limit: usize) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let file = root.open_read(path).map_err(|e| e.to_string())?;
     let read = file.take(limit as u64 + 1).read_to_end(&mut text);
@@ -221,7 +221,7 @@ mod tests {
         fs::write(t.0.join("v1/main.lua"), "\u{feff}#!/usr/bin/lua\nreturn 1").unwrap();
         fs::write(t.0.join("v1/lib/a.lua"), "return 2").unwrap();
         fs::write(t.0.join("v1/lib/.a.lua"), "return 3").unwrap();
-        let read = || SchedulerCode::read(&ConfinedRoot::open(t.0.join("v1")).unwrap());
+        let read = || SchedulerSourceFiles::read(&ConfinedRootDir::open(t.0.join("v1")).unwrap());
         let code = read().unwrap();
         let keys: Vec<&String> = code.files.keys().collect();
         assert_eq!(keys, ["lib/a", "main"]);

@@ -5,7 +5,7 @@ use std::io;
 
 use nix::sys::resource::{setrlimit, Resource};
 
-use super::outcome::SchedulerLimits;
+use super::outcome::SchedulerResourceLimits;
 use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
 /// Address space for the worker's executable and message buffers. The worker's address space limit is this
@@ -64,7 +64,7 @@ const NO_EXEC_MAPPING_RULES: &[SeccompRule] = &[
 /// The interpreter enforces its own memory limit. The address space limit also covers memory that is
 /// allocated outside the interpreter. Errors are ignored, because these limits are only a second line of
 /// defence.
-pub fn limit_resources(limits: SchedulerLimits) {
+pub fn limit_resources(limits: SchedulerResourceLimits) {
     let space = (limits.memory as u64)
         .saturating_mul(2)
         .saturating_add(EXTRA_ADDRESS_SPACE_BYTES);

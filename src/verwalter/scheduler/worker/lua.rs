@@ -8,11 +8,11 @@ use mlua::{
 };
 use serde_json::{Map, Value};
 
-use super::code::{self, SchedulerCode};
+use super::code::{self, SchedulerSourceFiles};
 use super::lua_json::JsonObjectMetatables;
 use super::outcome::{
-    validate_responses, validate_schedule, ActionResponses, SchedulerLimits, SchedulerOutputBuffer,
-    SchedulerRunOutcome,
+    validate_responses, validate_schedule, OperatorActionResponses, SchedulerOutputBuffer,
+    SchedulerResourceLimits, SchedulerRunOutcome,
 };
 use super::unhandled_actions::LuaSourceWords;
 use crate::sys::monotonic::thread_cpu_millis;
@@ -32,7 +32,7 @@ pub struct LuaScheduler {
     metatables: JsonObjectMetatables,
     log: Rc<RefCell<SchedulerOutputBuffer>>,
     cpu_deadline: Rc<Cell<u64>>,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     source_words: LuaSourceWords,
 }
 
@@ -41,7 +41,7 @@ impl LuaScheduler {
     ///
     /// Fails if the file is missing, raises an error, times out, or does not return a table with a
     /// `scheduler` function. If execution fails, the error includes the printed output.
-    pub fn load(code: SchedulerCode, limits: SchedulerLimits) -> Result<LuaScheduler, String> {
+    pub fn load(code: SchedulerSourceFiles, limits: SchedulerResourceLimits) -> Result<LuaScheduler, String> {
         if code.find("main").is_err() {
             return Err(
                 "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`".into(),
@@ -96,7 +96,7 @@ impl LuaScheduler {
         self.cpu_deadline.set(cpu_deadline_from_now(self.limits));
         let (schedule, responses) = match self.call(state) {
             Ok((schedule, responses)) => (Ok(schedule), responses),
-            Err(reason) => (Err(reason), ActionResponses::new()),
+            Err(reason) => (Err(reason), OperatorActionResponses::new()),
         };
         SchedulerRunOutcome {
             schedule,
@@ -105,7 +105,7 @@ impl LuaScheduler {
         }
     }
 
-    fn call(&self, state: &str) -> Result<(Map<String, Value>, ActionResponses), String> {
+    fn call(&self, state: &str) -> Result<(Map<String, Value>, OperatorActionResponses), String> {
         let state: Value = serde_json::from_str(state).map_err(|e| {
             format!(
                 "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again \
@@ -168,7 +168,7 @@ impl LuaScheduler {
 }
 
 /// Returns the CPU time in milliseconds at which a run that starts now exceeds its limit.
-fn cpu_deadline_from_now(limits: SchedulerLimits) -> u64 {
+fn cpu_deadline_from_now(limits: SchedulerResourceLimits) -> u64 {
     thread_cpu_millis() + limits.time.as_millis() as u64
 }
 
@@ -177,7 +177,7 @@ fn cpu_deadline_from_now(limits: SchedulerLimits) -> u64 {
 fn install_timeout_hook(
     lua: &Lua,
     cpu_deadline: &Rc<Cell<u64>>,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
 ) -> mlua::Result<()> {
     let cpu_deadline = cpu_deadline.clone();
     let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_TIME_CHECK);
@@ -211,7 +211,7 @@ fn current_operator_line(lua: &Lua) -> Option<String> {
 /// scheduler's environment.
 fn create_host_table(
     lua: &Lua,
-    code: SchedulerCode,
+    code: SchedulerSourceFiles,
     metatables: &JsonObjectMetatables,
     log: &Rc<RefCell<SchedulerOutputBuffer>>,
 ) -> mlua::Result<Table> {
@@ -325,7 +325,7 @@ fn attribute_to_caller(message: &str, trace: &[&str]) -> Option<String> {
 }
 
 /// Formats a Lua error as a message with its source location, followed by the traceback.
-fn describe_lua_error(error: &Error, limits: SchedulerLimits) -> String {
+fn describe_lua_error(error: &Error, limits: SchedulerResourceLimits) -> String {
     match error {
         Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => filter_traceback(text),
         Error::MemoryError(_) => {

@@ -26,21 +26,21 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
-use self::code::SchedulerCode;
+use self::code::SchedulerSourceFiles;
 use self::outcome::SchedulerRunOutcome;
 #[cfg(feature = "wasm")]
 use self::wasm::LoadedWasmModule;
-use super::frame::{SchedulerWorkerMessage, WorkerMessageKind};
+use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use crate::sys::calendar;
 use crate::sys::descriptors::take_inherited;
 use crate::sys::inotify::InotifyWatcher;
-use crate::sys::path::ConfinedRoot;
-use crate::sys::process::{self, ChildWaitStatus, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::runtime::{self, files, RuntimeMetadataScan};
 use crate::verwalter::schedule::canonical;
 
-pub use self::outcome::SchedulerLimits;
+pub use self::outcome::SchedulerResourceLimits;
 
 /// The `argv[0]` that makes the executable run as the scheduler worker.
 pub const WORKER_PROCESS_NAME: &str = "verwalter-scheduler";
@@ -93,7 +93,10 @@ pub enum LoadedScheduler {
 
 impl LoadedScheduler {
     /// Loads the scheduler from `code`. Fails if the code is invalid.
-    pub fn load(code: SchedulerCode, limits: SchedulerLimits) -> Result<LoadedScheduler, String> {
+    pub fn load(
+        code: SchedulerSourceFiles,
+        limits: SchedulerResourceLimits,
+    ) -> Result<LoadedScheduler, String> {
         match code.wasm_module() {
             Some(module) => {
                 load_wasm(module, limits).map_err(|reason| format!("scheduler/v1/scheduler.wasm: {reason}"))
@@ -113,7 +116,7 @@ impl LoadedScheduler {
 }
 
 #[cfg(feature = "wasm")]
-fn load_wasm(module: &[u8], limits: SchedulerLimits) -> Result<LoadedScheduler, String> {
+fn load_wasm(module: &[u8], limits: SchedulerResourceLimits) -> Result<LoadedScheduler, String> {
     let module = LoadedWasmModule::load(module, limits)?;
     module.check_exports("scheduler")?;
     Ok(LoadedScheduler::Wasm(Box::new(module)))
@@ -125,7 +128,7 @@ pub const MISSING: &str =
     "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
 
 #[cfg(not(feature = "wasm"))]
-fn wasm(_: &[u8], _: SchedulerLimits) -> Result<LoadedScheduler, String> {
+fn wasm(_: &[u8], _: SchedulerResourceLimits) -> Result<LoadedScheduler, String> {
     Err(MISSING.into())
 }
 
@@ -143,7 +146,7 @@ pub fn main() -> i32 {
         );
         return 2;
     };
-    let limits = SchedulerLimits {
+    let limits = SchedulerResourceLimits {
         memory: usize::try_from(memory).unwrap_or(usize::MAX),
         time: Duration::from_millis(time),
     };
@@ -168,7 +171,7 @@ struct WorkerDaemonChannel {
 }
 
 /// Loads the metadata and the scheduler, then serves run requests until the daemon closes the pipe.
-pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
+pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> {
     let mut channel = WorkerDaemonChannel::inherited()?;
     let watch = take_inherited(INHERITED_FDS[2]).ok_or_else(missing_fds_error)?;
     confinement::limit_resources(limits);
@@ -177,11 +180,11 @@ pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
     let mut loaded_scheduler = match code.and_then(|code| LoadedScheduler::load(code, limits)) {
         Ok(loaded_scheduler) => loaded_scheduler,
         Err(reason) => {
-            channel.send(WorkerMessageKind::Failed, &reason)?;
+            channel.send(SchedulerWorkerMessageKind::Failed, &reason)?;
             return Ok(0);
         }
     };
-    channel.send(WorkerMessageKind::Loaded, "")?;
+    channel.send(SchedulerWorkerMessageKind::Loaded, "")?;
     while let Some(request) = channel.receive()? {
         match run_in_child(&mut loaded_scheduler, &request, &mut channel)? {
             ChildWaitStatus::Exited(0) => {}
@@ -197,7 +200,7 @@ fn read_files(
     config: &Path,
     mut watch: InotifyWatcher,
     channel: &mut WorkerDaemonChannel,
-) -> io::Result<Result<SchedulerCode, String>> {
+) -> io::Result<Result<SchedulerSourceFiles, String>> {
     let runtime = config.join("runtime");
     let scheduler = config.join(code::SCHEDULER_DIR);
     let mut problems = Vec::new();
@@ -215,21 +218,24 @@ fn read_files(
     if more > 0 {
         problems.push(format!("and {more} more"));
     }
-    channel.send(WorkerMessageKind::Problems, &problems.join("\n"))?;
+    channel.send(SchedulerWorkerMessageKind::Problems, &problems.join("\n"))?;
     channel.send(
-        WorkerMessageKind::Runtime,
+        SchedulerWorkerMessageKind::Runtime,
         &Value::Object(scan.cache.tree).to_string(),
     )?;
     if !scan.unread.is_empty() {
-        channel.send(WorkerMessageKind::Unread, &json!(scan.unread).to_string())?;
+        channel.send(
+            SchedulerWorkerMessageKind::Unread,
+            &json!(scan.unread).to_string(),
+        )?;
     }
-    let root = ConfinedRoot::open(&scheduler).map_err(|e| {
+    let root = ConfinedRootDir::open(&scheduler).map_err(|e| {
         format!(
             "{}: {e} (the scheduler must be main.lua in this directory)",
             scheduler.display()
         )
     });
-    Ok(root.and_then(|root| SchedulerCode::read(&root)))
+    Ok(root.and_then(|root| SchedulerSourceFiles::read(&root)))
 }
 
 /// Reads the runtime metadata. Unreadable files keep their cached values, even across restarts.
@@ -264,7 +270,7 @@ fn watch_tree(watch: &mut InotifyWatcher, dir: &Path, recursive: bool) -> Result
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         result => result.map_err(|e| describe_error(dir, e))?,
     }
-    let Some(root) = ConfinedRoot::open(dir).ok().filter(|_| recursive) else {
+    let Some(root) = ConfinedRootDir::open(dir).ok().filter(|_| recursive) else {
         return Ok(());
     };
     // Repeat until no new directories appear, because directories may be created while watches are being
@@ -293,7 +299,7 @@ fn run_in_child(
 ) -> io::Result<ChildWaitStatus> {
     match process::fork(NamespaceFlags::empty())? {
         ForkOutcome::Parent(child) => {
-            let exited = process::wait(Some(child.pid), WaitOptions::default())?;
+            let exited = process::wait(Some(child.pid), ChildWaitOptions::default())?;
             Ok(exited.map_or(ChildWaitStatus::Exited(1), |(_, status)| status))
         }
         ForkOutcome::Child => {
@@ -303,12 +309,12 @@ fn run_in_child(
                 unread::preserve_affected_roles(schedule, &request.text);
             }
             let sent = match request.kind {
-                WorkerMessageKind::Preview => match preview::build_preview(&request.text, outcome) {
-                    Ok(text) => channel.send(WorkerMessageKind::Result, &text),
-                    Err(reason) => channel.send(WorkerMessageKind::Failed, &reason),
+                SchedulerWorkerMessageKind::Preview => match preview::build_preview(&request.text, outcome) {
+                    Ok(text) => channel.send(SchedulerWorkerMessageKind::Result, &text),
+                    Err(reason) => channel.send(SchedulerWorkerMessageKind::Failed, &reason),
                 },
                 _ => channel.send(
-                    WorkerMessageKind::Result,
+                    SchedulerWorkerMessageKind::Result,
                     &canonical::to_json(&SchedulerRunReport::from(outcome)),
                 ),
             };
@@ -337,7 +343,7 @@ impl WorkerDaemonChannel {
         })
     }
 
-    fn send(&mut self, kind: WorkerMessageKind, text: &str) -> io::Result<()> {
+    fn send(&mut self, kind: SchedulerWorkerMessageKind, text: &str) -> io::Result<()> {
         self.output
             .write_all(&SchedulerWorkerMessage::encode(kind, text)?)
     }

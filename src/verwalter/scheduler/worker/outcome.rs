@@ -18,7 +18,7 @@ const MAX_OUTPUT_BYTES: usize = 128 << 10;
 
 /// The resource limits of a scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SchedulerLimits {
+pub struct SchedulerResourceLimits {
     /// The memory limit of the interpreter, in bytes.
     pub memory: usize,
     /// The CPU time limit for one run, and for loading the code. On a busy node, the wall-clock time may be
@@ -26,9 +26,9 @@ pub struct SchedulerLimits {
     pub time: Duration,
 }
 
-impl Default for SchedulerLimits {
-    fn default() -> SchedulerLimits {
-        SchedulerLimits {
+impl Default for SchedulerResourceLimits {
+    fn default() -> SchedulerResourceLimits {
+        SchedulerResourceLimits {
             memory: 256 << 20,
             time: Duration::from_secs(5),
         }
@@ -36,7 +36,7 @@ impl Default for SchedulerLimits {
 }
 
 /// The scheduler's responses to operator actions, by action ID.
-pub type ActionResponses = BTreeMap<String, Value>;
+pub type OperatorActionResponses = BTreeMap<String, Value>;
 
 /// The result of one scheduler run, with its captured output.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,7 +44,7 @@ pub struct SchedulerRunOutcome {
     /// The schedule that the scheduler returned, or an error message with source locations.
     pub schedule: Result<Map<String, Value>, String>,
     /// The responses for the senders of actions.
-    pub responses: ActionResponses,
+    pub responses: OperatorActionResponses,
     /// The output that the scheduler printed, including any output before an error.
     pub log: String,
 }
@@ -82,9 +82,9 @@ pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
 
 /// Converts `value` to action responses and checks their size. Any value other than an object means that
 /// there are no responses.
-pub fn validate_responses(value: Value) -> Result<ActionResponses, String> {
+pub fn validate_responses(value: Value) -> Result<OperatorActionResponses, String> {
     let Value::Object(responses) = value else {
-        return Ok(ActionResponses::new());
+        return Ok(OperatorActionResponses::new());
     };
     match canonical::to_json(&responses).len() > MAX_RESPONSES_BYTES {
         true => Err(format!(

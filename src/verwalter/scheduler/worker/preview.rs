@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::outcome::SchedulerRunOutcome;
-use crate::verwalter::schedule::diff::{diff_schedules, RoleChange};
+use crate::verwalter::schedule::diff::{diff_schedules, ScheduledRoleChange};
 
 /// The part of the scheduler input that a preview needs. The first parent is the active schedule.
 #[derive(Deserialize)]
@@ -18,7 +18,7 @@ struct ActionPreviewInput {
 #[derive(Serialize)]
 struct ActionPreviewResult<'a> {
     /// The changes, sorted by node and role.
-    changes: Vec<RoleChange>,
+    changes: Vec<ScheduledRoleChange>,
     /// The entries that the scheduler wrote to `changes` in the new schedule.
     notes: Vec<&'a Value>,
     /// The scheduler's response to the action, if any.

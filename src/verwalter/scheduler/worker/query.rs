@@ -10,10 +10,10 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::code::{read_file, MAX_CODE_BYTES, SCHEDULER_DIR};
-use super::outcome::SchedulerLimits;
+use super::outcome::SchedulerResourceLimits;
 use super::{confinement, WorkerDaemonChannel};
-use crate::sys::path::ConfinedRoot;
-use crate::verwalter::scheduler::frame::WorkerMessageKind;
+use crate::sys::path::ConfinedRootDir;
+use crate::verwalter::scheduler::frame::SchedulerWorkerMessageKind;
 
 /// The file name of the query module in the scheduler's directory.
 pub const QUERY_MODULE_FILE: &str = "query.wasm";
@@ -30,19 +30,19 @@ pub struct WasmQueryRequest {
 }
 
 /// Handles one query and returns the exit code of the worker.
-pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
+pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> {
     let mut channel = WorkerDaemonChannel::inherited()?;
     confinement::limit_resources(limits);
-    let root = ConfinedRoot::open(config.join(SCHEDULER_DIR)).map_err(|e| e.to_string());
+    let root = ConfinedRootDir::open(config.join(SCHEDULER_DIR)).map_err(|e| e.to_string());
     let module = root.and_then(|root| read_file(&root, QUERY_MODULE_FILE.as_ref(), MAX_CODE_BYTES));
     confinement::install_seccomp_filter()?;
     let Some(request) = channel.receive()? else {
         return Ok(0);
     };
     match module.and_then(|module| execute_query(&module, &request.text, limits)) {
-        Ok(value) => channel.send(WorkerMessageKind::Result, &value.to_string())?,
+        Ok(value) => channel.send(SchedulerWorkerMessageKind::Result, &value.to_string())?,
         Err(reason) => channel.send(
-            WorkerMessageKind::Failed,
+            SchedulerWorkerMessageKind::Failed,
             &format!("{SCHEDULER_DIR}/{QUERY_MODULE_FILE}: {reason}"),
         )?,
     }
@@ -50,7 +50,7 @@ pub fn serve(config: &Path, limits: SchedulerLimits) -> io::Result<i32> {
 }
 
 #[cfg(feature = "wasm")]
-fn execute_query(module: &[u8], request: &str, limits: SchedulerLimits) -> Result<Value, String> {
+fn execute_query(module: &[u8], request: &str, limits: SchedulerResourceLimits) -> Result<Value, String> {
     let request: WasmQueryRequest = serde_json::from_str(request).map_err(|e| e.to_string())?;
     let mut module = super::wasm::LoadedWasmModule::load(module, limits)?;
     unwrap_module_result(module.call("init", &request.init.to_string())?)?;
@@ -58,7 +58,7 @@ fn execute_query(module: &[u8], request: &str, limits: SchedulerLimits) -> Resul
 }
 
 #[cfg(not(feature = "wasm"))]
-fn answer(_: &[u8], _: &str, _: SchedulerLimits) -> Result<Value, String> {
+fn answer(_: &[u8], _: &str, _: SchedulerResourceLimits) -> Result<Value, String> {
     Err(super::MISSING.into())
 }
 

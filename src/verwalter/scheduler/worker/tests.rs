@@ -1,11 +1,11 @@
 //! Tests of the Lua environment for schedulers, run in-process without a worker.
 
-use super::code::SchedulerCode;
+use super::code::SchedulerSourceFiles;
 use super::lua::LuaScheduler;
 use super::*;
 use serde_json::json;
 
-const LIMITS: SchedulerLimits = SchedulerLimits {
+const LIMITS: SchedulerResourceLimits = SchedulerResourceLimits {
     memory: 64 << 20,
     time: Duration::from_millis(300),
 };
@@ -16,11 +16,11 @@ fn run(files: &[(&str, &str)], state: &Value) -> (Result<Value, String>, String)
 }
 
 fn run_with_limits(
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
     files: &[(&str, &str)],
     state: &Value,
 ) -> (Result<Value, String>, String) {
-    match LuaScheduler::load(SchedulerCode::from_texts(files), limits) {
+    match LuaScheduler::load(SchedulerSourceFiles::from_texts(files), limits) {
         Ok(environment) => {
             let outcome = environment.run(&state.to_string());
             (outcome.schedule.map(Value::Object), outcome.log)
@@ -278,11 +278,11 @@ fn infinite_loops_and_memory_exhaustion_are_errors() {
     assert!(flood.contains("exceeded its memory limit of 64 MiB"), "{flood}");
     let text = error("return ('x'):rep(1 << 40)");
     assert!(text.contains("resulting string too large"), "{text}");
-    let code = SchedulerCode::from_texts(&[("main", "local function f() return 1 + f() end f()")]);
+    let code = SchedulerSourceFiles::from_texts(&[("main", "local function f() return 1 + f() end f()")]);
     let time = Duration::from_secs(60);
     let deep = LuaScheduler::load(
         code,
-        SchedulerLimits {
+        SchedulerResourceLimits {
             time,
             memory: 1 << 30,
         },
@@ -379,7 +379,7 @@ fn the_toolbox_passes_its_tests() {
             return { ran = ran }
         end }";
     // A single scheduler run executes many toolbox tests, so it needs more time.
-    let limits = SchedulerLimits {
+    let limits = SchedulerResourceLimits {
         time: Duration::from_secs(20),
         ..LIMITS
     };
@@ -397,7 +397,7 @@ fn the_toolbox_passes_its_tests() {
 
 #[test]
 fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
-    use crate::verwalter::schedule::rollout::RolloutState;
+    use crate::verwalter::schedule::rollout::RoleRolloutState;
     let body = r#"
         local upgrade, states, rollout = require "toolbox/upgrade", {}, nil
         local healthy = { errors = 0, applied = true, instances = { total = 1, ready = 1, crashing = 0 } }
@@ -414,7 +414,7 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
         return { upgrades = states }"#;
     let schedule = call(body, &json!({})).unwrap();
     let mut fields = std::collections::BTreeSet::new();
-    for (step, state) in RolloutState::all(schedule.as_object().unwrap()) {
+    for (step, state) in RoleRolloutState::all(schedule.as_object().unwrap()) {
         let state = state.unwrap();
         assert_eq!(json!(state.unknown_fields), json!({}), "{step}");
         fields.extend(json!(state).as_object().unwrap().keys().cloned());

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
 
-use super::code::SchedulerCode;
-use super::outcome::ActionResponses;
+use super::code::SchedulerSourceFiles;
+use super::outcome::OperatorActionResponses;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutState;
 
 /// The only key in the response to an ignored action. Its value is the error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
@@ -26,7 +26,7 @@ pub struct LuaSourceWords(BTreeSet<String>);
 
 impl LuaSourceWords {
     /// Splits all files of `code` into words.
-    pub fn from_code(code: &SchedulerCode) -> LuaSourceWords {
+    pub fn from_code(code: &SchedulerSourceFiles) -> LuaSourceWords {
         LuaSourceWords(code.lua_sources().flat_map(split_words).collect())
     }
 
@@ -40,7 +40,7 @@ impl LuaSourceWords {
         &self,
         state: &Value,
         schedule: &Map<String, Value>,
-        responses: &mut ActionResponses,
+        responses: &mut OperatorActionResponses,
     ) {
         for (id, action) in state["actions"].as_object().into_iter().flatten() {
             if responses.contains_key(id) {
@@ -92,7 +92,7 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let parent = state["parents"][0].as_object();
     // If the role's rollout state cannot be decoded, assume that there is no rolled-back version to retry.
     // `/v1/status` reports the invalid state.
-    let rollout = parent.and_then(|parent| RolloutState::for_role(parent, role).ok()?);
+    let rollout = parent.and_then(|parent| RoleRolloutState::for_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
     if failed_version.is_some_and(|version| button["version"] == version) {
@@ -165,8 +165,8 @@ mod tests {
     /// string if there is none.
     fn error(source: &str, button: &Value, result: &Value) -> String {
         let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
-        let mut responses = ActionResponses::new();
-        let words = LuaSourceWords::from_code(&SchedulerCode::from_texts(&[("main", source)]));
+        let mut responses = OperatorActionResponses::new();
+        let words = LuaSourceWords::from_code(&SchedulerSourceFiles::from_texts(&[("main", source)]));
         words.reject_unhandled(&state, result.as_object().unwrap(), &mut responses);
         let error = responses
             .get("7")

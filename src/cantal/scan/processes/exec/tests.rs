@@ -13,7 +13,7 @@ use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::cantal::history::MetricHistory;
 use crate::cantal::scan::MetricScanner;
-use crate::sys::process::{exit_now, fork, wait, ForkOutcome, NamespaceFlags, WaitOptions};
+use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
 
 /// The opcode of the FUSE request that closing a file sends.
 const FUSE_FLUSH: u32 = 25;
@@ -110,5 +110,5 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     assert_eq!(name(&scan, pid).as_deref(), Some("sleep"));
     drop(file);
     child.signal(libc::SIGKILL).unwrap();
-    wait(Some(child.pid), WaitOptions::default()).unwrap();
+    wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
 }

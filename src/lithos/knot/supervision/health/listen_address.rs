@@ -5,25 +5,25 @@ use std::net::SocketAddr;
 
 use crate::daemon::ready_notification;
 use crate::sys::capability;
-use crate::sys::listeners::ListenerOwner;
-use crate::sys::process::{self, WaitOptions};
+use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::process::{self, ChildWaitOptions};
 
 /// Determines who owns the socket at `address`. The check runs as the container's user, because only that
 /// user may inspect the service's descriptors.
-pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwner {
+pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenSocketOwnership {
     let inspect = || {
         // Inspecting the descriptors of a process requires every capability that the process has, such as
         // `CAP_NET_BIND_SERVICE`. Raise the capabilities again after switching the user.
         let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
-        switched.map_or(ListenerOwner::Unknown, |()| {
+        switched.map_or(ListenSocketOwnership::Unknown, |()| {
             ready_notification::listener_owner(&address)
         })
     };
     let holder = process::vfork(inspect).and_then(|(child, holder)| {
-        process::wait(Some(child.pid), WaitOptions::default())?;
+        process::wait(Some(child.pid), ChildWaitOptions::default())?;
         Ok(holder)
     });
-    holder.ok().flatten().unwrap_or(ListenerOwner::Unknown)
+    holder.ok().flatten().unwrap_or(ListenSocketOwnership::Unknown)
 }
 
 /// Returns the address at which to probe the service. This is normally `default_address`. If that is a

@@ -21,8 +21,8 @@ use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, Livene
 use crate::lithos::knot::supervision::health::listen_address;
 use crate::sys::connect;
 use crate::sys::fs::FileTimestamp;
-use crate::sys::listeners::ListenerOwner;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::path::ConfinedRootDir;
 
 /// If `lithos_knot` wakes up this much later than scheduled, it is assumed to have been suspended or starved.
 /// Ordinary load causes delays of only a few milliseconds.
@@ -184,7 +184,7 @@ impl LivenessChecker {
 fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(
         listen_address::socket_owner(address, ids),
-        ListenerOwner::Candidate | ListenerOwner::Unknown
+        ListenSocketOwnership::Candidate | ListenSocketOwnership::Unknown
     )
 }
 
@@ -200,7 +200,7 @@ fn classify_connect_error(e: io::Error) -> io::Result<bool> {
 }
 
 fn read_mtime(path: &Path) -> io::Result<Option<FileTimestamp>> {
-    match ConfinedRoot::open("/").and_then(|root| root.stat(path)) {
+    match ConfinedRootDir::open("/").and_then(|root| root.stat(path)) {
         Ok(stat) => Ok(Some(stat.mtime)),
         Err(e) if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => Ok(None),
         Err(e) => Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
@@ -210,7 +210,7 @@ fn read_mtime(path: &Path) -> io::Result<Option<FileTimestamp>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::poll::{wait_with_conditions, PollCondition};
+    use crate::sys::poll::{wait_with_conditions, FdPollCondition};
     use std::net::{Ipv4Addr, TcpListener};
 
     fn seconds(n: u64) -> Duration {
@@ -336,7 +336,7 @@ mod tests {
                 return finding;
             }
             let soon = Some(Instant::now() + seconds(5));
-            wait_with_conditions(&[], checker.connecting().map(PollCondition::Connected), soon).unwrap();
+            wait_with_conditions(&[], checker.connecting().map(FdPollCondition::Connected), soon).unwrap();
             checker.poll(start + seconds(at))
         };
         assert_eq!(probe_at(10), None);

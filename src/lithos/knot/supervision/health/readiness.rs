@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::daemon::ready_notification;
 use crate::lithos::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
 use crate::lithos::knot::supervision::health::listen_address;
-use crate::sys::listeners::ListenerOwner;
+use crate::sys::listeners::ListenSocketOwnership;
 
 /// Interval between readiness probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -109,15 +109,15 @@ impl ReadinessChecker {
 /// `preexisting_sockets`.
 fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_sockets: &[u64]) -> bool {
     let address = listen_address::find(address, |other| {
-        listen_address::socket_owner(other, ids) == ListenerOwner::Candidate
+        listen_address::socket_owner(other, ids) == ListenSocketOwnership::Candidate
     });
-    if ready_notification::listener_owner(&address) == ListenerOwner::NoListener {
+    if ready_notification::listener_owner(&address) == ListenSocketOwnership::NoListener {
         return false;
     }
     match listen_address::socket_owner(address, ids) {
-        ListenerOwner::Candidate => true,
-        ListenerOwner::NoListener | ListenerOwner::Other => false,
-        ListenerOwner::Unknown => {
+        ListenSocketOwnership::Candidate => true,
+        ListenSocketOwnership::NoListener | ListenSocketOwnership::Other => false,
+        ListenSocketOwnership::Unknown => {
             let sockets = ready_notification::listening_sockets(&address);
             sockets.iter().any(|socket| !preexisting_sockets.contains(socket))
                 && ready_notification::accepts_connection(&[address], CONNECT_TIMEOUT)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
-impl LifecycleSimulation {
+impl ContainerSupervisorSimulation {
     fn change_config(&mut self) {
         let sandbox = SANDBOXES[self.random_below(2) as usize];
         let process = ENTRIES[self.random_below(2) as usize];
@@ -75,7 +75,7 @@ impl LifecycleSimulation {
 fn random_interleavings_converge_to_the_model() {
     let (mut total_containers, mut killed, mut waited) = (0, 0, 0);
     for seed in 0..1000 {
-        let mut world = LifecycleSimulation::new(seed);
+        let mut world = ContainerSupervisorSimulation::new(seed);
         world.start_tree();
         for _ in 0..60 {
             world.step();

@@ -9,12 +9,12 @@ use super::unpack::{hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, MODE};
 use crate::vagga::build::step::files::copy::create_parent_dirs;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Downloads a single file into the container.
-    pub struct Download {
+    pub struct DownloadStep {
         /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
         /// Destination path in the container.
@@ -26,8 +26,8 @@ keys! {
     }
 }
 
-impl BuildStep for Download {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for DownloadStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.field("mode", self.mode);

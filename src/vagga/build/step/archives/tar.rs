@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::UnpackOptions;
+use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Unpacks a tar archive, either uncompressed or compressed with gzip, xz, bzip2 or zstd. Existing files
     /// with the same name are replaced.
     #[scalar(url)]
-    pub struct Tar {
+    pub struct TarStep {
         /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
         /// Expected SHA-256 checksum of the archive. It is verified on every use.
@@ -25,8 +25,8 @@ keys! {
     }
 }
 
-impl BuildStep for Tar {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for TarStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.path("subdir", &self.subdir);
@@ -35,9 +35,9 @@ impl BuildStep for Tar {
 
     /// Unpacks the tar archive into the image. All unpacked files are owned by root.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             subdir: self.subdir.clone(),
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
         unpack::fetch_and_unpack(b, (&self.url, self.sha256.as_deref()), |b, source| {
             unpack::tar(b, source, &self.path, &options).map_err(|e| e.with_context(&self.url))

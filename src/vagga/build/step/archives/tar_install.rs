@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::RELATIVE;
-use crate::vagga::archive::{UnpackOptions, UnpackSummary};
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::archive::{ArchiveUnpackOptions, ArchiveUnpackSummary};
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, MAKE_INSTALL,
 };
 
 keys! {
     /// Unpacks a tar archive to a temporary directory and runs a script there.
-    pub struct TarInstall {
+    pub struct TarInstallStep {
         /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
         /// Expected SHA-256 checksum of the archive.
@@ -25,8 +25,8 @@ keys! {
     }
 }
 
-impl BuildStep for TarInstall {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for TarInstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.opt_path("subdir", &self.subdir);
         e.field("script", &self.script);
@@ -44,14 +44,14 @@ impl BuildStep for TarInstall {
                 ))
             })?;
             let dir = Path::new("/tmp").join(name);
-            let summary = unpack::tar(b, source, &dir, &UnpackOptions::default())
+            let summary = unpack::tar(b, source, &dir, &ArchiveUnpackOptions::default())
                 .map_err(|e| e.with_context(&self.url))?;
             Ok((dir, summary))
         })?;
         let work_dir = dir.join(self.directory(&summary)?);
-        let command = GuestCommand {
+        let command = InContainerBuildCommand {
             work_dir,
-            ..GuestCommand::shell(&self.script)
+            ..InContainerBuildCommand::shell(&self.script)
         };
         source_mtimes::run_with_sources(b, &dir, &command)
     }
@@ -69,10 +69,10 @@ impl BuildStep for TarInstall {
     }
 }
 
-impl TarInstall {
+impl TarInstallStep {
     /// Returns the directory to run the script in: `subdir` if set, otherwise the archive's only top-level
     /// entry that is not hidden.
-    fn directory(&self, summary: &UnpackSummary) -> Result<PathBuf, VaggaError> {
+    fn directory(&self, summary: &ArchiveUnpackSummary) -> Result<PathBuf, VaggaError> {
         if let Some(subdir) = &self.subdir {
             return Ok(subdir.clone());
         }

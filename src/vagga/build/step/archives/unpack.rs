@@ -5,11 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions, UnpackSummary,
+    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
+    ArchiveUnpackSummary,
 };
-use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError};
+use crate::vagga::build::step::{
+    ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+};
 use crate::vagga::fetch::local_path;
 
 /// Fetches an archive and calls `unpack` on it. If the archive came from the download cache and cannot be
@@ -47,12 +50,12 @@ pub fn tar(
     b: &mut ImageBuilder,
     source: &Path,
     path: &Path,
-    options: &UnpackOptions,
-) -> Result<UnpackSummary, VaggaError> {
+    options: &ArchiveUnpackOptions,
+) -> Result<ArchiveUnpackSummary, VaggaError> {
     let file = File::open(source).with_path("open", source)?;
-    let run = || -> Result<UnpackSummary, ArchiveError> {
+    let run = || -> Result<ArchiveUnpackSummary, ArchiveError> {
         let limit = b.project.settings.max_unpacked_size;
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             max_bytes: limit,
             ..options.clone()
         };
@@ -65,11 +68,11 @@ pub fn tar(
 }
 
 /// Unpacks the tar file `source` on the host into `dir`, which is outside the root filesystem.
-pub fn tar_outside_root(dir: &ConfinedRoot, source: &Path, limit: u64) -> Result<(), VaggaError> {
+pub fn tar_outside_root(dir: &ConfinedRootDir, source: &Path, limit: u64) -> Result<(), VaggaError> {
     let file = File::open(source).with_path("open", source)?;
-    let options = UnpackOptions {
+    let options = ArchiveUnpackOptions {
         max_bytes: limit,
-        ..UnpackOptions::default()
+        ..ArchiveUnpackOptions::default()
     };
     let run = || {
         let writer = ArchiveEntryWriter::new(dir, Path::new("/"), &options)?;
@@ -100,7 +103,7 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
 
 /// Adds an archive's source to the version hash. If `sha256` is given, the URL is not hashed. The contents of
 /// a local archive are hashed as an extra input, separately from the version.
-pub fn hash_source(e: &mut VersionEncoder, url: &str, sha256: &Option<String>) {
+pub fn hash_source(e: &mut VersionHashInputEncoder, url: &str, sha256: &Option<String>) {
     match sha256 {
         Some(digest) => e.field("hash", digest),
         None => {

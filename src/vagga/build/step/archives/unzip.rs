@@ -5,15 +5,17 @@ use std::path::{Component, Path, PathBuf};
 
 use super::unpack::{self, hash_source, in_project};
 use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::{unpack_zip, ArchiveEntryWriter, ArchiveError, UnpackOptions, UnpackSummary};
+use crate::vagga::archive::{
+    unpack_zip, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary,
+};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Unpacks a zip archive.
     #[scalar(url)]
-    pub struct Unzip {
+    pub struct UnzipStep {
         /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
         /// Expected SHA-256 checksum of the archive.
@@ -25,8 +27,8 @@ keys! {
     }
 }
 
-impl BuildStep for Unzip {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UnzipStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         hash_source(e, &self.url, &self.sha256);
         e.path("path", &self.path);
         e.path("subdir", &self.subdir);
@@ -43,14 +45,14 @@ impl BuildStep for Unzip {
                 self.subdir
             ))));
         }
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             subdir: self.subdir.clone(),
             max_bytes: b.project.settings.max_unpacked_size,
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
         let summary = unpack::fetch_and_unpack(b, (&self.url, self.sha256.as_deref()), |b, source| {
             let file = File::open(source).with_path("open", source)?;
-            let run = || -> Result<UnpackSummary, ArchiveError> {
+            let run = || -> Result<ArchiveUnpackSummary, ArchiveError> {
                 unpack_zip(file, ArchiveEntryWriter::new(&b.root, &self.path, &options)?)
             };
             run().map_err(fail)

@@ -4,19 +4,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::config::schema::ABSOLUTE;
-use crate::sys::fs::{FileKind, TreeCopyOptions};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{DirTreeCopyOptions, FileKind};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::mounts::{BuildMountSource, BuildTimeMount};
 use crate::vagga::build::step::files::copy::{copy, create_parent_dirs, warn_about_skipped, FIXED_TIME};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::FileSelection;
+use crate::vagga::selection::CompiledFileFilter;
 use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
 
 keys! {
     /// Copies or mounts files from another container, which is built first (a multi-stage build).
-    pub struct Build {
+    pub struct CopyFromContainerStep {
         /// Name of the source container.
         container: String,
         /// File or directory in the source container.
@@ -33,13 +33,13 @@ keys! {
     }
 }
 
-impl BuildStep for Build {
+impl BuildStep for CopyFromContainerStep {
     /// Hashes the source container's steps or, with `content-hash`, the files that are taken from its image.
     ///
     /// For compatibility with existing hashes, `source` and `path` are normally not hashed. If the step has
     /// `rules`, all three are hashed, because nothing else distinguishes two selections of files from the
     /// same container.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         if self.content_hash {
             return self.hash_files(e);
         }
@@ -56,7 +56,7 @@ impl BuildStep for Build {
         let image = b.image(&self.container)?;
         let _image_guard = b.storage.use_image(&image);
         let path = image.root();
-        let from = ConfinedRoot::open(&path).with_path("open", &path)?;
+        let from = ConfinedRootDir::open(&path).with_path("open", &path)?;
         match (&self.path, &self.temporary_mount) {
             (Some(target), _) => self.copy_from(b, &from, target),
             (None, Some(target)) => self.mount_at(b, target),
@@ -75,8 +75,8 @@ impl BuildStep for Build {
     }
 }
 
-impl Build {
-    fn hash_files(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl CopyFromContainerStep {
+    fn hash_files(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         if self.temporary_mount.is_some() && self.path.is_none() {
             return Err(VersionHashError::failed(
                 "`content-hash` is not supported with `temporary-mount`; remove it, or copy the files with \
@@ -86,7 +86,7 @@ impl Build {
         let (version, root) = e.image(&self.container)?;
         let hashed_path = Path::new("/vagga/base/.roots").join(version).join("root");
         let relative_source = self.source.strip_prefix("/").unwrap_or(&self.source);
-        let selection = FileSelection::from_rules(&self.rules).map_err(VersionHashError::failed)?;
+        let selection = CompiledFileFilter::from_rules(&self.rules).map_err(VersionHashError::failed)?;
         let tree = HashedFileTree {
             root: &root,
             source: &self.source,
@@ -105,15 +105,20 @@ impl Build {
         Ok(())
     }
 
-    fn copy_from(&self, b: &mut ImageBuilder, from: &ConfinedRoot, target: &Path) -> Result<(), VaggaError> {
-        let selection = FileSelection::from_rules(&self.rules).map_err(VaggaError::new)?;
+    fn copy_from(
+        &self,
+        b: &mut ImageBuilder,
+        from: &ConfinedRootDir,
+        target: &Path,
+    ) -> Result<(), VaggaError> {
+        let selection = CompiledFileFilter::from_rules(&self.rules).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
-        let options = TreeCopyOptions {
+        let options = DirTreeCopyOptions {
             ignore_chown_errors: true,
             times: Some(FIXED_TIME),
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         };
         let stats = copy(from, &self.source, &b.root, target, &options, &selection)?;
         warn_about_skipped(b, &stats);

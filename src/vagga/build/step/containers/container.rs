@@ -2,21 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{copy_selected, CopyFilterDecision, TreeCopyOptions};
-use crate::sys::path::ConfinedRoot;
+use crate::sys::fs::{copy_selected, CopyFilterDecision, DirTreeCopyOptions};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::step::files::copy::warn_about_skipped;
 use crate::vagga::build::step::{
-    keys, replay_all, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError,
+    VersionHashInputEncoder,
 };
 use crate::vagga::storage::{metadata, ContainerImage, ImageStartupConfig};
 
 keys! {
     /// Uses another container from the same configuration file as the base.
-    pub struct Container(String);
+    pub struct BaseContainerStep(String);
 }
 
-impl BuildStep for Container {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for BaseContainerStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.container_steps(&self.0)
     }
 
@@ -63,15 +64,15 @@ impl BuildStep for Container {
     }
 }
 
-impl Container {
+impl BaseContainerStep {
     fn copy_base_image(&self, b: &mut ImageBuilder, image: &ContainerImage) -> Result<(), VaggaError> {
         let path = image.root();
-        let from = ConfinedRoot::open(&path).with_path("open", &path)?;
+        let from = ConfinedRootDir::open(&path).with_path("open", &path)?;
         let skipped = mount_points(b);
-        let options = TreeCopyOptions {
+        let options = DirTreeCopyOptions {
             ignore_chown_errors: true,
             overwrite_dir_attributes: true,
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         };
         let stats = copy_selected(&from, "/", &b.root, "/", &options, &mut |path, _| {
             Ok(match skipped.iter().any(|mount| mount == path) {

@@ -10,16 +10,16 @@ use crate::vagga::build::dockerfile::{
     self, without_project_mounts, DockerBuildContext, DockerfileCommandForm, DockerfileOperation,
 };
 use crate::vagga::build::state::DockerfileBuildState;
-use crate::vagga::build::step::containers::from_image::FromImage;
+use crate::vagga::build::step::containers::from_image::FromImageStep;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::expansion::ExpansionBudget;
+use crate::vagga::expansion::InputExpansionByteBudget;
 
 keys! {
     /// Builds from an unmodified Dockerfile. This must be the first step.
     #[scalar(path)]
-    pub struct Dockerfile {
+    pub struct DockerfileStep {
         /// Path of the Dockerfile, relative to the project.
         path: PathBuf as RELATIVE = "Dockerfile",
         /// Build context: the directory that `COPY` reads from. Defaults to the directory of the Dockerfile.
@@ -35,8 +35,8 @@ keys! {
 
 /// [`dockerfile::expand_all`] replaces every usable `!Dockerfile` step with its instructions. A step that
 /// remains could not be expanded, so hashing and building it always fail.
-impl BuildStep for Dockerfile {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for DockerfileStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         Err(VersionHashError::failed(self.expansion_error(&e.project.root)))
     }
 
@@ -53,7 +53,7 @@ impl BuildStep for Dockerfile {
     }
 }
 
-impl Dockerfile {
+impl DockerfileStep {
     fn expansion_error(&self, project: &std::path::Path) -> String {
         dockerfile::find_error(self, project).unwrap_or_else(|| {
             "!Dockerfile must be the first step of a container in the project's own configuration".into()
@@ -63,7 +63,7 @@ impl Dockerfile {
 
 /// A build step that executes one Dockerfile instruction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Instruction {
+pub struct DockerfileInstructionStep {
     /// The parsed operation and its arguments.
     pub op: DockerfileOperation,
     /// The Dockerfile's escape character, which removes the special meaning of the next character.
@@ -80,9 +80,9 @@ pub struct Instruction {
     pub context: DockerBuildContext,
 }
 
-impl BuildStep for Instruction {
+impl BuildStep for DockerfileInstructionStep {
     /// Hashes the instruction and the files that it reads.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let add_location = |error: VersionHashError| match error {
             VersionHashError::Failed(failure) => {
                 VersionHashError::Failed(failure.with_context(&self.location))
@@ -141,8 +141,8 @@ impl BuildStep for Instruction {
 /// Docker's reserved name for the empty base image.
 const SCRATCH: &str = "scratch";
 
-fn from_image(image: &str, platform: &Option<String>) -> FromImage {
-    FromImage {
+fn from_image(image: &str, platform: &Option<String>) -> FromImageStep {
+    FromImageStep {
         image: image.into(),
         sha256: None,
         tag: None,
@@ -150,7 +150,7 @@ fn from_image(image: &str, platform: &Option<String>) -> FromImage {
     }
 }
 
-impl Instruction {
+impl DockerfileInstructionStep {
     fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let expand_word = |b: &ImageBuilder, text: &str| self.expand_word(b, text);
         match &self.op {
@@ -248,16 +248,22 @@ impl Instruction {
 
     /// Expands the variables in `text` with their current values.
     fn expand_word(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        dockerfile::expand(text, self.escape, &ExpansionBudget::default(), &mut |name| {
-            lookup_variable(b, name)
-        })
+        dockerfile::expand(
+            text,
+            self.escape,
+            &InputExpansionByteBudget::default(),
+            &mut |name| lookup_variable(b, name),
+        )
         .map_err(VaggaError::new)
     }
 
     fn expand_heredoc(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        dockerfile::expand_document(text, self.escape, &ExpansionBudget::default(), &mut |name| {
-            lookup_variable(b, name)
-        })
+        dockerfile::expand_document(
+            text,
+            self.escape,
+            &InputExpansionByteBudget::default(),
+            &mut |name| lookup_variable(b, name),
+        )
         .map_err(VaggaError::new)
     }
 }

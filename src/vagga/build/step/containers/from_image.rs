@@ -5,12 +5,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::sys::fs::LockedTempDir;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::archive::UnpackOwnership;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::archive::UnpackedFileOwnership;
 use crate::vagga::build::dockerfile::without_project_mounts;
 use crate::vagga::build::step::archives::unpack::{self, in_project};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 use crate::vagga::fetch;
 use crate::vagga::oci::{
@@ -22,7 +22,7 @@ use crate::vagga::storage::ImageStartupConfig;
 keys! {
     /// Uses a Docker or OCI image as the base.
     #[scalar(image)]
-    pub struct FromImage {
+    pub struct FromImageStep {
         /// Registry image (`HOST/NAME:TAG`), local path that starts with `./` or `/volumes/`, or URL of an
         /// image archive.
         image: String,
@@ -35,10 +35,10 @@ keys! {
     }
 }
 
-impl BuildStep for FromImage {
+impl BuildStep for FromImageStep {
     /// Hashes the archive's checksum if one is configured, and otherwise the image name. For an image
     /// directory, also hashes the index file, which identifies all of its contents.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         match &self.sha256 {
             Some(digest) => e.field("hash", digest),
             None => e.field("image", &self.image),
@@ -84,10 +84,10 @@ impl BuildStep for FromImage {
     }
 }
 
-impl FromImage {
+impl FromImageStep {
     /// Hashes the index of an image that is stored in a host directory. The index contains the digests of all
     /// other files.
-    fn hash_index(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash_index(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let volumes = &e.project.settings.external_volumes;
         let Some(path) = fetch::local_path(&self.image, &e.project.root, volumes) else {
             return Ok(());
@@ -99,7 +99,7 @@ impl FromImage {
             }
             return Ok(());
         }
-        let read = |name: &str| ConfinedRoot::open(&path)?.open_read(name);
+        let read = |name: &str| ConfinedRootDir::open(&path)?.open_read(name);
         let mut text = Vec::new();
         read("index.json")
             .or_else(|_| read("manifest.json"))
@@ -144,7 +144,7 @@ impl FromImage {
         scratch: &Path,
         platform: &OciPlatform,
     ) -> Result<(), VaggaError> {
-        let dir = ConfinedRoot::open(scratch).with_path("open", scratch)?;
+        let dir = ConfinedRootDir::open(scratch).with_path("open", scratch)?;
         unpack::tar_outside_root(&dir, file, b.project.settings.max_unpacked_size)?;
         let image = OciLayoutDir::open(scratch)?.image(self.tag.as_deref(), platform)?;
         unpack_image(b, &image)
@@ -205,8 +205,8 @@ fn create_scratch_dir(cache: &Path) -> Result<LockedTempDir, VaggaError> {
 
 fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), VaggaError> {
     let owners = match b.ids.is_single_id() {
-        true => UnpackOwnership::KeepWherePossible,
-        false => UnpackOwnership::Keep,
+        true => UnpackedFileOwnership::KeepWherePossible,
+        false => UnpackedFileOwnership::Keep,
     };
     let limit = b.project.settings.max_unpacked_size;
     // Unmount `/run` and `/work` first: the image's files under these paths belong in the image and must not

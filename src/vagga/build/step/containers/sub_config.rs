@@ -4,19 +4,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::config::document::{read_inside, symlink_escape_message};
-use crate::config::schema::{KeyDefault, ABSOLUTE, RELATIVE};
+use crate::config::schema::{ConfigKeyDefault, ABSOLUTE, RELATIVE};
 use crate::config::YamlDocument;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::build::step::{
-    keys, replay_all, BuildStep, ImageBuilder, IoContext, Step, VaggaError, VersionEncoder, VersionHashError,
+    keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, SetupStep, VaggaError, VersionHashError,
+    VersionHashInputEncoder,
 };
 use crate::vagga::config::{self, ProjectConfig};
 
 keys! {
     /// Runs the build steps of a container defined in another configuration file.
-    pub struct SubConfig {
+    pub struct SubConfigStep {
         /// Location of the configuration file: the project, a container or a Git repository.
-        source: SubConfigSource = KeyDefault::Tag("Directory"),
+        source: SubConfigSource = ConfigKeyDefault::Tag("Directory"),
         /// Path of the configuration file that defines the container.
         path: PathBuf as RELATIVE = "vagga.yaml",
         /// Name of the container in that file.
@@ -54,13 +55,13 @@ keys! {
     }
 }
 
-impl BuildStep for SubConfig {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for SubConfigStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let root = match &self.source {
             SubConfigSource::Directory => None,
             SubConfigSource::Container(name) => Some(e.image(name)?.1),
             SubConfigSource::Git(git) => {
-                let opened = ConfinedRoot::open(e.storage.checkout(git));
+                let opened = ConfinedRootDir::open(e.storage.checkout(git));
                 Some(opened.map_err(|error| VersionHashError::missing_or_failed(&git.url, &error))?)
             }
         };
@@ -100,14 +101,14 @@ impl BuildStep for SubConfig {
     }
 }
 
-impl SubConfig {
-    fn included_steps(&self, b: &ImageBuilder) -> Result<Vec<Step>, VaggaError> {
+impl SubConfigStep {
+    fn included_steps(&self, b: &ImageBuilder) -> Result<Vec<SetupStep>, VaggaError> {
         let root = match &self.source {
             SubConfigSource::Directory => b.project.root.clone(),
             SubConfigSource::Container(name) => b.image_root(name)?,
             SubConfigSource::Git(git) => b.storage.checkout(git),
         };
-        let root = ConfinedRoot::open(&root).with_path("open", &root)?;
+        let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         self.steps(&root).map_err(|e| match e {
             VersionHashError::NotReady(reason) => VaggaError::new(reason),
             VersionHashError::Failed(failure) => failure,
@@ -116,7 +117,7 @@ impl SubConfig {
 
     /// Loads the configuration file from `root` (the project, an image or a Git checkout) and returns the
     /// steps of the named container.
-    pub fn steps(&self, root: &ConfinedRoot) -> Result<Vec<Step>, VersionHashError> {
+    pub fn steps(&self, root: &ConfinedRootDir) -> Result<Vec<SetupStep>, VersionHashError> {
         if let Err(error) = root.stat(&self.path) {
             return Err(VersionHashError::missing_or_failed(
                 format_args!("{:?}", self.path),
@@ -135,7 +136,7 @@ impl SubConfig {
     }
 }
 
-fn load_config(root: &ConfinedRoot, path: &Path) -> Result<ProjectConfig, VersionHashError> {
+fn load_config(root: &ConfinedRootDir, path: &Path) -> Result<ProjectConfig, VersionHashError> {
     let read_error = |error: io::Error| VersionHashError::failed(format!("cannot read {path:?}: {error}"));
     let root_dir = root.path().canonicalize().map_err(read_error)?;
     // Resolve symlinks first, so that includes are relative to the real file and not to a symlink.

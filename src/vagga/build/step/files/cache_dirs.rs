@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Mounts cache directories that persist between builds. Maps absolute paths in the container to cache
     /// names.
-    pub struct CacheDirs(BTreeMap<PathBuf, PathBuf>);
+    pub struct CacheDirsStep(BTreeMap<PathBuf, PathBuf>);
 }
 
-impl BuildStep for CacheDirs {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for CacheDirsStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         for (path, name) in &self.0 {
             e.path("source", path);
             e.path("name", name);

@@ -3,25 +3,25 @@
 use std::path::{Path, PathBuf};
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::{FileFilter, FileSelection};
+use crate::vagga::selection::{BuildStepFileFilter, CompiledFileFilter};
 use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
 
 keys! {
     /// Rebuilds the container when these files change. Nothing is copied.
     #[scalar(path)]
-    pub struct Depends {
+    pub struct DependsStep {
         /// File or directory in the project.
         path: PathBuf,
-        ..filter: FileFilter,
+        ..filter: BuildStepFileFilter,
     }
 }
 
-impl BuildStep for Depends {
+impl BuildStep for DependsStep {
     /// Hashes the names, executable bits and contents of the selected files.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
-        let selection = FileSelection::new(&self.filter).map_err(VersionHashError::failed)?;
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
+        let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
         let root = e.project_root()?;
         let tree = HashedFileTree {
             root: &root,
@@ -41,7 +41,7 @@ impl BuildStep for Depends {
 
     /// Only validates the step's file filter. The step copies no files.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let selection = FileSelection::new(&self.filter).map_err(VaggaError::new)?;
+        let selection = CompiledFileFilter::new(&self.filter).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }

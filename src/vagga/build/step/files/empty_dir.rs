@@ -6,16 +6,16 @@ use super::remove::{is_in_image, remove_except_mounts};
 use crate::config::schema::ABSOLUTE;
 use crate::sys::fs::FileKind;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Empties a directory, both at this step and at the end of the build.
-    pub struct EmptyDir(PathBuf as ABSOLUTE);
+    pub struct EmptyDirStep(PathBuf as ABSOLUTE);
 }
 
-impl BuildStep for EmptyDir {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for EmptyDirStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }

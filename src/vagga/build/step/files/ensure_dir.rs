@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::finish;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Creates a directory and any missing parent directories.
-    pub struct EnsureDir(PathBuf as ABSOLUTE);
+    pub struct EnsureDirStep(PathBuf as ABSOLUTE);
 }
 
-impl BuildStep for EnsureDir {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for EnsureDirStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }

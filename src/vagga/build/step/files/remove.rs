@@ -9,19 +9,19 @@ use std::path::{Path, PathBuf};
 
 use crate::config::schema::ABSOLUTE;
 use crate::sys::mount::same_mount;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Removes a file or directory, both at this step and at the end of the build. This also applies to
     /// derived containers.
-    pub struct Remove(PathBuf as ABSOLUTE);
+    pub struct RemoveStep(PathBuf as ABSOLUTE);
 }
 
-impl BuildStep for Remove {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for RemoveStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.path("path", &self.0);
         Ok(())
     }
@@ -48,7 +48,7 @@ impl BuildStep for Remove {
 
 /// Removes a directory tree, except for mounts inside it. The mount points and their parent directories are
 /// removed at the end of the build, after everything has been unmounted.
-pub fn remove_except_mounts(root: &ConfinedRoot, path: &Path) -> Result<(), VaggaError> {
+pub fn remove_except_mounts(root: &ConfinedRootDir, path: &Path) -> Result<(), VaggaError> {
     match root.remove_all(path) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(()),
         result => result.with_path("remove", path),
@@ -57,7 +57,7 @@ pub fn remove_except_mounts(root: &ConfinedRoot, path: &Path) -> Result<(), Vagg
 
 /// Returns true if `dir` is part of the image and not of a directory mounted into it, or if `dir` does not
 /// exist.
-pub fn is_in_image(root: &ConfinedRoot, dir: &Path) -> Result<bool, VaggaError> {
+pub fn is_in_image(root: &ConfinedRootDir, dir: &Path) -> Result<bool, VaggaError> {
     match root.open_dir(dir) {
         Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).with_path("read", dir),
         Err(_) => Ok(true),

@@ -8,16 +8,16 @@ use std::path::PathBuf;
 
 use super::copy::create_parent_dirs;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Writes text files. Maps absolute paths to file contents. The parent directories must exist.
-    pub struct Text(BTreeMap<PathBuf, String>);
+    pub struct TextStep(BTreeMap<PathBuf, String>);
 }
 
-impl BuildStep for Text {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for TextStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         for (path, data) in &self.0 {
             e.path("path", path);
             e.field("data", data);

@@ -88,12 +88,12 @@ pub fn is_git_spec(spec: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::npm_dependencies::NpmDependencies;
+    use super::super::npm_dependencies::NpmDependenciesStep;
     use super::*;
     use serde_json::json;
 
-    fn production_step() -> NpmDependencies {
-        NpmDependencies {
+    fn production_step() -> NpmDependenciesStep {
+        NpmDependenciesStep {
             file: "package.json".into(),
             package: true,
             dev: false,
@@ -118,7 +118,7 @@ mod tests {
             specs(&package(), &production_step().groups()).unwrap(),
             ["a@*", "b@^1"]
         );
-        let all = NpmDependencies {
+        let all = NpmDependenciesStep {
             dev: true,
             ..production_step()
         };

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::sys::fs::FileKind;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::finish;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Path at which projects expect global packages, regardless of npm's prefix.
 const WELL_KNOWN_MODULES_DIR: &str = "/usr/lib/node_modules";

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::npm_config::NpmConfig;
+use super::npm_config::NpmConfigStep;
 use super::{host_config, manifest, modules};
 use crate::vagga::build::alpine::{repository, system};
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::BaseSystemFeature;
-use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 use crate::vagga::version;
 
 /// Path of npm's cache in the container.
@@ -26,16 +26,16 @@ const USER_CONFIG: &str = "/run/vagga/npmrc";
 
 /// The npm installation that was detected in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NpmInstallation {
+pub struct DetectedNpmTool {
     exe: String,
     /// npm's global prefix: the directory that contains `bin` and `lib/node_modules`.
     pub prefix: PathBuf,
 }
 
-impl NpmInstallation {
-    pub fn command(&self, arguments: &[&str]) -> GuestCommand {
+impl DetectedNpmTool {
+    pub fn command(&self, arguments: &[&str]) -> InContainerBuildCommand {
         let mut command =
-            GuestCommand::new(std::iter::once(self.exe.as_str()).chain(arguments.iter().copied()));
+            InContainerBuildCommand::new(std::iter::once(self.exe.as_str()).chain(arguments.iter().copied()));
         command.environ.extend(environ());
         command
     }
@@ -78,7 +78,8 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
         return Ok(());
     };
     // `npm ls` prints the full list but exits with an error if it finds problems, so ignore its exit code.
-    let mut command = GuestCommand::new(["/bin/sh", "-c", "\"$0\" ls --global || :", npm.exe.as_str()]);
+    let mut command =
+        InContainerBuildCommand::new(["/bin/sh", "-c", "\"$0\" ls --global || :", npm.exe.as_str()]);
     command.environ.extend(environ());
     match b.capture_output(&command) {
         Ok(text) => {
@@ -96,12 +97,12 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
 }
 
 /// Returns the active `!NpmConfig` settings.
-pub fn config(b: &ImageBuilder) -> Result<NpmConfig, VaggaError> {
+pub fn config(b: &ImageBuilder) -> Result<NpmConfigStep, VaggaError> {
     settings(&b.state.npm)
 }
 
 /// Ensures that Node.js, npm, npm's cache and npm's configuration are available in the container.
-pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation, VaggaError> {
+pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<DetectedNpmTool, VaggaError> {
     let config = config(b)?;
     if config.install_node {
         if b.state.distribution.is_none() {
@@ -113,13 +114,13 @@ pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation
         // Install Node.js first, so that a distribution release that is too old is rejected before anything
         // is downloaded.
         b.install_features(&[
-            BaseSystemFeature::Node,
-            BaseSystemFeature::BuildTools,
-            BaseSystemFeature::NodeDev,
+            BaseDistroFeature::Node,
+            BaseDistroFeature::BuildTools,
+            BaseDistroFeature::NodeDev,
         ])?;
     }
     if b.state.distribution.is_some() && specs.iter().any(|spec| manifest::is_git_spec(spec)) {
-        b.install_features(&[BaseSystemFeature::Git])?;
+        b.install_features(&[BaseDistroFeature::Git])?;
     }
     b.mount_cache(Path::new(CACHE_DIR), Path::new("npm-cache"))?;
     write_user_config(b)?;
@@ -131,26 +132,26 @@ pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation
 
 /// Like [`prepare`], but for Yarn. Yarn is normally installed from the npm registry. On base systems where
 /// npm does not work, this function installs the distribution's package instead.
-pub fn prepare_for_yarn(b: &mut ImageBuilder, specs: &[String]) -> Result<NpmInstallation, VaggaError> {
+pub fn prepare_for_yarn(b: &mut ImageBuilder, specs: &[String]) -> Result<DetectedNpmTool, VaggaError> {
     let lacks_npm = b.state.distribution.as_ref().is_some_and(|d| d.lacks_npm());
     if !lacks_npm || !config(b)?.install_node {
         return prepare(b, specs);
     }
-    b.install_features(&[BaseSystemFeature::BuildTools])?;
+    b.install_features(&[BaseDistroFeature::BuildTools])?;
     if specs.iter().any(|spec| manifest::is_git_spec(spec)) {
-        b.install_features(&[BaseSystemFeature::Git])?;
+        b.install_features(&[BaseDistroFeature::Git])?;
     }
     let packages = ["nodejs", "yarn"].map(String::from);
     b.with_distribution(|d, b| d.install(b, &packages))?;
     write_user_config(b)?;
-    Ok(NpmInstallation {
+    Ok(DetectedNpmTool {
         exe: String::new(),
         prefix: "/usr".into(),
     })
 }
 
-fn detect_npm(b: &mut ImageBuilder, config: &NpmConfig) -> Result<NpmInstallation, VaggaError> {
-    let mut npm = NpmInstallation {
+fn detect_npm(b: &mut ImageBuilder, config: &NpmConfigStep) -> Result<DetectedNpmTool, VaggaError> {
+    let mut npm = DetectedNpmTool {
         exe: config.npm_exe.clone(),
         prefix: PathBuf::new(),
     };

@@ -1,12 +1,12 @@
 //! The `!NpmConfig` build step, which configures npm and Yarn.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Configures npm and Yarn for the following steps.
-    pub struct NpmConfig {
+    pub struct NpmConfigStep {
         /// Name or path of the npm executable.
         npm_exe: String = "npm",
         /// Installs Node.js, npm, headers and a compiler. If false, the container's own are used and no
@@ -21,8 +21,8 @@ keys! {
     }
 }
 
-impl BuildStep for NpmConfig {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for NpmConfigStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("npm_exe", &self.npm_exe);
         e.field("install_node", self.install_node);
         if !self.install_yarn {

@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::npm::{install, prepare, read_json, NpmInstallation};
+use super::npm::{install, prepare, read_json, DetectedNpmTool};
 use super::staging::NpmStagingDir;
 use super::{lock, manifest, modules};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs the dependencies in `package.json`. If a lock file is next to it, the locked versions are
     /// installed.
     #[scalar(file)]
-    pub struct NpmDependencies {
+    pub struct NpmDependenciesStep {
         /// Path of `package.json`, relative to the project.
         file: PathBuf = "package.json",
         /// Installs `dependencies`.
@@ -31,10 +31,10 @@ keys! {
     }
 }
 
-impl BuildStep for NpmDependencies {
+impl BuildStep for NpmDependenciesStep {
     /// Hashes the dependencies, followed by the lock file if one exists. The original vagga did not support
     /// lock files.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let package = e.read_json(&self.file)?;
         for (_, group) in self.groups().iter().filter(|(enabled, _)| *enabled) {
             for (name, spec) in manifest::entries(&package, group).map_err(VersionHashError::failed)? {
@@ -82,7 +82,7 @@ impl BuildStep for NpmDependencies {
     }
 }
 
-impl NpmDependencies {
+impl NpmDependenciesStep {
     /// Returns the dependency groups of `package.json` in hashing order, each with its enabled flag.
     pub fn groups(&self) -> [(bool, &'static str); 6] {
         [
@@ -120,7 +120,7 @@ impl NpmDependencies {
     fn install_with_npm_ci(
         &self,
         b: &mut ImageBuilder,
-        npm: &NpmInstallation,
+        npm: &DetectedNpmTool,
         package: Value,
         lock: Value,
     ) -> Result<(), VaggaError> {

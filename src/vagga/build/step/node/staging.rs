@@ -7,10 +7,10 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::npm::NpmInstallation;
+use super::npm::DetectedNpmTool;
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of the staging directory in the container.
 const STAGING_DIR: &str = "/tmp/vagga-node";
@@ -38,7 +38,7 @@ impl NpmStagingDir {
     }
 
     /// Returns an npm command that runs in the staging directory.
-    pub fn command(&self, npm: &NpmInstallation, arguments: &[&str]) -> GuestCommand {
+    pub fn command(&self, npm: &DetectedNpmTool, arguments: &[&str]) -> InContainerBuildCommand {
         let mut command = npm.command(arguments);
         command.work_dir = STAGING_DIR.into();
         command

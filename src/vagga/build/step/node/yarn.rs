@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::npm::NpmInstallation;
-use super::npm_config::NpmConfig;
+use super::npm::DetectedNpmTool;
+use super::npm_config::NpmConfigStep;
 use super::staging::NpmStagingDir;
-use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError};
+use crate::vagga::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Default path of the Yarn executable.
 pub const DEFAULT_YARN_EXE: &str = "/usr/bin/yarn";
@@ -23,7 +23,7 @@ const DEFAULT_INTEGRITY: &str =
 
 /// Installs Yarn `version`. Does nothing if that version is already installed, or if the container has a Yarn
 /// that vagga did not install.
-pub fn install(b: &mut ImageBuilder, npm: &NpmInstallation, version: &str) -> Result<(), VaggaError> {
+pub fn install(b: &mut ImageBuilder, npm: &DetectedNpmTool, version: &str) -> Result<(), VaggaError> {
     match installed_version(b) {
         Some(current) if current == version => return Ok(()),
         None if b.root.exists(DEFAULT_YARN_EXE) => return Ok(()),
@@ -36,7 +36,7 @@ pub fn install(b: &mut ImageBuilder, npm: &NpmInstallation, version: &str) -> Re
 }
 
 /// Returns the Yarn version to install, or `None` if the project provides its own Yarn.
-pub fn version_to_install(config: &NpmConfig) -> Result<Option<String>, VaggaError> {
+pub fn version_to_install(config: &NpmConfigStep) -> Result<Option<String>, VaggaError> {
     match config.yarn_exe == DEFAULT_YARN_EXE || config.yarn_exe == "yarn" {
         true if config.install_yarn => resolve_version(config.yarn_version.as_deref()).map(Some),
         _ => Ok(None),
@@ -71,7 +71,7 @@ fn installed_version(b: &ImageBuilder) -> Option<String> {
 
 fn fetch(
     b: &mut ImageBuilder,
-    npm: &NpmInstallation,
+    npm: &DetectedNpmTool,
     stage: &NpmStagingDir,
     version: &str,
 ) -> Result<(), VaggaError> {

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::npm::{self, NpmInstallation};
-use super::npm_config::NpmConfig;
+use super::npm::{self, DetectedNpmTool};
+use super::npm_config::NpmConfigStep;
 use super::staging::NpmStagingDir;
 use super::yarn::{self, CACHE_DIR};
 use super::{manifest, modules};
 use crate::config::schema::RELATIVE;
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs the package versions pinned in `yarn.lock`.
     #[scalar(dir)]
-    pub struct YarnDependencies {
+    pub struct YarnDependenciesStep {
         /// Directory that contains `package.json` and `yarn.lock`.
         dir: PathBuf as RELATIVE = ".",
         /// Skips `devDependencies`.
@@ -27,10 +27,10 @@ keys! {
     }
 }
 
-impl BuildStep for YarnDependencies {
+impl BuildStep for YarnDependenciesStep {
     /// Hashes the `production` flag, the enabled dependency groups and then the raw contents of `yarn.lock`.
     /// The lock file must list every dependency in these groups.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("production", self.production);
         let lock_path = self.dir.join("yarn.lock");
         let Some(lock) = e.read_optional(&lock_path)? else {
@@ -95,14 +95,14 @@ impl BuildStep for YarnDependencies {
     }
 }
 
-impl YarnDependencies {
+impl YarnDependenciesStep {
     fn command(
         &self,
         b: &mut ImageBuilder,
-        npm: &NpmInstallation,
-        config: &NpmConfig,
+        npm: &DetectedNpmTool,
+        config: &NpmConfigStep,
         stage: &NpmStagingDir,
-    ) -> Result<GuestCommand, VaggaError> {
+    ) -> Result<InContainerBuildCommand, VaggaError> {
         let dir = Path::new("/work").join(&self.dir);
         // Yarn defaults to its own registry. Use npm's registry instead, which follows the host's
         // configuration.
@@ -121,7 +121,7 @@ impl YarnDependencies {
         if self.production {
             argv.push("--production".into());
         }
-        let mut command = GuestCommand::new(argv);
+        let mut command = InContainerBuildCommand::new(argv);
         command.work_dir = dir;
         command.environ.extend(npm::environ());
         let registry = registry.map(|text| String::from_utf8_lossy(&text).trim().to_string());

@@ -1,16 +1,16 @@
 //! The `!BuildDeps` build step, which installs distribution packages for the duration of the build.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs distribution packages for the build only. They are removed when the build ends.
-    pub struct BuildDeps(Vec<String>);
+    pub struct BuildDepsStep(Vec<String>);
 }
 
-impl BuildStep for BuildDeps {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for BuildDepsStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }

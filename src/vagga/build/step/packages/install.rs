@@ -1,16 +1,16 @@
 //! The `!Install` build step, which installs distribution packages.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs distribution packages (with apt or apk) and keeps them in the image.
-    pub struct Install(Vec<String>);
+    pub struct InstallStep(Vec<String>);
 }
 
-impl BuildStep for Install {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for InstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }

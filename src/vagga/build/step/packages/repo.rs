@@ -1,17 +1,17 @@
 //! The `!Repo` build step, which enables a package repository of the distribution.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Enables a component or suite of the distribution, such as `contrib`, `trixie-backports/main` or
     /// `community`.
-    pub struct Repo(String);
+    pub struct RepoStep(String);
 }
 
-impl BuildStep for Repo {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for RepoStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("name", &self.0);
         Ok(())
     }

@@ -8,12 +8,12 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::composer_config::ComposerConfig;
+use super::composer_config::ComposerConfigStep;
 use crate::sys::fs::FileKind;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::BaseSystemFeature;
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::BaseDistroFeature;
 use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
+use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Directory of the globally installed Composer packages.
 pub const COMPOSER_HOME: &str = "/usr/local/lib/composer";
@@ -56,15 +56,15 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
 }
 
 /// The Composer script and the PHP interpreter that runs it.
-pub struct ComposerInstallation {
+pub struct DetectedComposerTool {
     php: String,
     script: PathBuf,
 }
 
-impl ComposerInstallation {
+impl DetectedComposerTool {
     /// Returns a command that runs Composer with `arguments`.
-    pub fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> GuestCommand {
-        let mut command = GuestCommand::new([self.php.as_str()]);
+    pub fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> InContainerBuildCommand {
+        let mut command = InContainerBuildCommand::new([self.php.as_str()]);
         command.argv.push(self.script.clone().into());
         command.argv.extend(arguments.into_iter().map(Into::into));
         command
@@ -72,24 +72,24 @@ impl ComposerInstallation {
 }
 
 /// Returns the active `!ComposerConfig` settings.
-fn config(b: &ImageBuilder) -> Result<ComposerConfig, VaggaError> {
+fn config(b: &ImageBuilder) -> Result<ComposerConfigStep, VaggaError> {
     settings(&b.state.composer)
 }
 
 /// Ensures that PHP, Composer, its cache and its environment variables are available in the container.
-pub fn prepare(b: &mut ImageBuilder) -> Result<ComposerInstallation, VaggaError> {
+pub fn prepare(b: &mut ImageBuilder) -> Result<DetectedComposerTool, VaggaError> {
     let config = config(b)?;
     let provide_feature = |b: &mut ImageBuilder, feature| b.install_features(&[feature]);
     if config.install_runtime {
-        provide_feature(b, BaseSystemFeature::Php)?;
+        provide_feature(b, BaseDistroFeature::Php)?;
         write_settings(b, &config)?;
     }
     if config.install_dev {
-        provide_feature(b, BaseSystemFeature::BuildTools)?;
-        provide_feature(b, BaseSystemFeature::PhpDev)?;
+        provide_feature(b, BaseDistroFeature::BuildTools)?;
+        provide_feature(b, BaseDistroFeature::PhpDev)?;
     }
     if b.state.distribution.is_some() {
-        provide_feature(b, BaseSystemFeature::Git)?;
+        provide_feature(b, BaseDistroFeature::Git)?;
     }
     link_runtime(b, &config)?;
     set_environment(b, &config);
@@ -98,14 +98,14 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<ComposerInstallation, VaggaError>
     find_composer(b)
 }
 
-fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
+fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(), VaggaError> {
     let existing = find_composer(b).map(|composer| composer.script);
     let feature = match (config.keep_composer, &existing) {
         // The distribution's package may have been installed as a build dependency only.
-        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => BaseSystemFeature::ComposerToKeep,
+        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => BaseDistroFeature::ComposerToKeep,
         (_, Ok(_)) => return Ok(()),
-        (true, Err(_)) => BaseSystemFeature::ComposerToKeep,
-        (false, Err(_)) => BaseSystemFeature::Composer,
+        (true, Err(_)) => BaseDistroFeature::ComposerToKeep,
+        (false, Err(_)) => BaseDistroFeature::Composer,
     };
     match (b.state.distribution.is_some(), existing) {
         (true, _) => b.with_distribution(|d, b| d.ensure_feature(b, feature)),
@@ -113,7 +113,7 @@ fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(),
     }
 }
 
-fn find_composer(b: &ImageBuilder) -> Result<ComposerInstallation, VaggaError> {
+fn find_composer(b: &ImageBuilder) -> Result<DetectedComposerTool, VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     let script = guest::find_program(&b.root, Path::new("composer"), &path).map_err(|e| {
         e.with_hint(
@@ -121,14 +121,14 @@ fn find_composer(b: &ImageBuilder) -> Result<ComposerInstallation, VaggaError> {
              /usr/local/bin/composer",
         )
     })?;
-    Ok(ComposerInstallation {
+    Ok(DetectedComposerTool {
         php: config(b)?.runtime_exe.unwrap_or_else(|| DEFAULT_PHP_EXE.into()),
         script,
     })
 }
 
 /// Sets Composer's environment variables for this step and all later steps.
-fn set_environment(b: &mut ImageBuilder, config: &ComposerConfig) {
+fn set_environment(b: &mut ImageBuilder, config: &ComposerConfigStep) {
     let vendor = config
         .vendor_dir
         .clone()
@@ -146,7 +146,7 @@ fn set_environment(b: &mut ImageBuilder, config: &ComposerConfig) {
 
 /// Creates a `/usr/bin/php` symlink if the interpreter has another name. Scripts expect `#!/usr/bin/env php`
 /// or `#!/usr/bin/php` to work.
-fn link_runtime(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
+fn link_runtime(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(), VaggaError> {
     if b.root.lstat(DEFAULT_PHP_EXE).is_ok() {
         return Ok(());
     }
@@ -169,7 +169,7 @@ fn newest_runtime(b: &ImageBuilder) -> Option<String> {
 }
 
 /// Sets `include_path` for every installed PHP version and SAPI.
-fn write_settings(b: &mut ImageBuilder, config: &ComposerConfig) -> Result<(), VaggaError> {
+fn write_settings(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(), VaggaError> {
     let path = config
         .include_path
         .as_deref()

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Configures Composer for the following steps.
-    pub struct ComposerConfig {
+    pub struct ComposerConfigStep {
         /// PHP interpreter. Defaults to `/usr/bin/php`. A custom interpreter is symlinked to that path if it
         /// does not exist.
         runtime_exe: Option<String>,
@@ -25,8 +25,8 @@ keys! {
     }
 }
 
-impl BuildStep for ComposerConfig {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for ComposerConfigStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("runtime_exe", &self.runtime_exe);
         e.opt("include_path", &self.include_path);
         e.field("install_runtime", self.install_runtime);

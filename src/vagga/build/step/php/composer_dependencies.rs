@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::composer::prepare;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 const PACKAGE_KEYS: [&str; 6] = ["name", "version", "source", "dist", "extra", "autoload"];
@@ -24,7 +24,7 @@ const PROJECT_KEYS: [&str; 8] = [
 keys! {
     /// Installs the package versions pinned in `composer.lock`.
     #[scalar(working_dir)]
-    pub struct ComposerDependencies {
+    pub struct ComposerDependenciesStep {
         /// Directory that contains `composer.json`. Defaults to the project directory.
         working_dir: Option<String>,
         /// Also installs the `require-dev` packages.
@@ -46,10 +46,10 @@ keys! {
     }
 }
 
-impl BuildStep for ComposerDependencies {
+impl BuildStep for ComposerDependenciesStep {
     /// Hashes selected keys of `composer.lock` and `composer.json` as compact JSON with sorted keys. Missing
     /// keys are hashed as `null`.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let dir = Path::new(self.working_dir.as_deref().unwrap_or(""));
         if let Some(lock) = self.read_lock_file(e)? {
             let packages = lock.get("packages").and_then(Value::as_array);
@@ -107,14 +107,14 @@ impl BuildStep for ComposerDependencies {
     }
 }
 
-impl ComposerDependencies {
+impl ComposerDependenciesStep {
     /// Hashes the inputs that the original vagga ignored: the locked development packages and the install
     /// options.
     ///
     /// Each input is hashed only if it differs from the default, so that containers with default values keep
     /// their existing hash. `require-dev` in `composer.json` is omitted because it matters only until the
     /// first build creates the lock file.
-    fn hash_dev_packages_and_options(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash_dev_packages_and_options(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let lock = self.read_lock_file(e)?;
         let pinned = lock
             .as_ref()
@@ -138,7 +138,7 @@ impl ComposerDependencies {
         Ok(())
     }
 
-    fn read_lock_file(&self, e: &VersionEncoder) -> Result<Option<Value>, VersionHashError> {
+    fn read_lock_file(&self, e: &VersionHashInputEncoder) -> Result<Option<Value>, VersionHashError> {
         let path = Path::new(self.working_dir.as_deref().unwrap_or("")).join("composer.lock");
         match e.read_optional(&path)? {
             Some(_) => e.read_json(&path).map(Some),
@@ -175,7 +175,7 @@ impl ComposerDependencies {
     }
 }
 
-fn hash_json_key(e: &mut VersionEncoder, label: &str, object: &Value, key: &str) {
+fn hash_json_key(e: &mut VersionHashInputEncoder, label: &str, object: &Value, key: &str) {
     e.field(label, object.get(key).unwrap_or(&Value::Null));
 }
 
@@ -183,8 +183,8 @@ fn hash_json_key(e: &mut VersionEncoder, label: &str, object: &Value, key: &str)
 mod tests {
     use super::*;
 
-    fn default_step() -> ComposerDependencies {
-        ComposerDependencies {
+    fn default_step() -> ComposerDependenciesStep {
+        ComposerDependenciesStep {
             working_dir: None,
             dev: true,
             prefer: None,
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn maps_options_to_install_flags() {
         assert!(default_step().options().unwrap().is_empty());
-        let s = ComposerDependencies {
+        let s = ComposerDependenciesStep {
             dev: false,
             prefer: Some("dist".into()),
             no_autoloader: true,
@@ -211,7 +211,7 @@ mod tests {
             s.options().unwrap().join(" "),
             "--prefer-dist --no-dev --no-autoloader --classmap-authoritative"
         );
-        let invalid = ComposerDependencies {
+        let invalid = ComposerDependenciesStep {
             prefer: Some("wrong".into()),
             ..default_step()
         };

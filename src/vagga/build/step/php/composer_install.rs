@@ -2,16 +2,16 @@
 
 use super::composer::{self, prepare, COMPOSER_HOME};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs Composer packages globally.
-    pub struct ComposerInstall(Vec<String>);
+    pub struct ComposerInstallStep(Vec<String>);
 }
 
-impl BuildStep for ComposerInstall {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for ComposerInstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }

@@ -1,22 +1,22 @@
 //! The `!Cmd` build step, which runs a program without a shell.
 
-use crate::config::schema::ValueSchema;
-use crate::vagga::build::command::GuestCommand;
+use crate::config::schema::ConfigValueSchema;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 /// Schema of the command line: a non-empty list with the program and its arguments.
-const COMMAND_LINE: ValueSchema = ValueSchema::NonEmptyList(&ValueSchema::Text);
+const COMMAND_LINE: ConfigValueSchema = ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text);
 
 keys! {
     /// Runs a program with its arguments, without a shell.
-    pub struct Cmd(Vec<String> as COMMAND_LINE);
+    pub struct CmdStep(Vec<String> as COMMAND_LINE);
 }
 
-impl BuildStep for Cmd {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for CmdStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("command-line", &self.0);
         Ok(())
     }
@@ -27,7 +27,7 @@ impl BuildStep for Cmd {
             return Err(VaggaError::new("the command is empty")
                 .with_hint("specify a program, for example !Cmd [/bin/true]"));
         }
-        source_mtimes::run(b, &GuestCommand::new(&self.0))
+        source_mtimes::run(b, &InContainerBuildCommand::new(&self.0))
     }
 
     fn title(&self) -> String {

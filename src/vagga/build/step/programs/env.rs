@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Sets environment variables for the following build steps.
-    pub struct Env(BTreeMap<String, String>);
+    pub struct EnvStep(BTreeMap<String, String>);
 }
 
-impl BuildStep for Env {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for EnvStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         for (key, value) in &self.0 {
             e.field("key", key);
             e.field("value", value);

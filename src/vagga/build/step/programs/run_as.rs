@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Runs a shell script as another user.
-    pub struct RunAs {
+    pub struct RunAsStep {
         /// User ID that the script runs as.
         user_id: u32 = 0,
         /// Group ID that the script runs as.
@@ -28,8 +28,8 @@ keys! {
     }
 }
 
-impl BuildStep for RunAs {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for RunAsStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("user_id", self.user_id);
         e.field("group_id", self.group_id);
         e.opt("external_user_id", &self.external_user_id);
@@ -41,14 +41,14 @@ impl BuildStep for RunAs {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let command = GuestCommand {
+        let command = InContainerBuildCommand {
             work_dir: Path::new("/work").join(&self.work_dir),
             user_id: self.user_id,
             group_id: self.group_id,
             supplementary_gids: self.supplementary_gids.clone(),
             external_user_id: self.external_user_id,
             isolate_network: self.isolate_network,
-            ..GuestCommand::shell(&self.script)
+            ..InContainerBuildCommand::shell(&self.script)
         };
         source_mtimes::run(b, &command)
     }

@@ -1,24 +1,24 @@
 //! The `!Sh` build step, which runs a shell script.
 
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Runs a shell script with `/bin/sh -exc`.
-    pub struct Sh(String);
+    pub struct ShStep(String);
 }
 
-impl BuildStep for Sh {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for ShStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("script", &self.0);
         Ok(())
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        source_mtimes::run(b, &GuestCommand::shell(&self.0))
+        source_mtimes::run(b, &InContainerBuildCommand::shell(&self.0))
     }
 
     fn title(&self) -> String {

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::pip::{self, PipInstallation};
-use crate::vagga::build::command::GuestCommand;
+use super::pip::{self, DetectedPipTool};
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::step::ImageBuilder;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Maximum number of installation rounds. Each added package may have missing dependencies of its own.
 const MAX_ROUNDS: usize = 20;
@@ -65,7 +65,7 @@ const INSTALLED_WITH_PIP: [&str; 5] = ["distlib", "packaging", "pip", "setuptool
 /// Returns false if a package must be built from source but `may_build` is false.
 pub fn install_missing(
     b: &mut ImageBuilder,
-    pip: &PipInstallation,
+    pip: &DetectedPipTool,
     requirements: &[String],
     may_build: bool,
 ) -> Result<bool, VaggaError> {
@@ -105,7 +105,7 @@ pub fn install_missing(
 }
 
 /// Returns the unsatisfied requirements. The list is empty if Python is too old to run the check.
-fn find_missing(b: &mut ImageBuilder, pip: &PipInstallation, requirements: &[String]) -> Vec<String> {
+fn find_missing(b: &mut ImageBuilder, pip: &DetectedPipTool, requirements: &[String]) -> Vec<String> {
     let build_only_packages = b
         .with_distribution(|d, _| Ok(d.build_only_packages()))
         .unwrap_or_default();
@@ -124,7 +124,7 @@ fn find_missing(b: &mut ImageBuilder, pip: &PipInstallation, requirements: &[Str
         .map(String::from),
     );
     argv.extend_from_slice(requirements);
-    let mut command = GuestCommand::new(argv);
+    let mut command = InContainerBuildCommand::new(argv);
     command.environ.extend(pip::environ(b, pip));
     let output = b.capture_output(&command).unwrap_or_default();
     let output = String::from_utf8_lossy(&output);
@@ -139,12 +139,12 @@ fn find_missing(b: &mut ImageBuilder, pip: &PipInstallation, requirements: &[Str
 /// imports them. `dependencies` is the value of the `dependencies` key in `!PipConfig`.
 pub fn warn_about_broken_requirements(
     b: &mut ImageBuilder,
-    pip: &PipInstallation,
+    pip: &DetectedPipTool,
     dependencies: Option<bool>,
 ) {
     // `pip check` exits with an error if it finds problems, so ignore its exit code.
     let script = "\"$0\" -m pip check || :";
-    let mut command = GuestCommand::new(["/bin/sh", "-c", script, pip.interpreter.as_str()]);
+    let mut command = InContainerBuildCommand::new(["/bin/sh", "-c", script, pip.interpreter.as_str()]);
     command.environ.extend(pip::environ(b, pip));
     let text = b.capture_output(&command).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

@@ -11,40 +11,40 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::host_config;
 use super::missing_dependencies;
-use super::pip_config::PipConfig;
-use super::requirements::PipRequirements;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::BaseSystemFeature;
-use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
+use super::pip_config::PipConfigStep;
+use super::requirements::PipRequirementsFile;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// The major version of Python.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum PythonVersion {
+pub enum PythonMajorVersion {
     Python2,
     Python3,
 }
 
-impl PythonVersion {
+impl PythonMajorVersion {
     fn interpreter(self) -> &'static str {
         match self {
-            PythonVersion::Python2 => "python2",
-            PythonVersion::Python3 => "python3",
+            PythonMajorVersion::Python2 => "python2",
+            PythonMajorVersion::Python3 => "python3",
         }
     }
 
     fn freeze_file(self) -> &'static str {
         match self {
-            PythonVersion::Python2 => "pip2-freeze.txt",
-            PythonVersion::Python3 => "pip3-freeze.txt",
+            PythonMajorVersion::Python2 => "pip2-freeze.txt",
+            PythonMajorVersion::Python3 => "pip3-freeze.txt",
         }
     }
 }
 
 /// The pip installation that this build uses for one Python interpreter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PipInstallation {
-    family: PythonVersion,
+pub struct DetectedPipTool {
+    family: PythonMajorVersion,
     pub(super) interpreter: String,
     /// Path of a pip wheel to run pip from, if pip is not installed.
     wheel: Option<String>,
@@ -54,7 +54,11 @@ pub struct PipInstallation {
 const CACHE_DIR: &str = "/tmp/pip-cache";
 
 /// Installs `packages`. If the list is empty, installs only the interpreter and pip.
-pub fn install(b: &mut ImageBuilder, family: PythonVersion, packages: &[String]) -> Result<(), VaggaError> {
+pub fn install(
+    b: &mut ImageBuilder,
+    family: PythonMajorVersion,
+    packages: &[String],
+) -> Result<(), VaggaError> {
     if packages.is_empty() {
         return prepare(b, family, packages).map(drop);
     }
@@ -64,11 +68,11 @@ pub fn install(b: &mut ImageBuilder, family: PythonVersion, packages: &[String])
 /// Installs the packages listed in a requirements file.
 pub fn install_requirements(
     b: &mut ImageBuilder,
-    family: PythonVersion,
+    family: PythonMajorVersion,
     file: &Path,
 ) -> Result<(), VaggaError> {
-    let project = ConfinedRoot::open(&b.project.root).with_path("open project", &b.project.root)?;
-    let requirements = PipRequirements::read(&project, file).map_err(VaggaError::new)?;
+    let project = ConfinedRootDir::open(&b.project.root).with_path("open project", &b.project.root)?;
+    let requirements = PipRequirementsFile::read(&project, file).map_err(VaggaError::new)?;
     for file in &requirements.warnings {
         b.progress.warn(file);
     }
@@ -82,7 +86,7 @@ pub fn install_requirements(
 /// package, this function undoes that attempt, installs a compiler and starts over.
 fn install_all(
     b: &mut ImageBuilder,
-    family: PythonVersion,
+    family: PythonMajorVersion,
     install_args: &[String],
     requirements: &[String],
 ) -> Result<(), VaggaError> {
@@ -103,7 +107,7 @@ fn install_all(
 /// false.
 fn try_install(
     b: &mut ImageBuilder,
-    pip: &PipInstallation,
+    pip: &DetectedPipTool,
     install_args: &[String],
     requirements: &[String],
     may_build: bool,
@@ -113,7 +117,7 @@ fn try_install(
         return Ok(false);
     }
     match config.dependencies {
-        None if pip.family == PythonVersion::Python3 => {
+        None if pip.family == PythonMajorVersion::Python3 => {
             missing_dependencies::install_missing(b, pip, requirements, may_build)
         }
         _ => Ok(true),
@@ -126,7 +130,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     for pip in b.state.pips.clone() {
         let mut argv = vec![pip.interpreter.clone()];
         argv.extend(["-m", "pip", "freeze"].map(String::from));
-        let mut command = GuestCommand::new(argv);
+        let mut command = InContainerBuildCommand::new(argv);
         command.environ.extend(environ(b, &pip));
         match b.capture_output(&command) {
             Ok(text) => {
@@ -149,14 +153,14 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
 /// Ensures that the interpreter, pip and pip's caches are available in the container.
 fn prepare(
     b: &mut ImageBuilder,
-    family: PythonVersion,
+    family: PythonMajorVersion,
     requirements: &[String],
-) -> Result<PipInstallation, VaggaError> {
+) -> Result<DetectedPipTool, VaggaError> {
     let config = config(b)?;
     b.install_features(required_features(&config, family))?;
     for (scheme, feature) in [
-        ("git+", BaseSystemFeature::Git),
-        ("hg+", BaseSystemFeature::Mercurial),
+        ("git+", BaseDistroFeature::Git),
+        ("hg+", BaseDistroFeature::Mercurial),
     ] {
         // Matches `git+https://…`, `-e git+…` and `name@git+…`.
         if requirements.iter().any(|r| r.contains(scheme)) {
@@ -187,32 +191,34 @@ fn prepare(
 }
 
 /// Returns the distribution features that pip always needs.
-fn required_features(config: &PipConfig, family: PythonVersion) -> &'static [BaseSystemFeature] {
+fn required_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [BaseDistroFeature] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, Some(_), _) => &[],
         // Few wheels are still available for Python 2, so the development files are always needed.
-        (.., PythonVersion::Python2) => &[BaseSystemFeature::Python2, BaseSystemFeature::Python2Dev],
-        (.., PythonVersion::Python3) => &[BaseSystemFeature::Python3, BaseSystemFeature::Pip3],
+        (.., PythonMajorVersion::Python2) => &[BaseDistroFeature::Python2, BaseDistroFeature::Python2Dev],
+        (.., PythonMajorVersion::Python3) => &[BaseDistroFeature::Python3, BaseDistroFeature::Pip3],
     }
 }
 
 /// Returns the additional distribution features that pip needs to build packages from source.
-fn source_build_features(config: &PipConfig, family: PythonVersion) -> &'static [BaseSystemFeature] {
+fn source_build_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [BaseDistroFeature] {
     match (config.install_python, &config.python_exe, family) {
-        (false, ..) | (_, None, PythonVersion::Python2) => &[],
-        (_, Some(_), _) => &[BaseSystemFeature::BuildTools],
-        (_, None, PythonVersion::Python3) => &[BaseSystemFeature::BuildTools, BaseSystemFeature::Python3Dev],
+        (false, ..) | (_, None, PythonMajorVersion::Python2) => &[],
+        (_, Some(_), _) => &[BaseDistroFeature::BuildTools],
+        (_, None, PythonMajorVersion::Python3) => {
+            &[BaseDistroFeature::BuildTools, BaseDistroFeature::Python3Dev]
+        }
     }
 }
 
 /// Returns the active `!PipConfig` settings.
-fn config(b: &ImageBuilder) -> Result<PipConfig, VaggaError> {
+fn config(b: &ImageBuilder) -> Result<PipConfigStep, VaggaError> {
     settings(&b.state.pip)
 }
 
 /// Mounts pip's caches. All builds share the download cache. The wheel cache is separate for each base
 /// system.
-fn mount_caches(b: &mut ImageBuilder, config: &PipConfig) -> Result<(), VaggaError> {
+fn mount_caches(b: &mut ImageBuilder, config: &PipConfigStep) -> Result<(), VaggaError> {
     for name in ["http", "http-v2"] {
         let mount_point = format!("{CACHE_DIR}/{name}");
         b.mount_cache(Path::new(&mount_point), Path::new(&format!("pip-cache-{name}")))?;
@@ -244,10 +250,10 @@ const FIND_BUNDLED_PIP_SCRIPT: &str = "import ensurepip, glob, os, sysconfig\n\
 
 fn find_pip(
     b: &mut ImageBuilder,
-    family: PythonVersion,
+    family: PythonMajorVersion,
     interpreter: String,
-) -> Result<PipInstallation, VaggaError> {
-    let mut pip = PipInstallation {
+) -> Result<DetectedPipTool, VaggaError> {
+    let mut pip = DetectedPipTool {
         family,
         interpreter,
         wheel: None,
@@ -256,18 +262,20 @@ fn find_pip(
         "{} -m pip --version >/dev/null 2>&1 || echo missing",
         shell_quote(&pip.interpreter)
     );
-    let probe_output = b.capture_output(&GuestCommand::new(["/bin/sh", "-c", script.as_str()]))?;
+    let probe_output = b.capture_output(&InContainerBuildCommand::new(["/bin/sh", "-c", script.as_str()]))?;
     if !probe_output.is_empty() {
         let argv = [pip.interpreter.as_str(), "-c", FIND_BUNDLED_PIP_SCRIPT];
-        let wheel = b.capture_output(&GuestCommand::new(argv)).map_err(|e| {
-            VaggaError::new(format!(
-                "pip is not available for {}, and the search for a bundled copy failed: {e}",
-                pip.interpreter
-            ))
-            .with_hint(
-                "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
-            )
-        })?;
+        let wheel = b
+            .capture_output(&InContainerBuildCommand::new(argv))
+            .map_err(|e| {
+                VaggaError::new(format!(
+                    "pip is not available for {}, and the search for a bundled copy failed: {e}",
+                    pip.interpreter
+                ))
+                .with_hint(
+                    "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
+                )
+            })?;
         pip.wheel = Some(String::from_utf8_lossy(&wheel).trim().to_string());
     }
     b.state.pips.push(pip.clone());
@@ -299,7 +307,7 @@ const BUILD_REQUIRED_EXIT_CODE: u8 = 87;
 /// Runs `pip install`. Returns false if a package must be built from source but `may_build` is false.
 pub(super) fn run(
     b: &mut ImageBuilder,
-    pip: &PipInstallation,
+    pip: &DetectedPipTool,
     options: &[String],
     install_args: &[String],
     may_build: bool,
@@ -312,7 +320,7 @@ pub(super) fn run(
     argv.extend(["install", "--ignore-installed"].map(String::from));
     argv.extend_from_slice(options);
     argv.extend_from_slice(install_args);
-    let mut command = GuestCommand::new(argv);
+    let mut command = InContainerBuildCommand::new(argv);
     command.environ.extend(environ(b, pip));
     match may_build {
         true => b.run(&command).map(|()| true),
@@ -326,7 +334,7 @@ pub(super) fn active_options(b: &ImageBuilder) -> Result<Vec<String>, VaggaError
 }
 
 /// Converts `!PipConfig` settings to pip's command-line options.
-fn options(config: &PipConfig) -> Vec<String> {
+fn options(config: &PipConfigStep) -> Vec<String> {
     let mut all = Vec::new();
     if config.dependencies != Some(true) {
         all.push("--no-deps".to_string());
@@ -354,7 +362,7 @@ fn options(config: &PipConfig) -> Vec<String> {
     all
 }
 
-pub(super) fn environ(b: &ImageBuilder, pip: &PipInstallation) -> Vec<(String, String)> {
+pub(super) fn environ(b: &ImageBuilder, pip: &DetectedPipTool) -> Vec<(String, String)> {
     let fixed = [
         ("PIP_CACHE_DIR", CACHE_DIR),
         ("PIP_BREAK_SYSTEM_PACKAGES", "1"),
@@ -381,7 +389,7 @@ mod tests {
 
     #[test]
     fn maps_config_to_pip_options() {
-        let config = PipConfig {
+        let config = PipConfigStep {
             find_links: vec!["http://l".into()],
             index_urls: vec!["http://a".into(), "http://b".into()],
             trusted_hosts: vec!["a".into()],
@@ -396,7 +404,7 @@ mod tests {
             options(&config).join(" "),
             "--no-deps --pre --index-url=http://a --extra-index-url=http://b --find-links=http://l --trusted-host a"
         );
-        assert!(options(&PipConfig {
+        assert!(options(&PipConfigStep {
             dependencies: Some(true),
             ..config
         })

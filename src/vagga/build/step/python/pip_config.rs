@@ -1,12 +1,12 @@
 //! The `!PipConfig` build step, which configures pip.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Configures pip for the following steps.
-    pub struct PipConfig {
+    pub struct PipConfigStep {
         /// URLs or paths passed to pip as `--find-links`.
         find_links: Vec<String>,
         /// Package index URLs, starting with the primary index. Defaults to the host's pip configuration.
@@ -29,8 +29,8 @@ keys! {
     }
 }
 
-impl BuildStep for PipConfig {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for PipConfigStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("find_links", &self.find_links);
         e.list("index_urls", &self.index_urls);
         e.list("trusted_hosts", &self.trusted_hosts);

@@ -2,24 +2,24 @@
 
 use std::path::PathBuf;
 
-use super::pip::{self, PythonVersion};
+use super::pip::{self, PythonMajorVersion};
 use super::requirements::{self, REQUIREMENTS};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs the Python 2 packages listed in a requirements file.
-    pub struct Py2Requirements(PathBuf as REQUIREMENTS);
+    pub struct Py2RequirementsStep(PathBuf as REQUIREMENTS);
 }
 
-impl BuildStep for Py2Requirements {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for Py2RequirementsStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         requirements::hash(e, &self.0)
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        pip::install_requirements(b, PythonVersion::Python2, &self.0)
+        pip::install_requirements(b, PythonMajorVersion::Python2, &self.0)
     }
 
     fn title(&self) -> String {

@@ -1,17 +1,17 @@
 //! The `!Py3Install` build step, which installs Python 3 packages.
 
-use super::pip::{self, PythonVersion};
+use super::pip::{self, PythonMajorVersion};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs Python 3 packages with pip.
-    pub struct Py3Install(Vec<String>);
+    pub struct Py3InstallStep(Vec<String>);
 }
 
-impl BuildStep for Py3Install {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for Py3InstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
@@ -21,7 +21,7 @@ impl BuildStep for Py3Install {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        pip::install(b, PythonVersion::Python3, &self.0)
+        pip::install(b, PythonMajorVersion::Python3, &self.0)
     }
 
     fn title(&self) -> String {

@@ -2,19 +2,19 @@
 
 use std::path::PathBuf;
 
-use super::pip::{self, PythonVersion};
+use super::pip::{self, PythonMajorVersion};
 use super::requirements::{self, REQUIREMENTS};
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs the Python 3 packages listed in a requirements file.
-    pub struct Py3Requirements(PathBuf as REQUIREMENTS);
+    pub struct Py3RequirementsStep(PathBuf as REQUIREMENTS);
 }
 
-impl BuildStep for Py3Requirements {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for Py3RequirementsStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         requirements::hash(e, &self.0)
     }
 
@@ -23,7 +23,7 @@ impl BuildStep for Py3Requirements {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        pip::install_requirements(b, PythonVersion::Python3, &self.0)
+        pip::install_requirements(b, PythonMajorVersion::Python3, &self.0)
     }
 
     fn title(&self) -> String {

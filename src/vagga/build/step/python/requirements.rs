@@ -7,24 +7,24 @@
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::schema::ValueSchema;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::version::{strip_work_prefix, VersionEncoder, VersionHashError};
+use crate::config::schema::ConfigValueSchema;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::version::{strip_work_prefix, VersionHashError, VersionHashInputEncoder};
 
 /// Schema of a step's requirements file path, which defaults to `requirements.txt`.
-pub const REQUIREMENTS: ValueSchema = ValueSchema::PathDefault("requirements.txt");
+pub const REQUIREMENTS: ConfigValueSchema = ConfigValueSchema::PathDefault("requirements.txt");
 
 /// Hashes every significant line of a requirements file. Include directives are replaced by the lines of the
 /// included file.
-pub fn hash(e: &mut VersionEncoder, file: &Path) -> Result<(), VersionHashError> {
-    let all = PipRequirements::read(&e.work, file).map_err(VersionHashError::failed)?;
+pub fn hash(e: &mut VersionHashInputEncoder, file: &Path) -> Result<(), VersionHashError> {
+    let all = PipRequirementsFile::read(&e.work, file).map_err(VersionHashError::failed)?;
     all.raw_lines.iter().for_each(|line| e.field("line", line));
     Ok(())
 }
 
 /// A parsed pip requirements file, with its includes expanded.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct PipRequirements {
+pub struct PipRequirementsFile {
     /// The significant lines, exactly as they appear in the file.
     pub raw_lines: Vec<String>,
     /// The significant lines, with comments removed and continuation lines joined.
@@ -37,20 +37,20 @@ pub struct PipRequirements {
     include_stack: Vec<PathBuf>,
 }
 
-impl PipRequirements {
+impl PipRequirementsFile {
     /// Reads a requirements file in the project.
     ///
     /// # Errors
     ///
     /// Fails if a file is missing or cannot be decoded, or if the includes form a cycle. The message names
     /// the file and line.
-    pub fn read(project: &ConfinedRoot, file: &Path) -> Result<PipRequirements, String> {
-        let mut all = PipRequirements::default();
+    pub fn read(project: &ConfinedRootDir, file: &Path) -> Result<PipRequirementsFile, String> {
+        let mut all = PipRequirementsFile::default();
         all.include(project, file)?;
         Ok(all)
     }
 
-    fn include(&mut self, project: &ConfinedRoot, file: &Path) -> Result<(), String> {
+    fn include(&mut self, project: &ConfinedRootDir, file: &Path) -> Result<(), String> {
         if self.include_stack.iter().any(|f| f == file) {
             return Err(format!(
                 "requirements file {file:?} includes itself; remove the cyclic reference"
@@ -74,9 +74,9 @@ impl PipRequirements {
 
     fn add_line(
         &mut self,
-        project: &ConfinedRoot,
+        project: &ConfinedRootDir,
         file: &Path,
-        add_line: RequirementLine,
+        add_line: PipRequirementLine,
     ) -> Result<(), String> {
         let mut names = add_line.referenced_files().into_iter();
         let first = names.next().filter(|_| !add_line.is_package());
@@ -144,7 +144,7 @@ fn normalize(path: &Path) -> PathBuf {
 }
 
 /// A logical line of a requirements file, which may span several physical lines that end in `\`.
-struct RequirementLine<'t> {
+struct PipRequirementLine<'t> {
     /// Number of the first physical line, starting at 1.
     number: usize,
     /// The trimmed physical lines, without blank lines and comment lines.
@@ -153,15 +153,15 @@ struct RequirementLine<'t> {
     text: String,
 }
 
-fn logical_lines(text: &str) -> Vec<RequirementLine<'_>> {
-    let mut all: Vec<RequirementLine> = Vec::new();
+fn logical_lines(text: &str) -> Vec<PipRequirementLine<'_>> {
+    let mut all: Vec<PipRequirementLine> = Vec::new();
     let mut is_continued = false;
     for (nth, part) in split_lines(text).enumerate() {
         let trimmed = part.trim();
         let content = part.trim_start_matches('\u{feff}');
         let is_comment = content.trim_start().starts_with('#');
         if !is_continued {
-            all.push(RequirementLine {
+            all.push(PipRequirementLine {
                 number: nth + 1,
                 raw_lines: Vec::new(),
                 text: String::new(),
@@ -229,7 +229,7 @@ const VALUE_OPTIONS: [(&str, &str); 17] = [
     ("only-final", ""),
 ];
 
-impl RequirementLine<'_> {
+impl PipRequirementLine<'_> {
     /// Returns true if the line names a package. pip ignores any `-r` or `-c` option on such a line.
     fn is_package(&self) -> bool {
         !self.text.starts_with('-') || self.options().iter().any(|(name, _)| *name == "editable")

@@ -17,13 +17,13 @@ fn project(files: &[(&str, &[u8])]) -> StorageTestDir {
 
 /// Parses `text` as `r.txt` in a project that also has `base.txt` (containing `six`) and `sub/more.txt`
 /// (which includes `base.txt`).
-fn read(text: impl AsRef<[u8]>) -> Result<PipRequirements, String> {
+fn read(text: impl AsRef<[u8]>) -> Result<PipRequirementsFile, String> {
     let dir = project(&[
         ("r.txt", text.as_ref()),
         ("base.txt", b"six\n"),
         ("sub/more.txt", b"-r ../base.txt\n"),
     ]);
-    PipRequirements::read(&ConfinedRoot::open(&dir.0).unwrap(), Path::new("r.txt"))
+    PipRequirementsFile::read(&ConfinedRootDir::open(&dir.0).unwrap(), Path::new("r.txt"))
 }
 
 fn lines_of(text: impl AsRef<[u8]>) -> Vec<String> {

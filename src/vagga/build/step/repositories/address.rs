@@ -14,7 +14,7 @@ const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// The location of a Git repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GitSource {
+pub struct GitRepositoryLocation {
     /// The URL as written in the configuration. It determines the repository's name in the cache.
     pub url: String,
     /// The resolved URL or path that is passed to Git.
@@ -30,14 +30,14 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
     below.or_else(|| url.starts_with("./").then(|| url.into()))
 }
 
-impl GitSource {
+impl GitRepositoryLocation {
     /// Resolves the repository URL of a build step: `./x` or `/work/x` in the project, `/volumes/NAME/x`, or
     /// any URL that Git accepts.
     pub fn from_step_url(
         url: &str,
         project: &Path,
         volumes: &BTreeMap<PathBuf, PathBuf>,
-    ) -> Result<GitSource, VaggaError> {
+    ) -> Result<GitRepositoryLocation, VaggaError> {
         check_git_argument(url)?;
         let normalized = match Path::new(url).strip_prefix("/work") {
             Ok(path) => format!("./{}", path.display()),
@@ -50,7 +50,7 @@ impl GitSource {
                 .into_owned(),
             None => normalized,
         };
-        Ok(GitSource {
+        Ok(GitRepositoryLocation {
             url: url.to_owned(),
             is_local: is_local(&address),
             address,
@@ -61,7 +61,7 @@ impl GitSource {
     ///
     /// Only a local repository may have local submodules, and the local submodules of a repository in the
     /// project must also be in the project.
-    pub fn submodule(&self, url: &str, project: &Path) -> Result<GitSource, VaggaError> {
+    pub fn submodule(&self, url: &str, project: &Path) -> Result<GitRepositoryLocation, VaggaError> {
         check_git_argument(url)?;
         let relative = url.starts_with("./") || url.starts_with("../");
         let address = match relative {
@@ -81,7 +81,7 @@ impl GitSource {
             }
         };
         match allowed {
-            true => Ok(GitSource {
+            true => Ok(GitRepositoryLocation {
                 url: address.clone(),
                 address,
                 is_local: local,
@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn resolves_and_validates_step_urls() {
         let no_volumes = BTreeMap::new();
-        let resolve = |url: &str| GitSource::from_step_url(url, Path::new("/nonexistent"), &no_volumes);
+        let resolve =
+            |url: &str| GitRepositoryLocation::from_step_url(url, Path::new("/nonexistent"), &no_volumes);
         for url in ["https://h/r.git", "git@h:r.git", "ssh://h/r"] {
             let source = resolve(url).unwrap();
             assert!(!source.is_local && source.address == url, "{url}");
@@ -204,7 +205,7 @@ mod tests {
             ("/srv/a", "../b", Some("/srv/b")),
             ("file:///srv/a", "../b", Some("file:///srv/b")),
         ] {
-            let source = GitSource {
+            let source = GitRepositoryLocation {
                 url: base.into(),
                 address: base.into(),
                 is_local: is_local(base),

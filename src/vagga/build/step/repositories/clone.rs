@@ -5,10 +5,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::address::cache_name;
-use super::checkout::{CachedCommit, CheckoutRequest};
-use super::git_command::GitRunner;
+use super::checkout::{CachedGitCommit, GitCheckoutRequest};
+use super::git_command::GitCommandRunner;
 use crate::sys::fs::{lock_waiting, replace, FileLock};
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// The ref in the cached clone that tracks the remote's `HEAD`. A separate ref is needed because a fetch does
 /// not update the clone's own `HEAD`.
@@ -22,10 +22,10 @@ const FORMAT_KEYS: [&str; 2] = ["objectformat", "refstorage"];
 /// Creates or updates the clone in `dir` and resolves the requested commit. A full commit ID that is already
 /// in the clone needs no network access.
 pub fn fetch_commit(
-    program: &GitRunner,
+    program: &GitCommandRunner,
     dir: &Path,
-    request: &CheckoutRequest,
-) -> Result<CachedCommit, VaggaError> {
+    request: &GitCheckoutRequest,
+) -> Result<CachedGitCommit, VaggaError> {
     let url = program.url();
     let clone = dir.join(cache_name(url));
     let _lock = lock_clone(&dir.join(format!("{}.lock", cache_name(url))), url)?;
@@ -42,7 +42,7 @@ pub fn fetch_commit(
         program.try_output(&clone, &["fetch", "--quiet", "--", program.address(), id])?;
     }
     let id = resolve_commit(program, &clone, &name)?;
-    Ok(CachedCommit { clone, id })
+    Ok(CachedGitCommit { clone, id })
 }
 
 fn lock_clone(path: &Path, url: &str) -> Result<FileLock, VaggaError> {
@@ -98,7 +98,7 @@ fn sanitized_config(current: &str) -> String {
     }
 }
 
-fn create_clone(program: &GitRunner, dir: &Path, clone: &Path) -> Result<(), VaggaError> {
+fn create_clone(program: &GitCommandRunner, dir: &Path, clone: &Path) -> Result<(), VaggaError> {
     let temp_dir: PathBuf = dir.join(format!(".tmp.{}", cache_name(program.url())));
     match fs::remove_dir_all(&temp_dir) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(VaggaError::io("remove", &temp_dir, &e)),
@@ -129,7 +129,7 @@ fn create_clone(program: &GitRunner, dir: &Path, clone: &Path) -> Result<(), Vag
 
 /// Fetches all branches and tags. Explicit refspecs are required because a plain fetch does not update the
 /// branches of a bare clone.
-fn update(program: &GitRunner, clone: &Path, request: &CheckoutRequest) -> Result<(), VaggaError> {
+fn update(program: &GitCommandRunner, clone: &Path, request: &GitCheckoutRequest) -> Result<(), VaggaError> {
     let head = format!("+HEAD:{REMOTE_HEAD_REF}");
     let mut arguments = vec![
         "fetch",
@@ -149,7 +149,7 @@ fn update(program: &GitRunner, clone: &Path, request: &CheckoutRequest) -> Resul
 }
 
 /// Returns the revision or ref name that identifies the requested commit in the clone.
-fn revision_name(request: &CheckoutRequest) -> String {
+fn revision_name(request: &GitCheckoutRequest) -> String {
     match (request.revision, request.branch) {
         (Some(revision), _) => revision.to_owned(),
         (None, Some(branch)) => format!("refs/heads/{branch}"),
@@ -158,7 +158,7 @@ fn revision_name(request: &CheckoutRequest) -> String {
 }
 
 /// Resolves `name` to a commit ID. Fails if the clone has no such commit.
-fn resolve_commit(program: &GitRunner, clone: &Path, name: &str) -> Result<String, VaggaError> {
+fn resolve_commit(program: &GitCommandRunner, clone: &Path, name: &str) -> Result<String, VaggaError> {
     let object = format!("{name}^{{commit}}");
     let arguments = ["rev-parse", "--verify", "--quiet", "--end-of-options", &object];
     match program.try_output(clone, &arguments)? {

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::checkout::{checkout_request, export};
 use super::clone;
-use super::git_command::GitRunner;
+use super::git_command::GitCommandRunner;
 use crate::sys::fs::LockedTempDir;
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::step::containers::sub_config::SubConfigRepository;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoContext, VaggaError};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::storage::ProjectStorage;
 
 /// Checks out a revision and returns its directory. An existing checkout is reused unless `refresh` is set.
@@ -36,7 +36,7 @@ pub fn ensure_checkout(
         repository.revision.as_deref(),
         repository.branch.as_deref(),
     )?;
-    let program = GitRunner::new(&request.source, project.settings.proxy_env_vars);
+    let program = GitCommandRunner::new(&request.source, project.settings.proxy_env_vars);
     let commit = clone::fetch_commit(&program, &clones, &request)?;
     let parent = storage.checkouts();
     let scratch =
@@ -46,7 +46,7 @@ pub fn ensure_checkout(
     export(
         &program,
         &commit,
-        &ConfinedRoot::open(&new_checkout).with_path("open", &new_checkout)?,
+        &ConfinedRootDir::open(&new_checkout).with_path("open", &new_checkout)?,
     )?;
     // It is safe if the process is killed between the removal and the rename, because the next build fetches
     // the repository again.

@@ -6,12 +6,12 @@ use super::address::in_project;
 use super::checkout::{check_out, checkout_request};
 use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Checks out a Git repository, including its submodules.
-    pub struct Git {
+    pub struct GitStep {
         /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
         /// Commit or tag to check out.
@@ -23,8 +23,8 @@ keys! {
     }
 }
 
-impl BuildStep for Git {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for GitStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("url", &self.url);
         e.opt("revision", &self.revision);
         e.opt("branch", &self.branch);

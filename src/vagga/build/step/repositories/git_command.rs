@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use super::address::GitSource;
+use super::address::GitRepositoryLocation;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::proxies;
 
@@ -48,15 +48,15 @@ const REMOVED_ENV_VARS: [&str; 10] = [
 ];
 
 /// Runs Git commands for one source repository.
-pub struct GitRunner<'a> {
-    source: &'a GitSource,
+pub struct GitCommandRunner<'a> {
+    source: &'a GitRepositoryLocation,
     proxies: bool,
 }
 
-impl<'a> GitRunner<'a> {
+impl<'a> GitCommandRunner<'a> {
     /// Creates a runner for `source`. `proxies` is the value of the `proxy-env-vars` setting.
-    pub fn new(source: &'a GitSource, proxies: bool) -> GitRunner<'a> {
-        GitRunner { source, proxies }
+    pub fn new(source: &'a GitRepositoryLocation, proxies: bool) -> GitCommandRunner<'a> {
+        GitCommandRunner { source, proxies }
     }
 
     /// Returns the repository URL for use in messages.

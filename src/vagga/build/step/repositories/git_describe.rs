@@ -7,14 +7,14 @@ use std::process::Command;
 use super::git_command;
 use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 use crate::vagga::config::VaggaProject;
 
 keys! {
     /// Includes the output of `git describe` in the container's version hash.
     #[scalar(output_file)]
-    pub struct GitDescribe {
+    pub struct GitDescribeStep {
         /// Path of the repository, relative to the project.
         repo: PathBuf = "/work",
         /// File in the container to write the output of `git describe` to.
@@ -24,8 +24,8 @@ keys! {
     }
 }
 
-impl BuildStep for GitDescribe {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for GitDescribeStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let text = self.describe(e.project).map_err(VersionHashError::failed)?;
         e.path("repo", &self.repo);
         e.opt_path("output_file", &self.output_file);
@@ -53,7 +53,7 @@ impl BuildStep for GitDescribe {
     }
 }
 
-impl GitDescribe {
+impl GitDescribeStep {
     /// Returns the output of `git describe --abbrev=7 [--match PATTERN]` for the step's repository, without
     /// the trailing newline.
     ///

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use super::address::{cache_name, in_project};
 use super::checkout::{check_out, checkout_request};
 use crate::config::schema::RELATIVE;
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError, MAKE_INSTALL,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, MAKE_INSTALL,
 };
 
 keys! {
     /// Checks out a Git repository to a temporary directory and runs a script there.
-    pub struct GitInstall {
+    pub struct GitInstallStep {
         /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
         /// Commit or tag to check out.
@@ -27,8 +27,8 @@ keys! {
     }
 }
 
-impl BuildStep for GitInstall {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for GitInstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("url", &self.url);
         e.opt("revision", &self.revision);
         e.opt("branch", &self.branch);
@@ -47,9 +47,9 @@ impl BuildStep for GitInstall {
         )?;
         let dir = Path::new("/tmp").join(cache_name(&self.url));
         check_out(b, &request, &dir)?;
-        let command = GuestCommand {
+        let command = InContainerBuildCommand {
             work_dir: dir.join(&self.subdir),
-            ..GuestCommand::shell(&self.script)
+            ..InContainerBuildCommand::shell(&self.script)
         };
         source_mtimes::run_with_sources(b, &dir, &command)
     }

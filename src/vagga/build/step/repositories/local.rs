@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::document::read_limited;
-use crate::sys::path::{is_escape_error, ConfinedRoot};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::repository::GitRepositoryMounts;
@@ -28,7 +28,7 @@ pub fn directory(address: &str) -> &Path {
 /// refers to files outside it.
 pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), VaggaError> {
     let dir = directory(address);
-    let within = |root: &Path| ConfinedRoot::open(root).and_then(|root| root.canonicalize_inside(dir));
+    let within = |root: &Path| ConfinedRootDir::open(root).and_then(|root| root.canonicalize_inside(dir));
     if project
         .settings
         .external_volumes
@@ -50,7 +50,7 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
         return Err(to_failure(io::ErrorKind::NotFound.into()));
     }
     let dir = within(&project.root).map_err(to_failure)?;
-    let root = ConfinedRoot::open(&project.root).map_err(to_failure)?;
+    let root = ConfinedRootDir::open(&project.root).map_err(to_failure)?;
     // Accept a linked worktree or a submodule that is registered in its main repository.
     if GitRepositoryMounts::detect(&dir).is_some() {
         return Ok(());
@@ -70,7 +70,7 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
 /// if one is invalid.
 ///
 /// Fails with `EXDEV` if any of them refers to a path outside `root`.
-fn check_git_dir_candidates(root: &ConfinedRoot, dir: &Path) -> io::Result<()> {
+fn check_git_dir_candidates(root: &ConfinedRootDir, dir: &Path) -> io::Result<()> {
     for suffix in ["/.git", "", ".git/.git", ".git"] {
         let mut candidate = dir.as_os_str().to_owned();
         candidate.push(suffix);
@@ -88,7 +88,7 @@ fn check_git_dir_candidates(root: &ConfinedRoot, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn check_git_dir(root: &ConfinedRoot, git_dir: &Path) -> io::Result<()> {
+fn check_git_dir(root: &ConfinedRootDir, git_dir: &Path) -> io::Result<()> {
     let git_dir = root.canonicalize_inside(git_dir)?;
     let common = match read_path_after(&git_dir.join("commondir"), b"")? {
         Some(path) => root.canonicalize_inside(git_dir.join(path))?,
@@ -106,7 +106,7 @@ fn check_git_dir(root: &ConfinedRoot, git_dir: &Path) -> io::Result<()> {
 }
 
 /// Checks that every symlink at or under `path` stays inside `root`. A missing path is not an error.
-fn check_symlinks(root: &ConfinedRoot, path: &Path) -> io::Result<()> {
+fn check_symlinks(root: &ConfinedRootDir, path: &Path) -> io::Result<()> {
     let mut pending = vec![path.to_path_buf()];
     while let Some(path) = pending.pop() {
         let kind = match path.symlink_metadata() {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::checkout::CachedCommit;
-use super::git_command::GitRunner;
+use super::checkout::CachedGitCommit;
+use super::git_command::GitCommandRunner;
 use crate::vagga::failure::VaggaError;
 
 /// A submodule entry in a commit's tree.
@@ -19,7 +19,7 @@ pub struct GitSubmodule {
 }
 
 /// Returns the submodules of a commit, sorted by path.
-pub fn list(program: &GitRunner, commit: &CachedCommit) -> Result<Vec<GitSubmodule>, VaggaError> {
+pub fn list(program: &GitCommandRunner, commit: &CachedGitCommit) -> Result<Vec<GitSubmodule>, VaggaError> {
     let blob = format!("{}:.gitmodules", commit.id);
     let pattern = r"^submodule\..*\.(path|url)$";
     let arguments = ["config", "--blob", &blob, "-z", "--get-regexp", pattern];

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::gemfile::{lock_file, read_gemfiles, significant_lines};
 use super::gems::{prepare, provide_bundler, provide_feature, BIN_DIR};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::BaseSystemFeature;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::BaseDistroFeature;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 const TRUST_POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurity"];
@@ -17,7 +17,7 @@ const TRUST_POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurit
 keys! {
     /// Installs the gem versions pinned in `Gemfile.lock`.
     #[scalar(gemfile)]
-    pub struct GemBundle {
+    pub struct GemBundleStep {
         /// Path of the Gemfile, relative to the project.
         gemfile: PathBuf = "Gemfile",
         /// Gem groups to skip.
@@ -27,7 +27,7 @@ keys! {
     }
 }
 
-impl BuildStep for GemBundle {
+impl BuildStep for GemBundleStep {
     /// Hashes the following inputs, in order:
     ///
     /// 1. The path of the Gemfile.
@@ -37,7 +37,7 @@ impl BuildStep for GemBundle {
     /// 4. The step's options.
     /// 5. The lock file, and the path and lines of each file that the Gemfile references. The original vagga
     ///    ignored these.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.path("gemfile", &self.gemfile);
         let mut files = read_gemfiles(&e.work, &self.gemfile)
             .map_err(VersionHashError::failed)?
@@ -70,19 +70,19 @@ impl BuildStep for GemBundle {
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         check_policy(self.trust_policy.as_deref())?;
-        let project = ConfinedRoot::open(&b.project.root).with_path("open project", &b.project.root)?;
+        let project = ConfinedRootDir::open(&b.project.root).with_path("open project", &b.project.root)?;
         let files = read_gemfiles(&project, &self.gemfile).map_err(VaggaError::new)?;
         let gem = prepare(b)?;
         if b.state.distribution.is_some() {
-            provide_feature(b, BaseSystemFeature::Https)?;
+            provide_feature(b, BaseDistroFeature::Https)?;
             if files.iter().any(|(_, text)| uses_git(text)) {
-                provide_feature(b, BaseSystemFeature::Git)?;
+                provide_feature(b, BaseDistroFeature::Git)?;
             }
         }
         provide_bundler(b, &gem)?;
         let lock = lock_file(&b.project.root.join(&self.gemfile));
         let locked = lock.exists();
-        let mut command = GuestCommand::new(["bundle", "install"]);
+        let mut command = InContainerBuildCommand::new(["bundle", "install"]);
         if let Some(policy) = &self.trust_policy {
             command
                 .argv
@@ -112,7 +112,7 @@ impl BuildStep for GemBundle {
     }
 }
 
-impl GemBundle {
+impl GemBundleStep {
     /// Returns Bundler's settings as environment variables (see bundle-config(1)). Bundler 4 removed the
     /// equivalent command-line options.
     fn environ(&self) -> Vec<(String, String)> {
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn passes_bundler_settings_in_the_environment() {
-        let s = GemBundle {
+        let s = GemBundleStep {
             gemfile: "site/Gemfile".into(),
             without: vec!["development".into(), "test".into()],
             trust_policy: None,

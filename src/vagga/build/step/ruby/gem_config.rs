@@ -1,12 +1,12 @@
 //! The `!GemConfig` build step, which configures RubyGems.
 
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Configures RubyGems for the following steps.
-    pub struct GemConfig {
+    pub struct GemConfigStep {
         /// Installs Ruby, headers and a compiler. If false, the container's own are used.
         install_ruby: bool = true,
         /// Path of the gem executable. Defaults to `/usr/bin/gem`. A custom executable is never updated.
@@ -16,8 +16,8 @@ keys! {
     }
 }
 
-impl BuildStep for GemConfig {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for GemConfigStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("install_ruby", self.install_ruby);
         e.opt("gem_exe", &self.gem_exe);
         e.field("update_gem", self.update_gem);

@@ -1,18 +1,18 @@
 //! The `!GemInstall` build step, which installs Ruby gems.
 
 use super::gems::{prepare, rubygems_version, BIN_DIR};
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs Ruby gems, given as `name` or `name:version`.
-    pub struct GemInstall(Vec<String>);
+    pub struct GemInstallStep(Vec<String>);
 }
 
-impl BuildStep for GemInstall {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for GemInstallStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.list("packages", &self.0);
         Ok(())
     }
@@ -31,7 +31,7 @@ impl BuildStep for GemInstall {
         let mut argv = vec![gem.as_str(), "install", "--bindir", BIN_DIR];
         argv.extend_from_slice(no_doc_flags);
         argv.extend(self.0.iter().map(String::as_str));
-        b.run(&GuestCommand::new(argv))
+        b.run(&InContainerBuildCommand::new(argv))
     }
 
     fn title(&self) -> String {

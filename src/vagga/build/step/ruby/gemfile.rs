@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 
 /// Returns the trimmed lines of `text` that are neither blank nor comments.
 pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
@@ -15,7 +15,7 @@ pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
 ///
 /// A Gemfile references other files through `eval_gemfile "…"`, through `gemspec`, and through gems with a
 /// `path`. The last two refer to `*.gemspec` files, which declare the dependencies of those gems.
-pub fn read_gemfiles(project: &ConfinedRoot, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
+pub fn read_gemfiles(project: &ConfinedRootDir, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;
     while let Some((path, text)) = all.get(nth) {
@@ -34,7 +34,7 @@ pub fn read_gemfiles(project: &ConfinedRoot, gemfile: &Path) -> Result<Vec<(Path
     Ok(all)
 }
 
-fn read(project: &ConfinedRoot, path: &Path) -> Result<String, String> {
+fn read(project: &ConfinedRootDir, path: &Path) -> Result<String, String> {
     let mut text = String::new();
     let read = project
         .open_read(path)
@@ -44,7 +44,7 @@ fn read(project: &ConfinedRoot, path: &Path) -> Result<String, String> {
 }
 
 /// Returns the files that a Gemfile in `dir` references with string literals.
-fn referenced_files(project: &ConfinedRoot, dir: &Path, text: &str) -> Vec<PathBuf> {
+fn referenced_files(project: &ConfinedRootDir, dir: &Path, text: &str) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for line in significant_lines(text) {
         if let Some(rest) = line.strip_prefix("eval_gemfile") {
@@ -107,7 +107,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        let all = read_gemfiles(&ConfinedRoot::open(&dir.0).unwrap(), Path::new("Gemfile")).unwrap();
+        let all = read_gemfiles(&ConfinedRootDir::open(&dir.0).unwrap(), Path::new("Gemfile")).unwrap();
         let names: Vec<&str> = all.iter().filter_map(|(path, _)| path.to_str()).collect();
         assert_eq!(names, ["Gemfile", "a.gemspec", "more.rb", "b/b.gemspec"]);
     }

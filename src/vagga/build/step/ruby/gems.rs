@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::gem_config::GemConfig;
-use crate::vagga::build::command::GuestCommand;
-use crate::vagga::build::distro::BaseSystemFeature;
+use super::gem_config::GemConfigStep;
+use crate::vagga::build::command::InContainerBuildCommand;
+use crate::vagga::build::distro::BaseDistroFeature;
 use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, ImageBuilder, IoContext, VaggaError};
+use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Directory in which the executables of gems are installed.
 pub const BIN_DIR: &str = "/usr/local/bin";
@@ -17,7 +17,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let Some(gem) = b.state.used.gem.clone() else {
         return Ok(());
     };
-    match b.capture_output(&GuestCommand::new([gem.as_str(), "list", "--local"])) {
+    match b.capture_output(&InContainerBuildCommand::new([gem.as_str(), "list", "--local"])) {
         Ok(text) => {
             let path = b.image_dir.join("gems-list.txt");
             fs::write(&path, text).with_path("write", &path)
@@ -32,12 +32,12 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     }
 }
 
-pub fn provide_feature(b: &mut ImageBuilder, feature: BaseSystemFeature) -> Result<(), VaggaError> {
+pub fn provide_feature(b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
     b.install_features(&[feature])
 }
 
 /// Returns the active `!GemConfig` settings.
-fn config(b: &ImageBuilder) -> Result<GemConfig, VaggaError> {
+fn config(b: &ImageBuilder) -> Result<GemConfigStep, VaggaError> {
     settings(&b.state.gem)
 }
 
@@ -47,9 +47,9 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
     let config = config(b)?;
     if config.install_ruby {
         b.install_features(&[
-            BaseSystemFeature::BuildTools,
-            BaseSystemFeature::Ruby,
-            BaseSystemFeature::RubyDev,
+            BaseDistroFeature::BuildTools,
+            BaseDistroFeature::Ruby,
+            BaseDistroFeature::RubyDev,
         ])?;
     }
     let gem = config.gem_exe.clone().unwrap_or_else(|| "/usr/bin/gem".into());
@@ -57,7 +57,7 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
         return Ok(gem);
     }
     let dir = b
-        .capture_output(&GuestCommand::new([gem.as_str(), "env", "gemdir"]))
+        .capture_output(&InContainerBuildCommand::new([gem.as_str(), "env", "gemdir"]))
         .map_err(|e| {
             e.or_hint(
                 "check `gem-exe` in !GemConfig; with `install-ruby: false`, an earlier step must install \
@@ -88,16 +88,19 @@ fn is_apt(b: &mut ImageBuilder) -> bool {
 
 /// Updates RubyGems itself.
 fn update(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError> {
-    b.run(&GuestCommand::new([gem, "update", "--system", "--no-document"]))
-        .map_err(|e| {
-            e.or_hint(
-                "add `!GemConfig { update-gem: false }` to keep the RubyGems version of the base system",
-            )
-        })
+    b.run(&InContainerBuildCommand::new([
+        gem,
+        "update",
+        "--system",
+        "--no-document",
+    ]))
+    .map_err(|e| {
+        e.or_hint("add `!GemConfig { update-gem: false }` to keep the RubyGems version of the base system")
+    })
 }
 
 pub fn rubygems_version(b: &mut ImageBuilder, gem: &str) -> Result<String, VaggaError> {
-    let text = b.capture_output(&GuestCommand::new([gem, "--version"]))?;
+    let text = b.capture_output(&InContainerBuildCommand::new([gem, "--version"]))?;
     Ok(String::from_utf8_lossy(&text).trim().to_string())
 }
 
@@ -109,8 +112,8 @@ pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError
         return Ok(());
     }
     match config(b)?.install_ruby {
-        true => provide_feature(b, BaseSystemFeature::Bundler),
-        false => b.run(&GuestCommand::new([
+        true => provide_feature(b, BaseDistroFeature::Bundler),
+        false => b.run(&InContainerBuildCommand::new([
             gem,
             "install",
             "--bindir",

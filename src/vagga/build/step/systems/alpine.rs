@@ -2,17 +2,17 @@
 
 use crate::vagga::build::alpine::system;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs a minimal Alpine base system. The value is a release, such as `v3.22`, `edge` or
     /// `latest-stable`.
-    pub struct Alpine(String);
+    pub struct AlpineStep(String);
 }
 
-impl BuildStep for Alpine {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for AlpineStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("version", &self.0);
         Ok(())
     }

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use crate::vagga::build::alpine::system::AlpineSystem;
+use crate::vagga::build::alpine::system::AlpinePackageManager;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Adds an Alpine package repository.
-    pub struct AlpineRepo {
+    pub struct AlpineRepoStep {
         /// Repository URL. Defaults to the configured mirror.
         url: Option<String>,
         /// Alpine branch. Defaults to the container's release.
@@ -25,10 +25,10 @@ keys! {
     }
 }
 
-impl BuildStep for AlpineRepo {
+impl BuildStep for AlpineRepoStep {
     /// Hashes the repository location. The trust settings (`keys` and `trusted`) are hashed only if they are
     /// set.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("url", &self.url);
         e.opt("branch", &self.branch);
         e.field("repo", &self.repo);
@@ -63,7 +63,7 @@ impl BuildStep for AlpineRepo {
 
 fn with_alpine(
     b: &mut ImageBuilder,
-    call: impl FnOnce(&mut AlpineSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+    call: impl FnOnce(&mut AlpinePackageManager, &mut ImageBuilder) -> Result<(), VaggaError>,
 ) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| {
         let name = distribution.name();

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptSystem;
-use crate::vagga::build::step::{ImageBuilder, VaggaError, VersionEncoder, VersionHashError};
+use crate::vagga::build::debian::system::AptPackageManager;
+use crate::vagga::build::step::{ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder};
 
 /// Runs `call` with the base system if it uses apt. Otherwise, returns an error that names the step and the
 /// distribution.
 pub fn with_apt(
     b: &mut ImageBuilder,
     step: &str,
-    call: impl FnOnce(&mut AptSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+    call: impl FnOnce(&mut AptPackageManager, &mut ImageBuilder) -> Result<(), VaggaError>,
 ) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| {
         let name = distribution.name();
@@ -28,7 +28,7 @@ pub fn with_apt(
 pub fn with_ubuntu(
     b: &mut ImageBuilder,
     step: &str,
-    call: impl FnOnce(&mut AptSystem, &mut ImageBuilder) -> Result<(), VaggaError>,
+    call: impl FnOnce(&mut AptPackageManager, &mut ImageBuilder) -> Result<(), VaggaError>,
 ) -> Result<(), VaggaError> {
     with_apt(b, step, |system, b| match system.family() {
         AptDistroFamily::Ubuntu => call(system, b),
@@ -42,7 +42,7 @@ pub fn with_ubuntu(
 /// Hashes a repository's trust settings: the keyring's path and contents, and the `trusted` flag. Each is
 /// hashed only if it is set.
 pub fn hash_trust(
-    e: &mut VersionEncoder,
+    e: &mut VersionHashInputEncoder,
     keyring: Option<&Path>,
     trusted: bool,
 ) -> Result<(), VersionHashError> {

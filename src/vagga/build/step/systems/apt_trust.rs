@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use super::apt::with_apt;
 use crate::vagga::build::debian::keys::trust;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Adds trusted signing keys for apt. Each key is stored in its own file.
-    pub struct AptTrust {
+    pub struct AptTrustStep {
         /// Key server. Defaults to the Ubuntu key server.
         server: Option<String>,
         /// Key fingerprints, or paths of key files in the project.
@@ -18,8 +18,8 @@ keys! {
     }
 }
 
-impl BuildStep for AptTrust {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for AptTrustStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("server", &self.server);
         e.list("keys", &self.keys);
         Ok(())

@@ -2,18 +2,18 @@
 
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptSystem;
+use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs a minimal Debian base system of the given release.
-    pub struct Debian(String);
+    pub struct DebianStep(String);
 }
 
-impl BuildStep for Debian {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for DebianStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.0);
         Ok(())
     }
@@ -23,7 +23,7 @@ impl BuildStep for Debian {
     }
 
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let system = AptSystem::new(DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.0));
+        let system = AptPackageManager::new(DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.0));
         b.state.set_distribution(Box::new(system))
     }
 

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 
 use super::apt::hash_trust;
-use crate::config::schema::KeyDefault;
+use crate::config::schema::ConfigKeyDefault;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptSystem;
+use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::debian::variant::DebianBootstrapVariant;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs a minimal Debian base system, with additional options.
     #[scalar(codename)]
-    pub struct DebianRelease {
+    pub struct DebianReleaseStep {
         /// Release name, such as `trixie` or `stable`.
         codename: String,
         /// URL of the Debian mirror.
@@ -25,7 +25,7 @@ keys! {
         /// Initial package set: `essential`, `apt`, `minbase`, `buildd` or `standard`. Defaults to `minbase`.
         variant: Option<String>,
         /// Repository components to enable.
-        components: Vec<String> = KeyDefault::Words(&["main"]),
+        components: Vec<String> = ConfigKeyDefault::Words(&["main"]),
         /// File in the project that contains the trusted signing keys.
         keyring: Option<PathBuf>,
         /// Trusts the repository without a valid signature.
@@ -33,9 +33,9 @@ keys! {
     }
 }
 
-impl BuildStep for DebianRelease {
+impl BuildStep for DebianReleaseStep {
     /// Hashes all options except the mirror, which depends only on where the build runs.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.codename);
         e.opt("arch", &self.arch);
         e.opt("variant", &self.variant);
@@ -50,7 +50,7 @@ impl BuildStep for DebianRelease {
     }
 
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let system = AptSystem::new(self.release()?);
+        let system = AptPackageManager::new(self.release()?);
         b.state.set_distribution(Box::new(system))
     }
 
@@ -67,7 +67,7 @@ impl BuildStep for DebianRelease {
     }
 }
 
-impl DebianRelease {
+impl DebianReleaseStep {
     fn release(&self) -> Result<DebianBootstrapSpec, VaggaError> {
         let mut release = DebianBootstrapSpec::new(AptDistroFamily::Debian, &self.codename);
         if let Some(name) = &self.variant {

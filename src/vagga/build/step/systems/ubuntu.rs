@@ -2,21 +2,21 @@
 
 use std::path::Path;
 
-use crate::vagga::build::command::GuestCommand;
+use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptSystem;
+use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs a minimal Ubuntu base system of the given release.
-    pub struct Ubuntu(String);
+    pub struct UbuntuStep(String);
 }
 
-impl BuildStep for Ubuntu {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UbuntuStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.0);
         Ok(())
     }
@@ -28,7 +28,7 @@ impl BuildStep for Ubuntu {
     }
 
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let system = AptSystem::new(DebianBootstrapSpec::new(AptDistroFamily::Ubuntu, &self.0));
+        let system = AptPackageManager::new(DebianBootstrapSpec::new(AptDistroFamily::Ubuntu, &self.0));
         b.state.set_distribution(Box::new(system))
     }
 
@@ -51,7 +51,7 @@ pub fn with_locales(mut release: DebianBootstrapSpec) -> DebianBootstrapSpec {
 /// it fails without certain host services.
 pub fn finish(b: &mut ImageBuilder, keep_chfn: bool) -> Result<(), VaggaError> {
     if b.root.exists("/usr/sbin/locale-gen") {
-        let mut command = GuestCommand::new(["locale-gen", "en_US.UTF-8"]);
+        let mut command = InContainerBuildCommand::new(["locale-gen", "en_US.UTF-8"]);
         command.work_dir = "/".into();
         b.run(&command)?;
     }

@@ -3,16 +3,16 @@
 use super::apt::with_ubuntu;
 use crate::vagga::build::debian::keys::add_ppa;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Adds an Ubuntu PPA, given as `OWNER/NAME`, and its signing key.
-    pub struct UbuntuPPA(String);
+    pub struct UbuntuPPAStep(String);
 }
 
-impl BuildStep for UbuntuPPA {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UbuntuPPAStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("ppa_name", &self.0);
         Ok(())
     }

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 
 use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
-use crate::vagga::archive::UnpackOptions;
+use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::release_quirks;
-use crate::vagga::build::debian::system::AptSystem;
+use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Installs a minimal Ubuntu base system, with additional options.
-    pub struct UbuntuRelease {
+    pub struct UbuntuReleaseStep {
         /// Release name, such as `noble`.
         codename: Option<String>,
         /// Release number, such as `24.04`. Deprecated in favor of `codename`.
@@ -38,8 +38,8 @@ keys! {
     }
 }
 
-impl BuildStep for UbuntuRelease {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UbuntuReleaseStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("codename", &self.codename);
         e.opt("version", &self.version);
         e.opt("url", &self.url);
@@ -65,7 +65,7 @@ impl BuildStep for UbuntuRelease {
         if let Some(codename) = self.url.as_ref().and_then(|_| codename_in_root(b).ok()) {
             release.codename = codename;
         }
-        let system = AptSystem::new(release);
+        let system = AptPackageManager::new(release);
         b.state.set_distribution(Box::new(system))
     }
 
@@ -79,7 +79,7 @@ impl BuildStep for UbuntuRelease {
     }
 }
 
-impl UbuntuRelease {
+impl UbuntuReleaseStep {
     fn release(&self) -> Result<DebianBootstrapSpec, VaggaError> {
         let codename = match (&self.codename, &self.version) {
             (Some(codename), _) => codename.clone(),
@@ -103,9 +103,9 @@ impl UbuntuRelease {
     /// apt.
     fn unpack_root(&self, b: &mut ImageBuilder, url: &str) -> Result<(), VaggaError> {
         let skip = ["dev", "sys", "proc", "run", "etc/resolv.conf", "etc/hosts"];
-        let options = UnpackOptions {
+        let options = ArchiveUnpackOptions {
             skip: skip.map(PathBuf::from).into(),
-            ..UnpackOptions::default()
+            ..ArchiveUnpackOptions::default()
         };
         let source = b.fetch(&[url.to_string()], None)?;
         unpack::tar(b, &source, Path::new("/"), &options)

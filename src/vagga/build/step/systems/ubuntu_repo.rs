@@ -2,12 +2,12 @@
 
 use super::apt::with_apt;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 
 keys! {
     /// Adds an apt package repository.
-    pub struct UbuntuRepo {
+    pub struct UbuntuRepoStep {
         /// Repository URL. Defaults to the configured mirror.
         url: Option<String>,
         /// Repository suite. Defaults to the container's release.
@@ -19,8 +19,8 @@ keys! {
     }
 }
 
-impl BuildStep for UbuntuRepo {
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UbuntuRepoStep {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("url", &self.url);
         e.opt("suite", &self.suite);
         e.list("components", &self.components);

@@ -2,19 +2,21 @@
 
 use super::apt::{with_apt, with_ubuntu};
 use crate::config::keys::HasConfigSchema;
-use crate::config::schema::ValueSchema;
-use crate::vagga::build::step::{BuildStep, ImageBuilder, VaggaError, VersionEncoder, VersionHashError};
+use crate::config::schema::ConfigValueSchema;
+use crate::vagga::build::step::{
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+};
 
 /// The `!UbuntuUniverse` step, which takes no value.
-pub struct UbuntuUniverse;
+pub struct UbuntuUniverseStep;
 
-impl HasConfigSchema for UbuntuUniverse {
-    const KIND: ValueSchema = ValueSchema::Nothing;
+impl HasConfigSchema for UbuntuUniverseStep {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Nothing;
     const ABOUT: &'static str = "Enables Ubuntu's `universe` component.";
 }
 
-impl BuildStep for UbuntuUniverse {
-    fn hash(&self, _: &mut VersionEncoder) -> Result<(), VersionHashError> {
+impl BuildStep for UbuntuUniverseStep {
+    fn hash(&self, _: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         Ok(())
     }
 

@@ -8,10 +8,10 @@ use crate::vagga::config::ProjectConfig;
 
 #[test]
 fn long_scripts_are_truncated_to_one_line() {
-    assert_eq!(Step::Sh(Sh("a\n  b\n".into())).describe(), "!Sh a b");
-    let long = Step::Sh(Sh("ж".repeat(100))).describe();
+    assert_eq!(SetupStep::Sh(ShStep("a\n  b\n".into())).describe(), "!Sh a b");
+    let long = SetupStep::Sh(ShStep("ж".repeat(100))).describe();
     assert!(long.chars().count() == 61 && long.ends_with('…'), "{long}");
-    assert_eq!(Step::UbuntuUniverse.describe(), "!UbuntuUniverse");
+    assert_eq!(SetupStep::UbuntuUniverse.describe(), "!UbuntuUniverse");
 }
 
 /// Compares the JSON form of the steps with a fixture. The fixture lists every step twice: first with only

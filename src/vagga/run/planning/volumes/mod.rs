@@ -6,14 +6,14 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::OwnerOverride;
-use crate::container::{dev, MountOp, MountOpSource};
+use crate::container::plan::FileOwnerOverride;
+use crate::container::{dev, MountOpSource, MountOperation};
 use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::config::volume::{PersistentVolume, SnapshotVolume, TmpfsVolume};
-use crate::vagga::config::{CommandInfo, ContainerConfig, ProjectConfig, VolumeConfig};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
+use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::masking::{self, MaskedDirs};
+use crate::vagga::masking::{self, MaskedProjectDirs};
 
 use super::home;
 
@@ -22,7 +22,7 @@ pub const PROJECT_MOUNT_POINT: &str = "/work";
 
 /// The source of a container's `/etc/hosts` or `/etc/resolv.conf`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NetworkFileSource<'a> {
+pub enum NameResolutionFileSource<'a> {
     /// The host's file at this path.
     Host(&'a Path),
     /// A generated file with these contents.
@@ -30,7 +30,7 @@ pub enum NetworkFileSource<'a> {
 }
 
 /// The host paths and settings needed to build a container's mount operations.
-pub struct MountSources<'a> {
+pub struct ContainerMountInputs<'a> {
     /// The project directory, which is mounted at `/work`.
     pub project: &'a Path,
     /// The cache directory, for `!CacheDir`.
@@ -40,31 +40,31 @@ pub struct MountSources<'a> {
     /// Directory of the vagga binary.
     pub binary_dir: &'a Path,
     /// The source of `/etc/resolv.conf`, or `None` if the host has no such file.
-    pub resolv_conf: Option<NetworkFileSource<'a>>,
+    pub resolv_conf: Option<NameResolutionFileSource<'a>>,
     /// The source of `/etc/hosts`, or `None` if the host has no such file.
-    pub hosts: Option<NetworkFileSource<'a>>,
+    pub hosts: Option<NameResolutionFileSource<'a>>,
     /// Returns the root of the current image of the named container.
     pub image: &'a dyn Fn(&str) -> Result<MountOpSource, VaggaError>,
     /// Returns the directory to mount for a persistent volume, given its mount point.
-    pub persistent: &'a dyn Fn(&Path, &PersistentVolume) -> Result<MountOpSource, VaggaError>,
+    pub persistent: &'a dyn Fn(&Path, &PersistentVolumeOptions) -> Result<MountOpSource, VaggaError>,
     /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
-    pub image_volumes: &'a BTreeMap<PathBuf, PersistentVolume>,
+    pub image_volumes: &'a BTreeMap<PathBuf, PersistentVolumeOptions>,
     /// The directory to mount at `~/.cache` when the command uses the fallback home directory.
     pub home_cache: Option<MountOpSource>,
     /// The storage directories that are hidden or protected inside the project mount.
-    pub cover: &'a MaskedDirs,
+    pub cover: &'a MaskedProjectDirs,
     /// Whether the command gets read access to the hidden storage directories.
     pub reads_storage: bool,
     /// Whether root in the container is the host's root. If so, the parts of `/proc` that could modify the
     /// host are protected.
     pub is_host_root: bool,
     /// Selects the default mounts that the command expects.
-    pub convention: MountConvention,
+    pub convention: DefaultMountConvention,
 }
 
 /// Selects whether the default mounts follow vagga's or Docker's conventions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MountConvention {
+pub enum DefaultMountConvention {
     /// vagga's defaults: `/tmp` and `/run` are fresh tmpfs mounts.
     Vagga,
     /// Docker's defaults, used for `run: !Image`. `/run` has the image's contents, and the image's own `/tmp`
@@ -80,16 +80,16 @@ pub enum MountConvention {
 /// Fails with exit code 124 for an invalid volume, or 121 if a volume refers to a container that is not
 /// built.
 pub fn mount_operations(
-    container: &ContainerConfig,
-    command_volumes: &BTreeMap<PathBuf, VolumeConfig>,
-    sources: &MountSources<'_>,
-) -> Result<Vec<MountOp>, VaggaError> {
+    container: &VaggaContainerConfig,
+    command_volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
+    sources: &ContainerMountInputs<'_>,
+) -> Result<Vec<MountOperation>, VaggaError> {
     let mut volumes = match sources.convention {
-        MountConvention::Vagga => default_volumes(),
-        MountConvention::Docker { writable } => docker_default_volumes(writable),
+        DefaultMountConvention::Vagga => default_volumes(),
+        DefaultMountConvention::Docker { writable } => docker_default_volumes(writable),
     };
     for (path, volume) in sources.image_volumes {
-        volumes.insert(path.clone(), VolumeConfig::Persistent(volume.clone()));
+        volumes.insert(path.clone(), VaggaVolumeConfig::Persistent(volume.clone()));
     }
     for (path, volume) in container.volumes.iter().chain(command_volumes) {
         volumes.insert(path.clone(), volume.clone());
@@ -114,8 +114,10 @@ pub fn mount_operations(
         check_target(path)?;
         let mounts = mount(path, volume, sources)?;
         match sources.convention {
-            MountConvention::Vagga => ops.extend(mounts),
-            MountConvention::Docker { .. } => ops.extend(mounts.into_iter().map(tmpfs_if_source_missing)),
+            DefaultMountConvention::Vagga => ops.extend(mounts),
+            DefaultMountConvention::Docker { .. } => {
+                ops.extend(mounts.into_iter().map(tmpfs_if_source_missing))
+            }
         }
         ops.extend(home_cache(path, &volumes, sources));
     }
@@ -125,12 +127,12 @@ pub fn mount_operations(
     ];
     if files
         .iter()
-        .any(|(_, file)| matches!(file, Some(NetworkFileSource::Generated(_))))
+        .any(|(_, file)| matches!(file, Some(NameResolutionFileSource::Generated(_))))
     {
-        ops.push(MountOp::Dir {
+        ops.push(MountOperation::Dir {
             path: GENERATED_FILES_DIR.into(),
             mode: 0o755,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         });
     }
     for (target, file) in files {
@@ -148,11 +150,11 @@ pub fn mount_operations(
 /// already puts something at the cache's location.
 fn home_cache(
     path: &Path,
-    volumes: &BTreeMap<PathBuf, VolumeConfig>,
-    sources: &MountSources<'_>,
-) -> Vec<MountOp> {
+    volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
+    sources: &ContainerMountInputs<'_>,
+) -> Vec<MountOperation> {
     let cache = Path::new(home::HOME_CACHE_DIR);
-    let (Some(source), Some(VolumeConfig::Tmpfs(home_tmpfs))) = (&sources.home_cache, volumes.get(path))
+    let (Some(source), Some(VaggaVolumeConfig::Tmpfs(home_tmpfs))) = (&sources.home_cache, volumes.get(path))
     else {
         return Vec::new();
     };
@@ -164,12 +166,12 @@ fn home_cache(
     {
         return Vec::new();
     }
-    let mount_point = MountOp::Dir {
+    let mount_point = MountOperation::Dir {
         path: cache.into(),
         mode: 0o755,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     };
-    let mounted = MountOp::Volume {
+    let mounted = MountOperation::Volume {
         source: source.clone(),
         target: cache.into(),
         flags: MountFlags::empty(),
@@ -178,12 +180,12 @@ fn home_cache(
 }
 
 /// Returns the names of the `!Persistent` volumes that a command mounts.
-pub fn persistent_volume_names(config: &ProjectConfig, info: &CommandInfo) -> BTreeSet<String> {
+pub fn persistent_volume_names(config: &ProjectConfig, info: &ContainerCommandConfig) -> BTreeSet<String> {
     let container = config.containers.get(&info.container);
-    let mut all: BTreeMap<&PathBuf, &VolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
+    let mut all: BTreeMap<&PathBuf, &VaggaVolumeConfig> = container.iter().flat_map(|c| &c.volumes).collect();
     all.extend(&info.volumes);
-    let name = |volume: &VolumeConfig| match volume {
-        VolumeConfig::Persistent(persistent) => Some(persistent.name.clone()),
+    let name = |volume: &VaggaVolumeConfig| match volume {
+        VaggaVolumeConfig::Persistent(persistent) => Some(persistent.name.clone()),
         _ => None,
     };
     all.into_values().filter_map(name).collect()
@@ -191,22 +193,22 @@ pub fn persistent_volume_names(config: &ProjectConfig, info: &CommandInfo) -> BT
 
 /// Returns whether `/dev/shm` is private to the container. That is the default, but a volume can replace it.
 pub fn has_private_shm(
-    container: &ContainerConfig,
-    command_volumes: &BTreeMap<PathBuf, VolumeConfig>,
+    container: &VaggaContainerConfig,
+    command_volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
 ) -> bool {
     let shm = Path::new("/dev/shm");
     let volume = command_volumes.get(shm).or_else(|| container.volumes.get(shm));
-    volume.is_none_or(|volume| matches!(volume, VolumeConfig::Tmpfs(_)))
+    volume.is_none_or(|volume| matches!(volume, VaggaVolumeConfig::Tmpfs(_)))
 }
 
 /// Returns the operations that bind-mount a host file or a generated file read-only.
-fn host_file(target: &Path, file: NetworkFileSource<'_>) -> Vec<MountOp> {
+fn host_file(target: &Path, file: NameResolutionFileSource<'_>) -> Vec<MountOperation> {
     let mut ops = Vec::new();
     let source = match file {
-        NetworkFileSource::Host(path) => MountOpSource::Host(path.into()),
-        NetworkFileSource::Generated(content) => {
+        NameResolutionFileSource::Host(path) => MountOpSource::Host(path.into()),
+        NameResolutionFileSource::Generated(content) => {
             let path = Path::new(GENERATED_FILES_DIR).join(target.file_name().unwrap_or_default());
-            ops.push(MountOp::File {
+            ops.push(MountOperation::File {
                 path: path.clone(),
                 mode: 0o644,
                 content: content.into(),
@@ -214,7 +216,7 @@ fn host_file(target: &Path, file: NetworkFileSource<'_>) -> Vec<MountOp> {
             MountOpSource::Root(path)
         }
     };
-    ops.push(MountOp::Bind {
+    ops.push(MountOperation::Bind {
         source,
         target: target.into(),
         write: false,
@@ -223,32 +225,32 @@ fn host_file(target: &Path, file: NetworkFileSource<'_>) -> Vec<MountOp> {
 }
 
 /// Returns the operations that mount `/dev`, `/proc`, `/sys` and `/work`.
-fn standard_mounts(sources: &MountSources<'_>) -> Vec<MountOp> {
+fn standard_mounts(sources: &ContainerMountInputs<'_>) -> Vec<MountOperation> {
     let mut ops = dev::minimal();
     ops.extend([
-        MountOp::Proc {
+        MountOperation::Proc {
             target: "/proc".into(),
             guard: sources.is_host_root,
         },
-        MountOp::read_only("/sys", "/sys"),
-        MountOp::writable(sources.project, PROJECT_MOUNT_POINT),
+        MountOperation::read_only("/sys", "/sys"),
+        MountOperation::writable(sources.project, PROJECT_MOUNT_POINT),
     ]);
     ops
 }
 
 /// Replaces a snapshot with an empty tmpfs if its directory does not exist in the image.
-fn tmpfs_if_source_missing(op: MountOp) -> MountOp {
+fn tmpfs_if_source_missing(op: MountOperation) -> MountOperation {
     match op {
-        MountOp::Snapshot {
+        MountOperation::Snapshot {
             from: Some(image),
             size,
             target,
             ..
-        } if is_missing(&image, &target) => MountOp::Tmpfs {
+        } if is_missing(&image, &target) => MountOperation::Tmpfs {
             target,
             size: Some(size),
             mode: 0o755,
-            owner: OwnerOverride::default(),
+            owner: FileOwnerOverride::default(),
         },
         op => op,
     }
@@ -261,20 +263,20 @@ fn is_missing(image: &MountOpSource, path: &Path) -> bool {
         MountOpSource::Beneath { dir, path } => dir.join(path.strip_prefix("/").unwrap_or(path)),
         MountOpSource::Root(_) | MountOpSource::Detached(_) => return false,
     };
-    let missing = ConfinedRoot::open(root).and_then(|root| root.stat(path));
+    let missing = ConfinedRootDir::open(root).and_then(|root| root.stat(path));
     missing.is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
 }
 
-/// Returns the default volumes for [`MountConvention::Docker`].
-fn docker_default_volumes(writable: bool) -> BTreeMap<PathBuf, VolumeConfig> {
+/// Returns the default volumes for [`DefaultMountConvention::Docker`].
+fn docker_default_volumes(writable: bool) -> BTreeMap<PathBuf, VaggaVolumeConfig> {
     let mut all = default_volumes();
-    let run = SnapshotVolume {
+    let run = SnapshotVolumeOptions {
         container: None,
         size: 100 << 20,
         owner_uid: None,
         owner_gid: None,
     };
-    all.insert("/run".into(), VolumeConfig::Snapshot(run));
+    all.insert("/run".into(), VaggaVolumeConfig::Snapshot(run));
     if writable {
         all.remove(Path::new("/tmp"));
     }
@@ -282,19 +284,19 @@ fn docker_default_volumes(writable: bool) -> BTreeMap<PathBuf, VolumeConfig> {
 }
 
 /// Returns the default volumes for `/tmp` and `/run`, which the configuration can override.
-fn default_volumes() -> BTreeMap<PathBuf, VolumeConfig> {
-    let tmpfs = |mode| TmpfsVolume {
+fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
+    let tmpfs = |mode| TmpfsVolumeOptions {
         size: None,
         mode,
         subdirs: BTreeMap::new(),
         files: BTreeMap::new(),
     };
     let mut run = tmpfs(0o755);
-    let shm = crate::vagga::config::volume::TmpfsSubdir { mode: 0o1777 };
+    let shm = crate::vagga::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
     run.subdirs.insert("shm".into(), shm);
     BTreeMap::from([
-        ("/tmp".into(), VolumeConfig::Tmpfs(tmpfs(0o1777))),
-        ("/run".into(), VolumeConfig::Tmpfs(run)),
+        ("/tmp".into(), VaggaVolumeConfig::Tmpfs(tmpfs(0o1777))),
+        ("/run".into(), VaggaVolumeConfig::Tmpfs(run)),
     ])
 }
 
@@ -311,43 +313,49 @@ fn check_target(path: &Path) -> Result<(), VaggaError> {
 /// Returns the operations that mount one volume.
 fn mount(
     target: &Path,
-    volume: &VolumeConfig,
-    sources: &MountSources<'_>,
-) -> Result<Vec<MountOp>, VaggaError> {
+    volume: &VaggaVolumeConfig,
+    sources: &ContainerMountInputs<'_>,
+) -> Result<Vec<MountOperation>, VaggaError> {
     let bind = |source, write| {
-        vec![MountOp::Bind {
+        vec![MountOperation::Bind {
             source,
             target: target.into(),
             write,
         }]
     };
     Ok(match volume {
-        VolumeConfig::Tmpfs(options) => tmpfs(target, options),
-        VolumeConfig::BindRW(path) => writable_bind(target, bind_source(path, sources)?, sources),
-        VolumeConfig::BindRO(path) => bind(bind_source(path, sources)?, false),
-        VolumeConfig::CacheDir(path) => bind(cache_dir(path, sources)?, !masking::is_trusted_cache(path)),
-        VolumeConfig::VaggaBin => bind(MountOpSource::Host(sources.binary_dir.into()), false),
-        VolumeConfig::Empty => vec![MountOp::Empty {
+        VaggaVolumeConfig::Tmpfs(options) => tmpfs(target, options),
+        VaggaVolumeConfig::BindRW(path) => writable_bind(target, bind_source(path, sources)?, sources),
+        VaggaVolumeConfig::BindRO(path) => bind(bind_source(path, sources)?, false),
+        VaggaVolumeConfig::CacheDir(path) => {
+            bind(cache_dir(path, sources)?, !masking::is_trusted_cache(path))
+        }
+        VaggaVolumeConfig::VaggaBin => bind(MountOpSource::Host(sources.binary_dir.into()), false),
+        VaggaVolumeConfig::Empty => vec![MountOperation::Empty {
             target: target.into(),
             mode: 0,
         }],
-        VolumeConfig::Snapshot(options) => vec![MountOp::Snapshot {
+        VaggaVolumeConfig::Snapshot(options) => vec![MountOperation::Snapshot {
             target: target.into(),
             from: options.container.as_deref().map(sources.image).transpose()?,
             size: options.size,
-            owner: OwnerOverride {
+            owner: FileOwnerOverride {
                 uid: options.owner_uid,
                 gid: options.owner_gid,
             },
         }],
-        VolumeConfig::Container(name) => bind((sources.image)(name)?, false),
-        VolumeConfig::Persistent(options) => bind((sources.persistent)(target, options)?, true),
+        VaggaVolumeConfig::Container(name) => bind((sources.image)(name)?, false),
+        VaggaVolumeConfig::Persistent(options) => bind((sources.persistent)(target, options)?, true),
     })
 }
 
 /// Returns the operations that bind-mount a host directory writable, except for any protected storage
 /// directories in it.
-fn writable_bind(target: &Path, source: MountOpSource, sources: &MountSources<'_>) -> Vec<MountOp> {
+fn writable_bind(
+    target: &Path,
+    source: MountOpSource,
+    sources: &ContainerMountInputs<'_>,
+) -> Vec<MountOperation> {
     let host = match &source {
         MountOpSource::Beneath { dir, path } => Some(dir.join(path)),
         MountOpSource::Host(path) => Some(path.clone()),
@@ -355,7 +363,7 @@ fn writable_bind(target: &Path, source: MountOpSource, sources: &MountSources<'_
     };
     // Resolve symlinks, because they can also lead into a protected directory.
     let host = host.map(|path| std::fs::canonicalize(&path).unwrap_or(path));
-    let bind = MountOp::Bind {
+    let bind = MountOperation::Bind {
         source,
         target: target.into(),
         write: host.as_ref().is_none_or(|host| sources.cover.allows_writes(host)),
@@ -364,19 +372,19 @@ fn writable_bind(target: &Path, source: MountOpSource, sources: &MountSources<'_
     std::iter::once(bind).chain(cover.into_iter().flatten()).collect()
 }
 
-fn tmpfs(target: &Path, options: &TmpfsVolume) -> Vec<MountOp> {
-    let mut ops = vec![MountOp::Tmpfs {
+fn tmpfs(target: &Path, options: &TmpfsVolumeOptions) -> Vec<MountOperation> {
+    let mut ops = vec![MountOperation::Tmpfs {
         target: target.into(),
         size: options.size,
         mode: options.mode,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }];
-    ops.extend(options.subdirs.iter().map(|(path, dir)| MountOp::Dir {
+    ops.extend(options.subdirs.iter().map(|(path, dir)| MountOperation::Dir {
         path: target.join(path),
         mode: dir.mode,
-        owner: OwnerOverride::default(),
+        owner: FileOwnerOverride::default(),
     }));
-    ops.extend(options.files.iter().map(|(path, text)| MountOp::File {
+    ops.extend(options.files.iter().map(|(path, text)| MountOperation::File {
         path: target.join(path),
         mode: 0o644,
         content: text.clone().unwrap_or_default().into_bytes(),
@@ -386,7 +394,7 @@ fn tmpfs(target: &Path, options: &TmpfsVolume) -> Vec<MountOp> {
 
 /// Resolves a bind mount source under `/work`, `/volumes/NAME` or `/vagga/root`. Symlinks cannot escape from
 /// these directories.
-fn bind_source(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource, VaggaError> {
+fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountOpSource, VaggaError> {
     let beneath = |dir: &Path, path: &Path| MountOpSource::Beneath {
         dir: dir.into(),
         path: path.into(),
@@ -420,7 +428,7 @@ fn bind_source(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource,
     )
 }
 
-fn cache_dir(path: &Path, sources: &MountSources<'_>) -> Result<MountOpSource, VaggaError> {
+fn cache_dir(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountOpSource, VaggaError> {
     if path.as_os_str().is_empty() {
         return Err(setup_error("cannot mount !CacheDir: the path must not be empty"));
     }

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::volume::{SnapshotVolume, TmpfsSubdir};
+use crate::vagga::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
 
-fn container() -> ContainerConfig {
-    ContainerConfig {
+fn container() -> VaggaContainerConfig {
+    VaggaContainerConfig {
         uids: default_ranges(),
         gids: default_ranges(),
         resolv_conf_path: Some("/etc/resolv.conf".into()),
@@ -17,8 +17,8 @@ fn container() -> ContainerConfig {
 /// Returns the mount plan for a command with the given volumes, one line per operation. Operations under
 /// `/dev` are omitted.
 fn plan(
-    container: &ContainerConfig,
-    command_volumes: &[(&str, VolumeConfig)],
+    container: &VaggaContainerConfig,
+    command_volumes: &[(&str, VaggaVolumeConfig)],
 ) -> Result<Vec<String>, VaggaError> {
     let external = BTreeMap::from([
         ("data".into(), "/srv/data".into()),
@@ -31,27 +31,27 @@ fn plan(
     let ops = mount_operations(
         container,
         &command_volumes,
-        &MountSources {
+        &ContainerMountInputs {
             home_cache: Some(MountOpSource::Host("/cache-of-home".into())),
             project: "/p".as_ref(),
             cache: "/c".as_ref(),
             external: &external,
             binary_dir: "/b".as_ref(),
-            resolv_conf: Some(NetworkFileSource::Host("/etc/resolv.conf".as_ref())),
-            hosts: Some(NetworkFileSource::Host("/etc/hosts".as_ref())),
+            resolv_conf: Some(NameResolutionFileSource::Host("/etc/resolv.conf".as_ref())),
+            hosts: Some(NameResolutionFileSource::Host("/etc/hosts".as_ref())),
             image: &|name| Ok(MountOpSource::Host(PathBuf::from("/i").join(name))),
             persistent: &|_, p| Ok(MountOpSource::Host(PathBuf::from("/v").join(&p.name))),
             image_volumes: &BTreeMap::new(),
-            cover: &MaskedDirs::default(),
+            cover: &MaskedProjectDirs::default(),
             reads_storage: false,
             is_host_root: false,
-            convention: MountConvention::Vagga,
+            convention: DefaultMountConvention::Vagga,
         },
     )?;
     Ok(ops
         .iter()
         .filter(|op| !op.target().starts_with("/dev"))
-        .map(MountOp::to_string)
+        .map(MountOperation::to_string)
         .collect())
 }
 
@@ -79,14 +79,17 @@ fn plain_container_gets_the_standard_mounts() {
 fn command_volumes_take_precedence_and_parents_mount_first() {
     let mut c = container();
     c.resolv_conf_path = None;
-    c.volumes.insert("/etc".into(), VolumeConfig::Empty);
+    c.volumes.insert("/etc".into(), VaggaVolumeConfig::Empty);
     let lines = plan(
         &c,
         &[
-            ("/etc", VolumeConfig::BindRW("/work/etc".into())),
-            ("/etc/hosts", VolumeConfig::BindRO("/volumes/data/hosts".into())),
-            ("/etc-other", VolumeConfig::Container("x".into())),
-            ("/run", VolumeConfig::BindRW("/volumes/a/b".into())),
+            ("/etc", VaggaVolumeConfig::BindRW("/work/etc".into())),
+            (
+                "/etc/hosts",
+                VaggaVolumeConfig::BindRO("/volumes/data/hosts".into()),
+            ),
+            ("/etc-other", VaggaVolumeConfig::Container("x".into())),
+            ("/run", VaggaVolumeConfig::BindRW("/volumes/a/b".into())),
         ],
     )
     .unwrap();
@@ -107,14 +110,14 @@ fn command_volumes_take_precedence_and_parents_mount_first() {
 #[test]
 fn home_cache_is_mounted_unless_path_is_occupied() {
     let tmpfs_with_subdir = |name: &str| {
-        VolumeConfig::Tmpfs(TmpfsVolume {
+        VaggaVolumeConfig::Tmpfs(TmpfsVolumeOptions {
             size: None,
             mode: 0o755,
-            subdirs: BTreeMap::from([(name.into(), TmpfsSubdir { mode: 0o755 })]),
+            subdirs: BTreeMap::from([(name.into(), TmpfsSubdirOptions { mode: 0o755 })]),
             files: BTreeMap::new(),
         })
     };
-    let mounts_home_cache = |command_volumes: &[(&str, VolumeConfig)]| {
+    let mounts_home_cache = |command_volumes: &[(&str, VaggaVolumeConfig)]| {
         let lines = plan(&container(), command_volumes).unwrap();
         lines.iter().any(|line| line.contains("/cache-of-home"))
     };
@@ -122,29 +125,29 @@ fn home_cache_is_mounted_unless_path_is_occupied() {
     assert!(!mounts_home_cache(&[("/tmp", tmpfs_with_subdir(".cache/pip"))]));
     assert!(!mounts_home_cache(&[(
         "/tmp/.cache/pip",
-        VolumeConfig::CacheDir("pip".into())
+        VaggaVolumeConfig::CacheDir("pip".into())
     )]));
     assert!(!mounts_home_cache(&[(
         "/tmp",
-        VolumeConfig::BindRW("/work/tmp".into())
+        VaggaVolumeConfig::BindRW("/work/tmp".into())
     )]));
 }
 
 #[test]
 fn each_volume_kind_produces_its_operation() {
-    let tmpfs = VolumeConfig::Tmpfs(TmpfsVolume {
+    let tmpfs = VaggaVolumeConfig::Tmpfs(TmpfsVolumeOptions {
         size: Some(5),
         mode: 0o700,
-        subdirs: BTreeMap::from([("x".into(), TmpfsSubdir { mode: 0o755 })]),
+        subdirs: BTreeMap::from([("x".into(), TmpfsSubdirOptions { mode: 0o755 })]),
         files: BTreeMap::from([("x/f".into(), Some("text".into())), ("g".into(), None)]),
     });
-    let snapshot = VolumeConfig::Snapshot(SnapshotVolume {
+    let snapshot = VaggaVolumeConfig::Snapshot(SnapshotVolumeOptions {
         size: 7,
         owner_uid: Some(1),
         owner_gid: None,
         container: Some("o".into()),
     });
-    let persistent = VolumeConfig::Persistent(PersistentVolume {
+    let persistent = VaggaVolumeConfig::Persistent(PersistentVolumeOptions {
         name: "db".into(),
         owner_uid: 0,
         owner_gid: 0,
@@ -156,9 +159,9 @@ fn each_volume_kind_produces_its_operation() {
             ("/a", tmpfs),
             ("/b", snapshot),
             ("/c", persistent),
-            ("/d", VolumeConfig::CacheDir("n".into())),
-            ("/e", VolumeConfig::VaggaBin),
-            ("/f", VolumeConfig::BindRO("/vagga/root/etc".into())),
+            ("/d", VaggaVolumeConfig::CacheDir("n".into())),
+            ("/e", VaggaVolumeConfig::VaggaBin),
+            ("/f", VaggaVolumeConfig::BindRO("/vagga/root/etc".into())),
         ],
     )
     .unwrap();
@@ -181,17 +184,17 @@ fn each_volume_kind_produces_its_operation() {
 #[test]
 fn bad_sources_and_targets_are_refused() {
     let message = |path: &str, v| plan(&container(), &[(path, v)]).unwrap_err();
-    let e = message("/x", VolumeConfig::CacheDir("".into()));
+    let e = message("/x", VaggaVolumeConfig::CacheDir("".into()));
     assert_eq!(e.message, "cannot mount !CacheDir: the path must not be empty");
     assert_eq!(e.exit, exit::SETUP);
-    let e = message("/x", VolumeConfig::CacheDir("/cache".into()));
+    let e = message("/x", VaggaVolumeConfig::CacheDir("/cache".into()));
     assert_eq!(
         e.message,
         "cannot mount !CacheDir \"/cache\": the path must be relative"
     );
-    message("/x", VolumeConfig::CacheDir("../x".into()));
-    message("/x", VolumeConfig::BindRW("/etc".into()));
-    message("/x", VolumeConfig::BindRW("/volumes/nosuch".into()));
-    message("/work", VolumeConfig::Empty);
-    message("/", VolumeConfig::Empty);
+    message("/x", VaggaVolumeConfig::CacheDir("../x".into()));
+    message("/x", VaggaVolumeConfig::BindRW("/etc".into()));
+    message("/x", VaggaVolumeConfig::BindRW("/volumes/nosuch".into()));
+    message("/work", VaggaVolumeConfig::Empty);
+    message("/", VaggaVolumeConfig::Empty);
 }

@@ -16,14 +16,14 @@
 use std::time::Instant;
 
 use super::member::{ServiceGroupMember, ServiceLifecycleState, ServiceSupervisionRules};
-use super::shutdown::{ShutdownTimer, KILL_MARGIN};
-use super::{signal_name, GroupStateMachine, ServiceGroupAction, SupervisionPolicy};
+use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
+use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
 use crate::cli::units::duration;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::command::{ServiceRestartPolicy, SuperviseMode};
+use crate::vagga::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
 use crate::vagga::failure::exit;
 
-impl GroupStateMachine {
+impl ServiceGroupStateMachine {
     /// Adds a service and returns its index. The `Begin` event starts the services that have no dependencies.
     pub fn add(&mut self, name: &str, rules: ServiceSupervisionRules) -> usize {
         self.members.push(ServiceGroupMember::new(name, rules));
@@ -62,7 +62,7 @@ impl GroupStateMachine {
     pub fn deadline(&self) -> Option<Instant> {
         let members = self.members.iter().filter_map(ServiceGroupMember::deadline);
         members
-            .chain(self.shutdown_timer.map(ShutdownTimer::deadline))
+            .chain(self.shutdown_timer.map(ShutdownEscalationTimer::deadline))
             .min()
     }
 
@@ -105,7 +105,7 @@ impl GroupStateMachine {
             return Vec::new();
         };
         member.mark_started(pid, now);
-        if self.policy == SupervisionPolicy::Single {
+        if self.policy == LauncherSupervisionMode::Single {
             return Vec::new();
         }
         let mut actions = vec![interactive_note(child, "started".into())];
@@ -163,7 +163,7 @@ impl GroupStateMachine {
         }
         let mut actions = self.free_terminal(child);
         let code = status.exit_code();
-        let SupervisionPolicy::Supervise { mode, .. } = self.policy else {
+        let LauncherSupervisionMode::Supervise { mode, .. } = self.policy else {
             self.mark_exited(child, true);
             self.exit_code = Some(code);
             return actions;
@@ -174,7 +174,7 @@ impl GroupStateMachine {
             actions.extend(request_actions);
         } else if should_restart {
             actions.extend(self.schedule_restart(child, &describe_exit(status), now));
-        } else if code == 0 && (mode == SuperviseMode::wait_all_successful || self.is_job(child)) {
+        } else if code == 0 && (mode == ServiceGroupStopMode::wait_all_successful || self.is_job(child)) {
             self.mark_exited(child, true);
             actions.push(interactive_note(child, "finished".into()));
             actions.extend(self.start_unblocked(false));
@@ -289,7 +289,7 @@ impl GroupStateMachine {
     }
 
     fn on_member_deadline(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
-        let SupervisionPolicy::Supervise { grace, .. } = self.policy else {
+        let LauncherSupervisionMode::Supervise { grace, .. } = self.policy else {
             return Vec::new();
         };
         let Some(member) = self.members.get_mut(child) else {

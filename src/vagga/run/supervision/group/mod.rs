@@ -22,25 +22,25 @@ mod status;
 use std::time::{Duration, Instant};
 
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::command::SuperviseMode;
+use crate::vagga::config::command::ServiceGroupStopMode;
 pub use crate::vagga::sandbox::DEFAULT_GRACE_PERIOD;
 
 use member::ServiceGroupMember;
 pub use member::ServiceSupervisionRules;
 pub use request::ServiceControlRequest;
-use shutdown::ShutdownTimer;
+use shutdown::ShutdownEscalationTimer;
 pub use status::ServiceStatusSnapshot;
 
 /// Selects whether the launcher supervises a single command or a service group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SupervisionPolicy {
+pub enum LauncherSupervisionMode {
     /// A single command. No status messages are printed, and the command is only killed if vagga itself has
     /// to exit.
     Single,
     /// A `!Supervise` command.
     Supervise {
         /// Determines which service exits stop the group.
-        mode: SuperviseMode,
+        mode: ServiceGroupStopMode,
         /// Grace period between SIGTERM and SIGKILL.
         grace: Duration,
     },
@@ -110,23 +110,23 @@ pub enum ServiceGroupAction {
 
 /// The supervision state of a service group or a single command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupStateMachine {
-    policy: SupervisionPolicy,
+pub struct ServiceGroupStateMachine {
+    policy: LauncherSupervisionMode,
     members: Vec<ServiceGroupMember>,
     /// Index of the service whose process group is in the terminal's foreground.
     terminal_owner: Option<usize>,
     /// Index of the service that owned the terminal when vagga was suspended.
     previous_terminal_owner: Option<usize>,
     exit_code: Option<u8>,
-    shutdown_timer: Option<ShutdownTimer>,
+    shutdown_timer: Option<ShutdownEscalationTimer>,
     /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
     suspended_at: Option<Instant>,
 }
 
-impl GroupStateMachine {
+impl ServiceGroupStateMachine {
     /// Creates a group without any services.
-    pub fn new(policy: SupervisionPolicy) -> GroupStateMachine {
-        GroupStateMachine {
+    pub fn new(policy: LauncherSupervisionMode) -> ServiceGroupStateMachine {
+        ServiceGroupStateMachine {
             policy,
             members: Vec::new(),
             terminal_owner: None,
@@ -176,7 +176,7 @@ impl GroupStateMachine {
         match on_signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGTERM => {
                 let mut actions = Vec::new();
-                if let SupervisionPolicy::Supervise { .. } = self.policy {
+                if let LauncherSupervisionMode::Supervise { .. } = self.policy {
                     let name = signal_name(on_signal);
                     actions.push(ServiceGroupAction::PrintStderr(format!(
                         "vagga: received {name}, waiting for processes to stop"
@@ -255,7 +255,7 @@ impl GroupStateMachine {
             }
             return Vec::new();
         }
-        let single = self.policy == SupervisionPolicy::Single;
+        let single = self.policy == LauncherSupervisionMode::Single;
         if !single && !wants_terminal && self.terminal_owner != Some(child) {
             // Someone deliberately suspended only this service, so the rest of the group keeps running.
             return Vec::new();

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::lifecycle::interactive_note;
 use super::member::{ServiceGroupMember, ServiceLifecycleState};
-use super::{GroupStateMachine, ServiceGroupAction};
+use super::{ServiceGroupAction, ServiceGroupStateMachine};
 
 /// A request to stop or restart one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum ServiceControlRequest {
     Restart,
 }
 
-impl GroupStateMachine {
+impl ServiceGroupStateMachine {
     /// Returns the index of the service called `name`.
     pub fn find_by_name(&self, name: &str) -> Option<usize> {
         self.members.iter().position(|m| m.name == name)

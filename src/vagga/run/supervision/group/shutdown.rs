@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{GroupStateMachine, ServiceGroupAction, SupervisionPolicy, DEFAULT_GRACE_PERIOD};
+use super::{LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine, DEFAULT_GRACE_PERIOD};
 
 /// Time added to the grace period before a whole container is killed. During this time, the container's init
 /// process can kill the command and then give the remaining processes their own grace period.
@@ -11,7 +11,7 @@ pub(super) const KILL_MARGIN: Duration = Duration::from_secs(1);
 
 /// The next escalation step of a shutdown, and the time at which it is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ShutdownTimer {
+pub struct ShutdownEscalationTimer {
     next: ShutdownEscalationStep,
     at: Instant,
 }
@@ -26,14 +26,14 @@ enum ShutdownEscalationStep {
     KillAll,
 }
 
-impl ShutdownTimer {
+impl ShutdownEscalationTimer {
     /// Returns the timer to start after sending `signal` to the services.
-    fn after(signal: i32, now: Instant, grace: Duration) -> ShutdownTimer {
+    fn after(signal: i32, now: Instant, grace: Duration) -> ShutdownEscalationTimer {
         let next = match signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => ShutdownEscalationStep::Terminate,
             _ => ShutdownEscalationStep::Kill,
         };
-        ShutdownTimer {
+        ShutdownEscalationTimer {
             next,
             at: now + grace,
         }
@@ -45,23 +45,23 @@ impl ShutdownTimer {
     }
 
     /// Returns this timer delayed by `duration`, the time during which vagga was suspended.
-    pub fn postponed(self, duration: Duration) -> ShutdownTimer {
-        ShutdownTimer {
+    pub fn postponed(self, duration: Duration) -> ShutdownEscalationTimer {
+        ShutdownEscalationTimer {
             at: self.at + duration,
             ..self
         }
     }
 }
 
-impl GroupStateMachine {
+impl ServiceGroupStateMachine {
     /// Starts the shutdown after `signal` was sent to the services. The first call determines the group's
     /// exit code. Services that are not running will no longer be started.
     pub(super) fn begin_shutdown(&mut self, exit_code: u8, signal: i32, now: Instant) {
-        let timer = ShutdownTimer::after(signal, now, self.grace());
+        let timer = ShutdownEscalationTimer::after(signal, now, self.grace());
         match self.shutdown_timer {
             // The services received SIGTERM before the shutdown timer would have sent it, so the timer's next
             // step is SIGKILL.
-            Some(ShutdownTimer {
+            Some(ShutdownEscalationTimer {
                 next: ShutdownEscalationStep::Terminate,
                 ..
             }) if timer.next == ShutdownEscalationStep::Kill => self.shutdown_timer = Some(timer),
@@ -81,8 +81,8 @@ impl GroupStateMachine {
 
     pub(super) fn grace(&self) -> Duration {
         match self.policy {
-            SupervisionPolicy::Supervise { grace, .. } => grace,
-            SupervisionPolicy::Single => DEFAULT_GRACE_PERIOD,
+            LauncherSupervisionMode::Supervise { grace, .. } => grace,
+            LauncherSupervisionMode::Single => DEFAULT_GRACE_PERIOD,
         }
     }
 
@@ -103,7 +103,7 @@ impl GroupStateMachine {
             self.shutdown_timer = None;
             return Vec::new();
         }
-        self.shutdown_timer = Some(ShutdownTimer {
+        self.shutdown_timer = Some(ShutdownEscalationTimer {
             next,
             at: now + delay,
         });
@@ -112,7 +112,7 @@ impl GroupStateMachine {
             names.join(", ")
         );
         let should_print =
-            stop.next == ShutdownEscalationStep::Kill && self.policy != SupervisionPolicy::Single;
+            stop.next == ShutdownEscalationStep::Kill && self.policy != LauncherSupervisionMode::Single;
         let signal = match stop.next {
             ShutdownEscalationStep::Terminate => libc::SIGTERM,
             ShutdownEscalationStep::Kill | ShutdownEscalationStep::KillAll => libc::SIGKILL,

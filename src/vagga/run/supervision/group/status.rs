@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::member::{ServiceGroupMember, ServiceLifecycleState};
-use super::GroupStateMachine;
+use super::ServiceGroupStateMachine;
 
 /// A snapshot of one service's status, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct ServiceStatusSnapshot<'a> {
     pub restarts: u32,
 }
 
-impl GroupStateMachine {
+impl ServiceGroupStateMachine {
     /// Returns the index of the service that owns the terminal or is about to take it.
     pub fn terminal_owner(&self) -> Option<usize> {
         self.terminal_owner

@@ -17,7 +17,7 @@ use std::time::{Instant, SystemTime};
 
 use crate::sys::{clock, tty};
 
-use super::group::GroupStateMachine;
+use super::group::ServiceGroupStateMachine;
 use super::terminal::ControllingTerminal;
 use screen::StatusBlockLayout;
 
@@ -54,7 +54,7 @@ impl TerminalStatusBlock {
     }
 
     /// Redraws the block if its contents have changed and vagga owns the terminal.
-    pub fn refresh(&mut self, group: &GroupStateMachine, terminal: &ControllingTerminal) {
+    pub fn refresh(&mut self, group: &ServiceGroupStateMachine, terminal: &ControllingTerminal) {
         let lines = self.lines(group);
         if lines == self.shown || group.terminal_owner().is_some() || !terminal.is_foreground() {
             return;
@@ -79,7 +79,7 @@ impl TerminalStatusBlock {
         }
     }
 
-    fn lines(&mut self, group: &GroupStateMachine) -> Vec<String> {
+    fn lines(&mut self, group: &ServiceGroupStateMachine) -> Vec<String> {
         let children = group.statuses();
         let instants = children.iter().filter_map(|child| child.since);
         self.start_times

@@ -15,7 +15,7 @@ fn status_with(versions: [&str; 2]) -> ReleaseRolloutStatus {
         scheduled: Some(version.into()),
         active_version: Some(ActiveVersionStatus {
             version: version.into(),
-            state: RoleRunState::Running,
+            state: RoleHealthLevel::Running,
             is_observed: false,
         }),
         ..NodeRolloutStatus::default()
@@ -38,7 +38,7 @@ fn rollout(from: &str, to: &str) -> Option<RolloutSummary> {
     })
 }
 
-fn set_state(status: &mut ReleaseRolloutStatus, name: &str, state: RoleRunState) {
+fn set_state(status: &mut ReleaseRolloutStatus, name: &str, state: RoleHealthLevel) {
     status
         .nodes
         .get_mut(name)
@@ -61,9 +61,9 @@ fn rollout_succeeds_after_all_nodes_stay_ready() {
     assert_eq!(monitor.step(&status_with(["v2", "v1"]), 300_000), (vec![], None));
     let mut all = status_with(["v2", "v2"]);
     assert_eq!(monitor.step(&all, 301_000).1, None);
-    set_state(&mut all, "beta", RoleRunState::Starting);
+    set_state(&mut all, "beta", RoleHealthLevel::Starting);
     assert_eq!(monitor.step(&all, 305_000).1, None);
-    set_state(&mut all, "beta", RoleRunState::Running);
+    set_state(&mut all, "beta", RoleHealthLevel::Running);
     assert_eq!(monitor.step(&all, 307_000).1, None);
     all.rollout = rollout("v1", "v2");
     assert_eq!(monitor.step(&all, 313_000).1, None);
@@ -117,11 +117,11 @@ fn rollback_is_reported_once_previous_version_runs() {
     set_state(
         &mut tried,
         "alpha",
-        RoleRunState::Failing(vec!["web crashes".into(), "no such option".into()]),
+        RoleHealthLevel::Failing(vec!["web crashes".into(), "no such option".into()]),
     );
     assert!(monitor.step(&tried, 0).0.contains(&"v2 failed on alpha".into()));
     let mut rolled_back = status_with(["v1", "v1"]);
-    set_state(&mut rolled_back, "alpha", RoleRunState::Starting);
+    set_state(&mut rolled_back, "alpha", RoleHealthLevel::Starting);
     assert_eq!(monitor.step(&rolled_back, 11_000).1, None);
     let (lines, code) = monitor.step(&status_with(["v1", "v1"]), 12_000);
     let expected = [

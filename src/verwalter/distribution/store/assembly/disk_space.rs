@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
 use crate::cli::units::size;
 use crate::image::description::ImageEntryAttributes;
-use crate::image::layout::{ImageEntryKind, ImageLayout, ImageLayoutEntry};
+use crate::image::layout::{ImageBlockLayout, ImageEntryKind, ImageLayoutEntry};
 use crate::sys::fs::space;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
@@ -16,7 +16,7 @@ use crate::verwalter::distribution::accept::DiskSpaceReserve;
 pub fn check_space_for_image(
     images: &Path,
     name: &str,
-    layout: &ImageLayout,
+    layout: &ImageBlockLayout,
     base_images: &[ReusableImage],
     reserve: DiskSpaceReserve,
 ) -> Result<(), String> {

@@ -20,13 +20,13 @@ fn sample() -> (TestTempDir, PathBuf, PathBuf) {
     (t, image, images)
 }
 
-fn layout(dir: &Path) -> Rc<ImageLayout> {
-    let all = describe(&ConfinedRoot::open(dir).unwrap(), &|uid, gid| (uid, gid)).unwrap();
-    Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
+fn layout(dir: &Path) -> Rc<ImageBlockLayout> {
+    let all = describe(&ConfinedRootDir::open(dir).unwrap(), &|uid, gid| (uid, gid)).unwrap();
+    Rc::new(ImageBlockLayout::parse(&(all.index + &all.attributes)).unwrap())
 }
 
-fn manifest_image(name: &str, layout: &ImageLayout) -> ManifestImage {
-    ManifestImage {
+fn manifest_image(name: &str, layout: &ImageBlockLayout) -> ReleaseManifestImageRef {
+    ReleaseManifestImageRef {
         name: name.into(),
         id: layout.id.clone(),
         signature: Some("a signature".into()),
@@ -36,10 +36,10 @@ fn manifest_image(name: &str, layout: &ImageLayout) -> ManifestImage {
 fn start_assembly(
     images: &Path,
     name: &str,
-    layout: &Rc<ImageLayout>,
+    layout: &Rc<ImageBlockLayout>,
     base_images: &[ReusableImage],
-) -> ImageAssembly {
-    let mut assembly = ImageAssembly::start(
+) -> ImageAssembler {
+    let mut assembly = ImageAssembler::start(
         images,
         &manifest_image(name, layout),
         layout,
@@ -51,7 +51,7 @@ fn start_assembly(
     assembly
 }
 
-fn read_batch(layout: &ImageLayout, from: &Path, block_numbers: &[usize]) -> Vec<u8> {
+fn read_batch(layout: &ImageBlockLayout, from: &Path, block_numbers: &[usize]) -> Vec<u8> {
     let mut body = (block_ranges::encode(block_numbers.iter().copied()) + "\n").into_bytes();
     let mut reader = ImageBlockReader::new(from, layout).unwrap();
     block_numbers
@@ -61,7 +61,7 @@ fn read_batch(layout: &ImageLayout, from: &Path, block_numbers: &[usize]) -> Vec
 }
 
 /// Writes all missing blocks to `assembly` and returns their numbers.
-fn send_missing_blocks(assembly: &mut ImageAssembly, from: &Path) -> Vec<usize> {
+fn send_missing_blocks(assembly: &mut ImageAssembler, from: &Path) -> Vec<usize> {
     let missing: Vec<usize> = assembly.missing().collect();
     assert_eq!(
         assembly.write_batch(&read_batch(&assembly.layout(), from, &missing)),
@@ -160,7 +160,7 @@ fn partial_download_is_resumed() {
 fn full_disk_is_reported_before_writing() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
-    let error = ImageAssembly::start(
+    let error = ImageAssembler::start(
         &images,
         &manifest_image("shop.1", &layout),
         &layout,
@@ -181,7 +181,7 @@ fn moved_blocks_in_single_file_image_are_reused() {
     let file = image.join("bin/data");
     let described = || {
         let all = describe_file(&File::open(&file).unwrap()).unwrap();
-        Rc::new(ImageLayout::parse(&(all.index + &all.attributes)).unwrap())
+        Rc::new(ImageBlockLayout::parse(&(all.index + &all.attributes)).unwrap())
     };
     let old = described();
     let mut assembly = start_assembly(&images, "shop.1", &old, &[]);

@@ -12,8 +12,8 @@ use wasmi::{
 };
 
 use super::outcome::{
-    validate_responses, validate_schedule, ActionResponses, SchedulerLimits, SchedulerOutputBuffer,
-    SchedulerRunOutcome,
+    validate_responses, validate_schedule, OperatorActionResponses, SchedulerOutputBuffer,
+    SchedulerResourceLimits, SchedulerRunOutcome,
 };
 
 /// The number of WebAssembly instructions that a module may execute per millisecond of its time limit. A
@@ -34,7 +34,7 @@ pub struct LoadedWasmModule {
     store: Store<WasmHostState>,
     instance: Instance,
     memory: Memory,
-    limits: SchedulerLimits,
+    limits: SchedulerResourceLimits,
 }
 
 impl LoadedWasmModule {
@@ -42,7 +42,7 @@ impl LoadedWasmModule {
     ///
     /// Fails if the bytes are not a valid module, if the module imports unknown functions, or if it does not
     /// export its memory.
-    pub fn load(module: &[u8], limits: SchedulerLimits) -> Result<LoadedWasmModule, String> {
+    pub fn load(module: &[u8], limits: SchedulerResourceLimits) -> Result<LoadedWasmModule, String> {
         if !module.starts_with(b"\0asm") {
             return Err("not a WebAssembly module; compile it for the target wasm32-unknown-unknown".into());
         }
@@ -82,7 +82,7 @@ impl LoadedWasmModule {
 
     /// Runs the module's `scheduler` function with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> SchedulerRunOutcome {
-        let (mut log, mut responses) = (SchedulerOutputBuffer::default(), ActionResponses::new());
+        let (mut log, mut responses) = (SchedulerOutputBuffer::default(), OperatorActionResponses::new());
         let schedule = self.call("scheduler", state).and_then(|result| {
             let Value::Object(mut result) = result else {
                 return Err(
@@ -165,12 +165,16 @@ impl LoadedWasmModule {
     }
 }
 
-fn refuel(store: &mut Store<WasmHostState>, limits: SchedulerLimits) -> Result<(), String> {
+fn refuel(store: &mut Store<WasmHostState>, limits: SchedulerResourceLimits) -> Result<(), String> {
     let fuel = (limits.time.as_millis() as u64).saturating_mul(FUEL_PER_MS);
     store.set_fuel(fuel).map_err(|e| e.to_string())
 }
 
-fn describe_wasm_error(error: &Error, store: &mut Store<WasmHostState>, limits: SchedulerLimits) -> String {
+fn describe_wasm_error(
+    error: &Error,
+    store: &mut Store<WasmHostState>,
+    limits: SchedulerResourceLimits,
+) -> String {
     let panic_message = store.data_mut().panic_message.take();
     match error.as_trap_code() {
         _ if panic_message.is_some() => panic_message.unwrap_or_default(),

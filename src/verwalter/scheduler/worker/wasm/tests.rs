@@ -7,7 +7,7 @@ use serde_json::{json, Value};
 
 use super::*;
 
-const LIMITS: SchedulerLimits = SchedulerLimits {
+const LIMITS: SchedulerResourceLimits = SchedulerResourceLimits {
     memory: 1 << 20,
     time: Duration::from_millis(100),
 };

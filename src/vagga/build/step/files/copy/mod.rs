@@ -3,16 +3,18 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::{ValueSchema as Form, ABSOLUTE};
+use crate::config::schema::{ConfigValueSchema as Form, ABSOLUTE};
 use crate::sys::fs::{
-    copy_selected, CopyFilterDecision, FileKind, FileStatus, FileTimestamp, PermissionPolicy,
-    TreeCopyOptions, TreeCopyStats,
+    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
+    FileStatMetadata, FileTimestamp,
 };
-use crate::sys::path::ConfinedRoot;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::step::{
-    keys, BuildStep, ImageBuilder, IoContext, VaggaError, VersionEncoder, VersionHashError,
+    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::{is_transient, walk, FileFilter, FileSelection, SelectionWalkError};
+use crate::vagga::selection::{
+    is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError,
+};
 use crate::vagga::version::strip_work_prefix;
 use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
 
@@ -26,7 +28,7 @@ const UMASK: Form = Form::Mode { max: 0o777 };
 keys! {
     /// Copies a file or directory into the container, preserving hard links. With `preserve-permissions`,
     /// extended attributes are preserved too.
-    pub struct Copy {
+    pub struct CopyStep {
         /// File or directory to copy. Project files are under `/work`; other paths refer to the container.
         source: PathBuf,
         /// Destination path in the container.
@@ -41,13 +43,13 @@ keys! {
         preserve_permissions: bool,
         /// Preserves timestamps. Otherwise, all copied files get the same fixed timestamp.
         preserve_times: bool,
-        ..filter: FileFilter,
+        ..filter: BuildStepFileFilter,
     }
 }
 
-impl BuildStep for Copy {
+impl BuildStep for CopyStep {
     /// Hashes the file contents if the source is under `/work`, and otherwise only the options.
-    fn hash(&self, e: &mut VersionEncoder) -> Result<(), VersionHashError> {
+    fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         match strip_work_prefix(&self.source) {
             Some(relative) => self.hash_files(e, relative)?,
             None => self.hash_options(e),
@@ -59,7 +61,7 @@ impl BuildStep for Copy {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let selection = FileSelection::new(&self.filter).map_err(VaggaError::new)?;
+        let selection = CompiledFileFilter::new(&self.filter).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
@@ -80,10 +82,11 @@ impl BuildStep for Copy {
         warn_about_skipped(b, &stats);
         if self.preserve_times {
             let newest = &mut b.state.newest_preserved_time;
-            let mut track_newest_mtime = |_: &Path, stat: &FileStatus| -> Result<(), SelectionWalkError> {
-                *newest = stat.mtime.sec.max(*newest);
-                Ok(())
-            };
+            let mut track_newest_mtime =
+                |_: &Path, stat: &FileStatMetadata| -> Result<(), FilteredDirWalkError> {
+                    *newest = stat.mtime.sec.max(*newest);
+                    Ok(())
+                };
             walk(&from, &source, &selection, &mut track_newest_mtime)
                 .map_err(|e| VaggaError::new(e.to_string()))?;
         }
@@ -118,18 +121,18 @@ impl BuildStep for Copy {
 
 /// Returns the target of `source` if it is a symlink to a file or directory in the project. Symlinks into
 /// `.vagga` (images) are not followed.
-fn project_symlink_target(project: &ConfinedRoot, source: &Path) -> Option<PathBuf> {
+fn project_symlink_target(project: &ConfinedRootDir, source: &Path) -> Option<PathBuf> {
     link_target(project, source).filter(|target| !target.starts_with(".vagga"))
 }
 
-impl Copy {
+impl CopyStep {
     /// Returns the path in the container to copy from. Like `cp`, follows a source that is a symlink within
     /// the project.
     fn resolved_source(&self, b: &mut ImageBuilder) -> Result<PathBuf, VaggaError> {
         let Some(relative) = strip_work_prefix(&self.source) else {
             return Ok(self.source.clone());
         };
-        let project = ConfinedRoot::open(&b.project.root).with_path("open", &b.project.root)?;
+        let project = ConfinedRootDir::open(&b.project.root).with_path("open", &b.project.root)?;
         if let Some(target) = project_symlink_target(&project, relative) {
             return Ok(Path::new("/work").join(target));
         }
@@ -143,8 +146,8 @@ impl Copy {
         Ok(self.source.clone())
     }
 
-    fn hash_files(&self, e: &mut VersionEncoder, relative: &Path) -> Result<(), VersionHashError> {
-        let selection = FileSelection::new(&self.filter).map_err(VersionHashError::failed)?;
+    fn hash_files(&self, e: &mut VersionHashInputEncoder, relative: &Path) -> Result<(), VersionHashError> {
+        let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
         let project = e.project_root()?;
         let target = project_symlink_target(&project, relative);
         let tree = HashedFileTree {
@@ -162,7 +165,7 @@ impl Copy {
         Ok(())
     }
 
-    fn hash_options(&self, e: &mut VersionEncoder) {
+    fn hash_options(&self, e: &mut VersionHashInputEncoder) {
         e.path("source", &self.source);
         e.path("path", &self.path);
         e.field("preserve_permissions", self.preserve_permissions);
@@ -173,11 +176,11 @@ impl Copy {
         }
     }
 
-    fn options(&self) -> TreeCopyOptions {
-        TreeCopyOptions {
+    fn options(&self) -> DirTreeCopyOptions {
+        DirTreeCopyOptions {
             mode: match self.preserve_permissions {
-                true => PermissionPolicy::Keep,
-                false => PermissionPolicy::Umask(self.umask),
+                true => CopyPermissionPolicy::Keep,
+                false => CopyPermissionPolicy::Umask(self.umask),
             },
             uid: self.owner_uid,
             gid: self.owner_gid,
@@ -185,29 +188,29 @@ impl Copy {
             times: (!self.preserve_times).then_some(FIXED_TIME),
             skip_xattrs: !self.preserve_permissions,
             reject_special_files: true,
-            ..TreeCopyOptions::default()
+            ..DirTreeCopyOptions::default()
         }
     }
 }
 
 /// Copies the files under `source` that match `selection` to `target`.
 pub fn copy(
-    from: &ConfinedRoot,
+    from: &ConfinedRootDir,
     source: &Path,
-    to: &ConfinedRoot,
+    to: &ConfinedRootDir,
     target: &Path,
-    options: &TreeCopyOptions,
-    selection: &FileSelection,
-) -> Result<TreeCopyStats, VaggaError> {
+    options: &DirTreeCopyOptions,
+    selection: &CompiledFileFilter,
+) -> Result<DirTreeCopyStats, VaggaError> {
     from.lstat(source).with_path("read", source)?;
     create_parent_dirs(to, target)?;
-    let mut select = |path: &Path, stat: &FileStatus| filter_entry(selection, path, stat);
+    let mut select = |path: &Path, stat: &FileStatMetadata| filter_entry(selection, path, stat);
     copy_selected(from, source, to, target, options, &mut select)
         .map_err(|e| VaggaError::io(&format!("copy {source:?} to"), target, &e))
 }
 
 /// Creates the missing parent directories of `target`.
-pub fn create_parent_dirs(root: &ConfinedRoot, target: &Path) -> Result<(), VaggaError> {
+pub fn create_parent_dirs(root: &ConfinedRootDir, target: &Path) -> Result<(), VaggaError> {
     let Some(parent) = target.parent() else {
         return Ok(());
     };
@@ -223,7 +226,11 @@ pub fn create_parent_dirs(root: &ConfinedRoot, target: &Path) -> Result<(), Vagg
     }
 }
 
-fn filter_entry(selection: &FileSelection, path: &Path, stat: &FileStatus) -> io::Result<CopyFilterDecision> {
+fn filter_entry(
+    selection: &CompiledFileFilter,
+    path: &Path,
+    stat: &FileStatMetadata,
+) -> io::Result<CopyFilterDecision> {
     let Some(text) = path.to_str() else {
         let message = format!("the file name {path:?} is not valid UTF-8");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
@@ -239,7 +246,7 @@ fn filter_entry(selection: &FileSelection, path: &Path, stat: &FileStatus) -> io
 }
 
 /// Warns about file owners, device nodes and extended attributes that could not be copied.
-pub fn warn_about_skipped(b: &mut ImageBuilder, stats: &TreeCopyStats) {
+pub fn warn_about_skipped(b: &mut ImageBuilder, stats: &DirTreeCopyStats) {
     let losses = [
         (stats.skipped_owners, "file owners could not be set"),
         (stats.skipped_devices, "device nodes could not be created"),

@@ -8,7 +8,7 @@ use super::*;
 use crate::vagga::storage::tests::StorageTestDir;
 
 /// Creates the source tree `dir/{exe.sh,hello,second,subdir/file}`.
-fn create_source_tree() -> (StorageTestDir, ConfinedRoot) {
+fn create_source_tree() -> (StorageTestDir, ConfinedRootDir) {
     let t = StorageTestDir::new("copy");
     fs::create_dir_all(t.0.join("dir/subdir")).unwrap();
     for (name, mode) in [
@@ -21,32 +21,32 @@ fn create_source_tree() -> (StorageTestDir, ConfinedRoot) {
         fs::write(&path, name).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
     }
-    let root = ConfinedRoot::open(&t.0).unwrap();
+    let root = ConfinedRootDir::open(&t.0).unwrap();
     (t, root)
 }
 
-fn options_with_umask(options_with_umask: u32) -> TreeCopyOptions {
-    TreeCopyOptions {
-        mode: PermissionPolicy::Umask(options_with_umask),
+fn options_with_umask(options_with_umask: u32) -> DirTreeCopyOptions {
+    DirTreeCopyOptions {
+        mode: CopyPermissionPolicy::Umask(options_with_umask),
         times: Some(FIXED_TIME),
         reject_special_files: true,
-        ..TreeCopyOptions::default()
+        ..DirTreeCopyOptions::default()
     }
 }
 
-fn filter_with_rules(list: &[&str]) -> FileFilter {
-    FileFilter {
+fn filter_with_rules(list: &[&str]) -> BuildStepFileFilter {
+    BuildStepFileFilter {
         rules: list.iter().map(|rule| rule.to_string()).collect(),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     }
 }
 
 fn copy_source_tree(
-    root: &ConfinedRoot,
+    root: &ConfinedRootDir,
     target: &str,
-    filter: &FileFilter,
-) -> Result<TreeCopyStats, VaggaError> {
-    let selection = FileSelection::new(filter).unwrap();
+    filter: &BuildStepFileFilter,
+) -> Result<DirTreeCopyStats, VaggaError> {
+    let selection = CompiledFileFilter::new(filter).unwrap();
     copy(
         root,
         Path::new("/dir"),
@@ -57,7 +57,7 @@ fn copy_source_tree(
     )
 }
 
-fn list_recursively(root: &ConfinedRoot, dir: &str) -> Vec<String> {
+fn list_recursively(root: &ConfinedRootDir, dir: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for entry in root.read_dir(dir).unwrap() {
         let path = format!("{dir}/{}", entry.name.to_str().unwrap());
@@ -73,7 +73,7 @@ fn list_recursively(root: &ConfinedRoot, dir: &str) -> Vec<String> {
 #[test]
 fn modes_and_times_do_not_depend_on_the_checkout() {
     let (_t, root) = create_source_tree();
-    copy_source_tree(&root, "/copy", &FileFilter::default()).unwrap();
+    copy_source_tree(&root, "/copy", &BuildStepFileFilter::default()).unwrap();
     let mode = |path: &str| root.lstat(path).unwrap().permissions();
     assert_eq!(
         (mode("copy"), mode("copy/subdir"), mode("copy/exe.sh")),
@@ -82,7 +82,7 @@ fn modes_and_times_do_not_depend_on_the_checkout() {
     assert_eq!((mode("copy/hello"), mode("copy/subdir/file")), (0o664, 0o664));
     let hello = root.lstat("copy/hello").unwrap();
     assert_eq!((hello.atime, hello.mtime), (FIXED_TIME, FIXED_TIME));
-    let all = FileSelection::new(&FileFilter::default()).unwrap();
+    let all = CompiledFileFilter::new(&BuildStepFileFilter::default()).unwrap();
     copy(
         &root,
         Path::new("dir"),
@@ -101,9 +101,9 @@ fn modes_and_times_do_not_depend_on_the_checkout() {
 #[test]
 fn regexes_and_rules_select_the_same_files() {
     let (_t, root) = create_source_tree();
-    let include = FileFilter {
+    let include = BuildStepFileFilter {
         include_regex: Some("(^hello|(^|.*/)file)$".into()),
-        ..FileFilter::default()
+        ..BuildStepFileFilter::default()
     };
     copy_source_tree(&root, "/a", &include).unwrap();
     assert_eq!(
@@ -131,7 +131,7 @@ fn default_filter_skips_vcs_directories_and_backup_files() {
         fs::write(t.0.join("dir").join(name), "").unwrap();
     }
     symlink("nowhere", t.0.join("dir/dangling")).unwrap();
-    copy_source_tree(&root, "/copy", &FileFilter::default()).unwrap();
+    copy_source_tree(&root, "/copy", &BuildStepFileFilter::default()).unwrap();
     let expected = [
         "copy/.gitignore",
         "copy/dangling",
@@ -146,7 +146,7 @@ fn default_filter_skips_vcs_directories_and_backup_files() {
 #[test]
 fn reports_invalid_sources_and_targets() {
     let (t, root) = create_source_tree();
-    let all = FileSelection::new(&FileFilter::default()).unwrap();
+    let all = CompiledFileFilter::new(&BuildStepFileFilter::default()).unwrap();
     let copy_error = |source: &str, target: &str| {
         let result = copy(
             &root,
@@ -185,7 +185,7 @@ fn skips_sockets_fifos_and_editor_temp_files() {
     }
     fs::create_dir(t.0.join("dir/numbers")).unwrap();
     fs::write(t.0.join("dir/numbers/4913"), "data").unwrap();
-    let all = FileSelection::new(&FileFilter::default()).unwrap();
+    let all = CompiledFileFilter::new(&BuildStepFileFilter::default()).unwrap();
     copy(
         &root,
         "/dir".as_ref(),

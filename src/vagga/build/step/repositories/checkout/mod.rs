@@ -2,21 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
-use super::address::{self, GitSource};
-use super::git_command::GitRunner;
+use super::address::{self, GitRepositoryLocation};
+use super::git_command::GitCommandRunner;
 use super::{clone, local, submodules};
-use crate::sys::path::ConfinedRoot;
-use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, UnpackOptions};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions};
 use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::{ImageBuilder, IoContext, VaggaError};
+use crate::vagga::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
 use crate::vagga::config::VaggaProject;
 
 /// Maximum nesting depth of submodules.
 const MAX_SUBMODULE_DEPTH: u32 = 10;
 
 /// A repository and the revision or branch to check out.
-pub struct CheckoutRequest<'a> {
-    pub source: GitSource,
+pub struct GitCheckoutRequest<'a> {
+    pub source: GitRepositoryLocation,
     pub revision: Option<&'a str>,
     pub branch: Option<&'a str>,
 }
@@ -27,15 +27,16 @@ pub fn checkout_request<'a>(
     url: &str,
     revision: Option<&'a str>,
     branch: Option<&'a str>,
-) -> Result<CheckoutRequest<'a>, VaggaError> {
+) -> Result<GitCheckoutRequest<'a>, VaggaError> {
     for word in [revision, branch].into_iter().flatten() {
         address::check_git_argument(word)?;
     }
-    let source = GitSource::from_step_url(url, &project.root, &project.settings.external_volumes)?;
+    let source =
+        GitRepositoryLocation::from_step_url(url, &project.root, &project.settings.external_volumes)?;
     if source.is_local {
         local::check(url, &source.address, project)?;
     }
-    Ok(CheckoutRequest {
+    Ok(GitCheckoutRequest {
         source,
         revision,
         branch,
@@ -43,18 +44,18 @@ pub fn checkout_request<'a>(
 }
 
 /// Writes the files of a revision, including its submodules, to `path` in the build root.
-pub fn check_out(b: &mut ImageBuilder, request: &CheckoutRequest, path: &Path) -> Result<(), VaggaError> {
+pub fn check_out(b: &mut ImageBuilder, request: &GitCheckoutRequest, path: &Path) -> Result<(), VaggaError> {
     check_out_recursively(b, request, path, MAX_SUBMODULE_DEPTH)
 }
 
 fn check_out_recursively(
     b: &mut ImageBuilder,
-    request: &CheckoutRequest,
+    request: &GitCheckoutRequest,
     path: &Path,
     depth: u32,
 ) -> Result<(), VaggaError> {
     let dir = b.cache_dir(Path::new("git"))?;
-    let program = GitRunner::new(&request.source, b.project.settings.proxy_env_vars);
+    let program = GitCommandRunner::new(&request.source, b.project.settings.proxy_env_vars);
     let clone = clone::fetch_commit(&program, &dir, request)?;
     b.root.mkdir_all(path, 0o755).with_path("create", path)?;
     let root = b.root.subroot(path).with_path("open", path)?;
@@ -78,7 +79,7 @@ fn check_out_recursively(
         if source.is_local && local::directory(&source.address).starts_with(&b.project.root) {
             local::check(url, &source.address, b.project)?;
         }
-        let request = CheckoutRequest {
+        let request = GitCheckoutRequest {
             source,
             revision: Some(&module.commit),
             branch: None,
@@ -89,16 +90,20 @@ fn check_out_recursively(
 }
 
 /// A commit in a cached clone.
-pub struct CachedCommit {
+pub struct CachedGitCommit {
     pub clone: PathBuf,
     pub id: String,
 }
 
 /// Unpacks the output of `git archive` for a commit. Writes are confined to `dir`. The files get the commit's
 /// timestamp.
-pub fn export(program: &GitRunner, commit: &CachedCommit, dir: &ConfinedRoot) -> Result<(), VaggaError> {
+pub fn export(
+    program: &GitCommandRunner,
+    commit: &CachedGitCommit,
+    dir: &ConfinedRootDir,
+) -> Result<(), VaggaError> {
     let mut running = program.spawn(&commit.clone, &["archive", "--format=tar", &commit.id])?;
-    let options = UnpackOptions::default();
+    let options = ArchiveUnpackOptions::default();
     let unpacked = match running.stdout.take() {
         Some(stream) => {
             ArchiveEntryWriter::new(dir, Path::new("/"), &options).and_then(|w| unpack_tar(stream, w))

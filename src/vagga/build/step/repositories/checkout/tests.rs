@@ -8,20 +8,21 @@ use super::*;
 
 static NEXT_DIR_ID: AtomicUsize = AtomicUsize::new(0);
 
-struct GitFixture(PathBuf);
+struct GitRepositoryFixture(PathBuf);
 
-impl Drop for GitFixture {
+impl Drop for GitRepositoryFixture {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-impl GitFixture {
+impl GitRepositoryFixture {
     /// Creates a temporary directory with a cache, an output directory and the repository `r`, which has one
     /// commit.
-    fn new() -> GitFixture {
+    fn new() -> GitRepositoryFixture {
         let n = NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed);
-        let temp = GitFixture(std::env::temp_dir().join(format!("vagga-git-{}-{n}", std::process::id())));
+        let temp =
+            GitRepositoryFixture(std::env::temp_dir().join(format!("vagga-git-{}-{n}", std::process::id())));
         for dir in ["r/tests", "cache", "out"] {
             fs::create_dir_all(temp.0.join(dir)).unwrap();
         }
@@ -61,32 +62,32 @@ impl GitFixture {
         self.git(dir, &["rev-parse", "HEAD"])
     }
 
-    fn source(&self) -> GitSource {
+    fn source(&self) -> GitRepositoryLocation {
         let url = format!("file://{}", self.0.join("r").display());
-        GitSource::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap()
+        GitRepositoryLocation::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap()
     }
 
     /// Exports a revision or branch to a new directory and returns its path.
     fn export(&self, revision: Option<&str>, branch: Option<&str>) -> Result<PathBuf, VaggaError> {
-        let request = CheckoutRequest {
+        let request = GitCheckoutRequest {
             source: self.source(),
             revision,
             branch,
         };
-        let program = GitRunner::new(&request.source, true);
+        let program = GitCommandRunner::new(&request.source, true);
         let commit = clone::fetch_commit(&program, &self.0.join("cache"), &request)?;
         let out = self
             .0
             .join(format!("out/{}", NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir(&out).unwrap();
-        export(&program, &commit, &ConfinedRoot::open(&out).unwrap())?;
+        export(&program, &commit, &ConfinedRootDir::open(&out).unwrap())?;
         Ok(out)
     }
 }
 
 #[test]
 fn export_matches_checkout_without_git_directory() {
-    let temp = GitFixture::new();
+    let temp = GitRepositoryFixture::new();
     let out = temp.export(None, None).unwrap();
     assert_eq!(fs::read(out.join("tests/a")).unwrap(), b"1");
     assert_eq!(fs::read(out.join("ver")).unwrap(), b"$Format:%H$");
@@ -95,7 +96,7 @@ fn export_matches_checkout_without_git_directory() {
 
 #[test]
 fn follows_updated_branches_and_remote_head() {
-    let temp = GitFixture::new();
+    let temp = GitRepositoryFixture::new();
     let first = temp.git("r", &["rev-parse", "HEAD"]);
     temp.export(None, Some("main")).unwrap();
     fs::write(temp.0.join("r/tests/a"), "2").unwrap();
@@ -114,7 +115,7 @@ fn follows_updated_branches_and_remote_head() {
 
 #[test]
 fn cached_commit_is_exported_without_the_remote() {
-    let temp = GitFixture::new();
+    let temp = GitRepositoryFixture::new();
     let first = temp.git("r", &["rev-parse", "HEAD"]);
     temp.export(None, None).unwrap();
     fs::rename(temp.0.join("r"), temp.0.join("gone")).unwrap();
@@ -125,7 +126,7 @@ fn cached_commit_is_exported_without_the_remote() {
 
 #[test]
 fn fetches_commit_that_is_on_no_branch() {
-    let temp = GitFixture::new();
+    let temp = GitRepositoryFixture::new();
     temp.export(None, None).unwrap();
     temp.git("r", &["checkout", "-q", "--detach"]);
     fs::write(temp.0.join("r/tests/a"), "loose").unwrap();
@@ -143,19 +144,20 @@ fn fetches_commit_that_is_on_no_branch() {
 
 #[test]
 fn lists_submodules() {
-    let temp = GitFixture::new();
+    let temp = GitRepositoryFixture::new();
     let id = temp.git("r", &["rev-parse", "HEAD"]);
     temp.git("", &["init", "-q", "-b", "main", "outer"]);
     temp.git("outer", &["submodule", "--quiet", "add", "../r", "lib/inner"]);
     temp.commit("outer");
     let url = format!("file://{}", temp.0.join("outer").display());
-    let source = GitSource::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap();
-    let request = CheckoutRequest {
+    let source =
+        GitRepositoryLocation::from_step_url(&url, Path::new("/nonexistent"), &Default::default()).unwrap();
+    let request = GitCheckoutRequest {
         source: source.clone(),
         revision: None,
         branch: None,
     };
-    let program = GitRunner::new(&source, true);
+    let program = GitCommandRunner::new(&source, true);
     let commit = clone::fetch_commit(&program, &temp.0.join("cache"), &request).unwrap();
     let modules = submodules::list(&program, &commit).unwrap();
     let expected = submodules::GitSubmodule {

@@ -69,7 +69,7 @@ impl SimulatedKernel {
 
     fn apply(
         &mut self,
-        g: &mut GroupStateMachine,
+        g: &mut ServiceGroupStateMachine,
         event: ServiceGroupEvent,
         now: Instant,
         foreground: bool,
@@ -118,8 +118,8 @@ proptest! {
         broken in proptest::option::of(0usize..6),
         history in proptest::collection::vec((events(), any::<bool>(), 1u64..4), 0..60),
     ) {
-        let mode = if all { SuperviseMode::wait_all_successful } else { SuperviseMode::stop_on_failure };
-        let mut g = GroupStateMachine::new(SupervisionPolicy::Supervise { mode, grace: GRACE });
+        let mode = if all { ServiceGroupStopMode::wait_all_successful } else { ServiceGroupStopMode::stop_on_failure };
+        let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode, grace: GRACE });
         for (n, rules) in rules.iter().enumerate() {
             g.add(&n.to_string(), rules.clone());
         }
@@ -150,7 +150,7 @@ proptest! {
     /// Checks that after any number of failures, SIGTERM ends the group as soon as its services have exited.
     #[test]
     fn sigterm_always_stops_group(rules in rules(), broken in proptest::option::of(0usize..6), codes in proptest::collection::vec(0u8..3, 0..20)) {
-        let mut g = GroupStateMachine::new(SupervisionPolicy::Supervise { mode: SuperviseMode::stop_on_failure, grace: GRACE });
+        let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode: ServiceGroupStopMode::stop_on_failure, grace: GRACE });
         for (n, rules) in rules.iter().enumerate() {
             g.add(&n.to_string(), rules.clone());
         }

@@ -51,7 +51,7 @@ fn reports_port_conflict_only_while_waiting_for_readiness() {
         ..ready_within(60)
     };
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[("app", after(&[1])), ("db", rules)],
     );
     let actions = run(&mut g, ServiceGroupEvent::PortInUse(1), t);
@@ -68,7 +68,7 @@ fn service_starts_when_all_dependencies_are_ready() {
         ("db", ready_within(60)),
         ("redis", ready_within(60)),
     ];
-    let (mut g, t, actions) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, t, actions) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     assert_eq!(starts(&actions), [1, 2]);
     assert_eq!(notes(&actions)[0], "waiting for db, redis");
     assert!(!g.is_ready());
@@ -93,21 +93,21 @@ fn service_without_readiness_check_is_ready_once_started() {
         ("b", after(&[2])),
         ("c", ServiceSupervisionRules::default()),
     ];
-    let (_, _, actions) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (_, _, actions) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     assert_eq!(starts(&actions), [2, 1, 0]);
 }
 
 #[test]
 fn successfully_finished_service_unblocks_dependents() {
     let rules = [("migrate", ready_within(60)), ("app", after(&[0]))];
-    let (mut g, t, _) = started_group(SuperviseMode::wait_all_successful, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::wait_all_successful, &rules);
     let actions = run(
         &mut g,
         ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)),
         t,
     );
     assert_eq!(starts(&actions), [1]);
-    let (mut g, t, _) = started_group(SuperviseMode::wait_all_successful, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::wait_all_successful, &rules);
     let actions = run(
         &mut g,
         ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(3)),
@@ -131,7 +131,7 @@ fn successful_job_unblocks_dependents_and_group_continues() {
         ("migrate", job()),
         ("tests", after(&[1])),
     ];
-    let (mut g, t, actions) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, t, actions) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     assert_eq!(starts(&actions), [0, 1]);
     assert!(!g.is_ready());
     let actions = run(
@@ -152,7 +152,7 @@ fn successful_job_unblocks_dependents_and_group_continues() {
     );
     assert_eq!(g.exit_code(), Some(5));
 
-    let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     let actions = run(
         &mut g,
         ServiceGroupEvent::Exited(1, ChildWaitStatus::Exited(3)),
@@ -166,7 +166,7 @@ fn successful_job_unblocks_dependents_and_group_continues() {
     );
     assert_eq!(g.exit_code(), Some(3));
 
-    let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &[("a", job())]);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &[("a", job())]);
     run(
         &mut g,
         ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)),
@@ -192,7 +192,7 @@ fn successful_exit_fails_group_if_other_services_are_unfinished() {
         (1, true, vec![2]),
         (2, true, vec![]),
     ] {
-        let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &rules);
+        let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
         if ready {
             run(&mut g, ServiceGroupEvent::Ready(0), t);
         }
@@ -220,7 +220,7 @@ fn successful_exit_fails_group_if_other_services_are_unfinished() {
 #[test]
 fn readiness_timeout_stops_group() {
     let rules = [("db", ready_within(60)), ("app", after(&[0]))];
-    let (mut g, t, _) = started_group(SuperviseMode::wait_all_successful, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::wait_all_successful, &rules);
     let due = t + Duration::from_secs(60);
     assert_eq!(g.deadline(), Some(due));
     assert!(run(&mut g, ServiceGroupEvent::Deadline, due - MS).is_empty());
@@ -246,7 +246,7 @@ fn readiness_timeout_restarts_service_with_restart_policy() {
             ..ready_within(1)
         },
     )];
-    let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     let late = t + Duration::from_secs(1);
     let actions = run(&mut g, ServiceGroupEvent::Deadline, late);
     assert_eq!(actions[1..], [ServiceGroupAction::Signal(0, SIGTERM)]);
@@ -275,7 +275,7 @@ fn readiness_timeout_restarts_service_with_restart_policy() {
 #[test]
 fn restart_delay_doubles_up_to_ten_seconds_and_resets_after_stable_run() {
     let rules = [("a", restart(ServiceRestartPolicy::always))];
-    let (mut g, mut now, _) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, mut now, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     let mut delays = Vec::new();
     let mut crash = |run_time: Duration| {
         now += run_time;
@@ -302,7 +302,10 @@ fn restart_policy_takes_precedence_over_mode() {
         (ServiceRestartPolicy::always, 0, true),
         (ServiceRestartPolicy::never, 1, false),
     ];
-    for mode in [SuperviseMode::stop_on_failure, SuperviseMode::wait_all_successful] {
+    for mode in [
+        ServiceGroupStopMode::stop_on_failure,
+        ServiceGroupStopMode::wait_all_successful,
+    ] {
         for (policy, code, restarts) in cases {
             let (mut g, t, _) = started_group(
                 mode,
@@ -314,7 +317,7 @@ fn restart_policy_takes_precedence_over_mode() {
                 t,
             );
             assert_eq!(g.deadline() == Some(t + 100 * MS), restarts, "{policy:?} {code}");
-            let exit_is_allowed = mode == SuperviseMode::wait_all_successful && code == 0;
+            let exit_is_allowed = mode == ServiceGroupStopMode::wait_all_successful && code == 0;
             assert_eq!(g.is_stopping(), !restarts && !exit_is_allowed);
         }
     }
@@ -327,7 +330,7 @@ fn shutdown_cancels_pending_restarts() {
         ("b", restart(ServiceRestartPolicy::always)),
         ("c", after(&[0])),
     ];
-    let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &rules);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &rules);
     run(
         &mut g,
         ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(1)),
@@ -354,7 +357,7 @@ fn shutdown_cancels_pending_restarts() {
 #[test]
 fn failed_restart_stops_group() {
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[("a", restart(ServiceRestartPolicy::always))],
     );
     run(
@@ -373,7 +376,7 @@ fn failed_restart_stops_group() {
 #[test]
 fn fatal_signal_gives_services_a_grace_period() {
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[("a", restart(ServiceRestartPolicy::always))],
     );
     assert_eq!(
@@ -391,7 +394,7 @@ fn fatal_signal_gives_services_a_grace_period() {
 
 #[test]
 fn timers_pause_while_vagga_is_suspended() {
-    let (mut g, t, _) = started_group(SuperviseMode::stop_on_failure, &[("db", ready_within(60))]);
+    let (mut g, t, _) = started_group(ServiceGroupStopMode::stop_on_failure, &[("db", ready_within(60))]);
     run(&mut g, ServiceGroupEvent::Signal(SIGTSTP), t + 10_000 * MS);
     run(&mut g, ServiceGroupEvent::Signal(SIGCONT), t + 1_000_000 * MS);
     assert_eq!(g.deadline(), Some(t + 1_050_000 * MS));
@@ -400,7 +403,7 @@ fn timers_pause_while_vagga_is_suspended() {
 #[test]
 fn manually_stopped_service_leaves_group_running_and_can_restart() {
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[
             ("web", restart(ServiceRestartPolicy::always)),
             ("db", ServiceSupervisionRules::default()),
@@ -459,7 +462,7 @@ fn manually_stopped_service_leaves_group_running_and_can_restart() {
 #[test]
 fn group_exits_when_remaining_services_wait_for_stopped_service() {
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[("app", after(&[1])), ("db", ready_within(60))],
     );
     assert!(starts(&run(
@@ -488,7 +491,7 @@ fn group_exits_after_last_job_when_others_wait_for_stopped_service() {
         ..ServiceSupervisionRules::default()
     };
     let (mut g, t, _) = started_group(
-        SuperviseMode::stop_on_failure,
+        ServiceGroupStopMode::stop_on_failure,
         &[("job", job), ("db", after(&[0])), ("app", after(&[1]))],
     );
     run(

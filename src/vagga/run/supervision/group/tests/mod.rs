@@ -7,7 +7,7 @@ use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN};
 
 const GRACE: Duration = Duration::from_secs(2);
 
-fn group(mode: SuperviseMode, names: &[&str]) -> (GroupStateMachine, Instant) {
+fn group(mode: ServiceGroupStopMode, names: &[&str]) -> (ServiceGroupStateMachine, Instant) {
     let rules: Vec<(&str, ServiceSupervisionRules)> = names
         .iter()
         .map(|n| (*n, ServiceSupervisionRules::default()))
@@ -26,10 +26,10 @@ fn group(mode: SuperviseMode, names: &[&str]) -> (GroupStateMachine, Instant) {
 /// Creates a group and starts its unblocked services with the PIDs 100, 101 and so on. Also returns the start
 /// time and the actions so far.
 fn started_group(
-    mode: SuperviseMode,
+    mode: ServiceGroupStopMode,
     rules: &[(&str, ServiceSupervisionRules)],
-) -> (GroupStateMachine, Instant, Vec<ServiceGroupAction>) {
-    let mut g = GroupStateMachine::new(SupervisionPolicy::Supervise { mode, grace: GRACE });
+) -> (ServiceGroupStateMachine, Instant, Vec<ServiceGroupAction>) {
+    let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode, grace: GRACE });
     for (name, rules) in rules {
         g.add(name, rules.clone());
     }
@@ -39,7 +39,7 @@ fn started_group(
 }
 
 /// Handles `event`, simulates every service start that results from it, and returns all actions.
-fn run(g: &mut GroupStateMachine, event: ServiceGroupEvent, now: Instant) -> Vec<ServiceGroupAction> {
+fn run(g: &mut ServiceGroupStateMachine, event: ServiceGroupEvent, now: Instant) -> Vec<ServiceGroupAction> {
     let mut all = g.step(event, now, true);
     let mut next = 0;
     while let Some(action) = all.get(next).cloned() {
@@ -53,8 +53,8 @@ fn run(g: &mut GroupStateMachine, event: ServiceGroupEvent, now: Instant) -> Vec
     all
 }
 
-fn single() -> (GroupStateMachine, Instant) {
-    let mut g = GroupStateMachine::new(SupervisionPolicy::Single);
+fn single() -> (ServiceGroupStateMachine, Instant) {
+    let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     g.add("x", ServiceSupervisionRules::default());
     let now = Instant::now();
     assert_eq!(
@@ -87,7 +87,7 @@ fn lent_terminal_is_returned_after_suspend_and_reclaimed_on_exit() {
 
 #[test]
 fn first_exit_stops_group_even_if_successful() {
-    let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "b"]);
+    let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a", "b"]);
     let actions = g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
     assert_eq!(
         actions,
@@ -111,7 +111,7 @@ fn first_exit_stops_group_even_if_successful() {
 
 #[test]
 fn successful_exit_keeps_wait_all_group_running() {
-    let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b", "c"]);
+    let (mut g, t) = group(ServiceGroupStopMode::wait_all_successful, &["a", "b", "c"]);
     let actions = g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, true);
     assert!(matches!(
         &actions[..],
@@ -138,7 +138,7 @@ fn successful_exit_keeps_wait_all_group_running() {
 
 #[test]
 fn shutdown_message_names_fatal_signal() {
-    let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a"]);
+    let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a"]);
     let actions = g.step(
         ServiceGroupEvent::Exited(0, ChildWaitStatus::Signaled(SIGKILL)),
         t,
@@ -155,7 +155,7 @@ fn shutdown_message_names_fatal_signal() {
 
 #[test]
 fn stuck_services_are_killed_after_grace_period() {
-    let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "stuck"]);
+    let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a", "stuck"]);
     g.step(ServiceGroupEvent::Signal(SIGINT), t, true);
     assert_eq!(g.deadline(), Some(t + GRACE));
     assert_eq!(
@@ -196,7 +196,7 @@ fn stuck_services_are_killed_after_grace_period() {
 
 #[test]
 fn manual_sigterm_skips_sigterm_escalation_step() {
-    let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a"]);
+    let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a"]);
     g.step(ServiceGroupEvent::Signal(SIGINT), t, true);
     let later = t + GRACE / 2;
     g.step(ServiceGroupEvent::Signal(SIGTERM), later, true);
@@ -237,7 +237,7 @@ fn single_command_is_killed_only_when_vagga_must_exit() {
 
 #[test]
 fn start_failure_stops_group_with_exit_code_127() {
-    let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b"]);
+    let (mut g, t) = group(ServiceGroupStopMode::wait_all_successful, &["a", "b"]);
     let actions = g.step(ServiceGroupEvent::StartFailed(1), t, true);
     assert!(
         matches!(&actions[0], ServiceGroupAction::PrintStdout(line) if line.contains("b:101 failed to start"))
@@ -320,7 +320,7 @@ fn non_interactive_program_is_suspended_and_resumed() {
 
 #[test]
 fn second_terminal_reader_waits_for_the_first() {
-    let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b"]);
+    let (mut g, t) = group(ServiceGroupStopMode::wait_all_successful, &["a", "b"]);
     g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, true);
     assert!(g
         .step(ServiceGroupEvent::Stopped(1, SIGTTIN), t, false)
@@ -336,7 +336,7 @@ fn second_terminal_reader_waits_for_the_first() {
 
 #[test]
 fn suspending_one_service_does_not_suspend_group() {
-    let (mut g, t) = group(SuperviseMode::stop_on_failure, &["a", "b"]);
+    let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a", "b"]);
     assert!(g
         .step(ServiceGroupEvent::Stopped(1, libc::SIGSTOP), t, true)
         .is_empty());
