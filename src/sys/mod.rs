@@ -44,6 +44,7 @@ pub mod random;
 pub mod seccomp;
 pub mod startup;
 pub mod stream;
+pub mod time;
 pub mod timex;
 pub mod tty;
 pub mod user;
