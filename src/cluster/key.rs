@@ -103,10 +103,11 @@ impl ClusterSecretKey {
         }
         // This cannot fail: a 64-byte key, an empty salt and a 16-byte personalization are all within
         // BLAKE2b's limits.
-        let mut mac = match Blake2bMac::<U16>::new_with_salt_and_personal(&self.0, &[], &personalization) {
-            Ok(mac) => mac,
-            Err(_) => unreachable!("the lengths are constants"),
-        };
+        let mut mac =
+            match Blake2bMac::<U16>::new_with_salt_and_personal(Some(&self.0), &[], &personalization) {
+                Ok(mac) => mac,
+                Err(_) => unreachable!("the lengths are constants"),
+            };
         mac.update(message);
         mac
     }

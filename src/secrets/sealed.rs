@@ -235,7 +235,8 @@ fn open_sealed_box(
 
 fn nonce(sender: &crypto_box::PublicKey, recipient: &crypto_box::PublicKey) -> crypto_box::Nonce {
     let digest = Blake2b::<U24>::new_with_prefix(sender.as_bytes());
-    digest.chain_update(recipient.as_bytes()).finalize()
+    let bytes: [u8; 24] = digest.chain_update(recipient.as_bytes()).finalize().into();
+    bytes.into()
 }
 
 /// Returns the 6-byte BLAKE2b digest of `bytes` as 8 base64 characters.

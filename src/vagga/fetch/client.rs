@@ -349,7 +349,13 @@ fn truncate_and_hash(file: &mut File, offset: u64) -> io::Result<Sha256> {
     file.set_len(offset)?;
     file.seek(SeekFrom::Start(0))?;
     let mut hash = Sha256::new();
-    io::copy(&mut file.take(offset), &mut hash)?;
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => break,
+            length => hash.update(&buffer[..length]),
+        }
+    }
     file.seek(SeekFrom::Start(offset))?;
     Ok(hash)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::RoleTemplateVariables;
@@ -77,7 +78,7 @@ impl TemplateDigestCache {
         }
         hash_field(&mut hasher, tree.digest.as_bytes());
         RoleRenderFingerprint {
-            digest: format!("{:x}", hasher.finalize()),
+            digest: hasher.finalize().to_hex(),
             uses_schedule: tree.uses_schedule,
         }
     }
@@ -106,7 +107,7 @@ fn digest(root: &Path, template: &str) -> io::Result<TemplateDirDigest> {
         hash_field(&mut hasher, &bytes);
     }
     Ok(TemplateDirDigest {
-        digest: format!("{:x}", hasher.finalize()),
+        digest: hasher.finalize().to_hex(),
         uses_schedule,
     })
 }

@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 /// The maximum directory nesting below the directory that is hashed.
@@ -18,7 +19,7 @@ const MAX_DEPTH: usize = 50;
 pub fn dir_digest(path: &Path) -> io::Result<Option<String>> {
     let mut hasher = Sha1::new();
     match hash_dir(path, &mut hasher, 0) {
-        Ok(()) => Ok(Some(format!("{:x}", hasher.finalize()))),
+        Ok(()) => Ok(Some(hasher.finalize().to_hex())),
         Err(e) if e.kind() == io::ErrorKind::NotFound && !path.exists() => Ok(None),
         Err(e) => Err(e),
     }
@@ -68,7 +69,7 @@ fn hash_dir(dir: &Path, hasher: &mut Sha1, depth: usize) -> io::Result<()> {
 pub fn file_digest(path: &Path) -> io::Result<String> {
     let mut hasher = Sha1::new();
     hash_file_contents(path, &mut hasher)?;
-    Ok(format!("{:x}", hasher.finalize()))
+    Ok(hasher.finalize().to_hex())
 }
 
 fn hash_file_contents(path: &Path, hasher: &mut Sha1) -> io::Result<()> {
