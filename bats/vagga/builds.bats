@@ -356,32 +356,38 @@ YAML
 @test "two builds at once: one fails, or waits when told to or when a command needs it" {
     write_project <<'YAML'
 containers:
-  slow: { setup: [ !Tar { url: ./busybox.tar } , !Sh "touch /work/started; sleep 1" ] }
+  slow: { setup: [ !Tar { url: ./busybox.tar } , !Sh "touch /work/started; until [ -e /work/go ]; do sleep 0.05; done" ] }
 YAML
     vagga _build slow 2> first &
     eventually test -e started
-    run --separate-stderr vagga _build slow
+    run --separate-stderr timeout 20 vagga _build slow
+    touch go
     [ "$status" -eq 121 ]
     contains "$stderr" "cannot acquire the build lock"
     contains "$stderr" 'another process is building'
     wait $!
     vagga _clean --everything
-    rm -f started
+    rm -f started go
     vagga _build slow 2> first &
+    first=$!
     eventually test -e started
-    VAGGA_SETTINGS='build-lock-wait: true' run --separate-stderr vagga _build slow
-    [ "$status" -eq 0 ]
-    contains "$stderr" 'Waiting'
-    lacks "$stderr" 'built in'
+    VAGGA_SETTINGS='build-lock-wait: true' vagga _build slow 2> second &
+    eventually grep -q Waiting second || { touch go; false; }
+    touch go
     wait $!
+    lacks "$(cat second)" 'built in'
+    wait "$first"
     vagga _clean --everything
-    rm -f started
+    rm -f started go second
     vagga _run slow true 2> first &
+    first=$!
     eventually test -e started
-    run --separate-stderr vagga _run slow echo runs
-    [ "$output" = runs ]
-    contains "$stderr" 'Waiting'
+    vagga _run slow echo runs > out 2> second &
+    eventually grep -q Waiting second || { touch go; false; }
+    touch go
     wait $!
+    [ "$(cat out)" = runs ]
+    wait "$first"
 }
 
 @test "a killed build is never taken for built and needs no cleaning" {
@@ -395,6 +401,7 @@ YAML
     kill -9 $pid
     wait $pid || true
     eventually not pgrep -f 'sleep 434[3]'
+    eventually flock -n .vagga/.roots/.tmp.slow.lock true
     [ ! -e .vagga/slow ]
     touch go
     run vagga _build slow

@@ -108,9 +108,9 @@ def read(seconds, words):
             except OSError:
                 break
     return out
-out = read(5, [b"> "])
+out = read(30, [b"> "])
 os.write(fd, text.encode() + b"\t")
-out += read(5 if wanted else 3, wanted)
+out += read(30 if wanted else 3, wanted)
 os.kill(pid, 9)
 os.waitpid(pid, 0)
 sys.stdout.write(out.decode(errors="replace"))

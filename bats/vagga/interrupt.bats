@@ -50,7 +50,7 @@ containers:
   c: { setup: [ !Tar { url: ./busybox.tar }, !Sh "[ -e /work/saved ] || { trap 'sleep 0.2; touch /work/saved; exit 0' TERM; echo run''ning; while :; do sleep 0.1; done; }; touch /whole" ] }
 YAML
     for signal in TERM HUP; do
-        rm -f saved
+        rm -f saved err
         vagga --verbose _build c 2>err & pid=$!
         eventually grep -q running err
         kill "-$signal" "$pid"
@@ -75,6 +75,7 @@ containers:
         true
 YAML
     for _ in 1 2 3; do
+        rm -f err
         vagga --verbose _build c 2>err & pid=$!
         eventually grep -q running err
         kill -TERM "$pid"
@@ -132,7 +133,6 @@ class Slow(http.server.BaseHTTPRequestHandler):
             return
         self.wfile.write(BODY[:500000])
         self.wfile.flush()
-        open("started", "w").close()
         time.sleep(30)
     def log_message(self, *_): pass
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Slow)
@@ -146,11 +146,7 @@ PY
     echo "containers: { c: { setup: [ !Download { url: 'http://127.0.0.1:$(cat port)/x', path: /x, sha256: $digest } ] } }" > vagga.yaml
     play <<'PY'
 start("vagga", "--verbose", "_build", "c")
-import os
-for _ in range(300):
-    if os.path.exists("started"): break
-    read(0.05)
-read(0.5)
+until(lambda: os.popen("find .vagga/.cache/downloads -type f -size +100k 2>/dev/null").read())
 send("\x03")
 assert end() == 130
 while read(0.2): pass

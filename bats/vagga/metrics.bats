@@ -52,6 +52,7 @@ PY
     vagga run > out 2> err &
     pid=$!
     eventually published 5 7 9 || { cat out err; false; }
+    eventually awk 'END { exit NR < 3 }' out
     [ "$(sort out)" = $'/dev/shm/cantal\n/dev/shm/cantal\n/tmp/mine' ]
 }
 

@@ -222,10 +222,19 @@ group: !Supervise
       container: bb
       network: { ip: 172.23.0.2 }
       restart: on-failure
-      run: "ping -c 1 -W 1 a > /dev/null && echo reached || echo cut; [ -e /work/two ] && sleep 4245; touch /work/two; sleep 1; exit 1"
+      run: |
+        ping -c 1 -W 1 a > /dev/null && echo reached || echo cut
+        [ ! -e /work/one ] || { touch /work/two; exec sleep 4245; }
+        touch /work/one
+        until [ -e /work/isolated ]; do sleep 0.05; done
+        exit 1
     boss: !BridgeCommand
       container: vg
-      run: "sleep 0.5; vagga _network isolate a; sleep 5"
+      run: |
+        until [ -e /work/one ]; do sleep 0.05; done
+        vagga _network isolate a
+        touch /work/isolated
+        until [ -e /work/two ]; do sleep 0.05; done
 YAML
     run --separate-stderr timeout 60 vagga group
     echo "$output" "$stderr"
@@ -448,9 +457,10 @@ SH
 
 @test "without sudo the way as root is named, and nothing is left" {
     [ "$(id -u)" -ne 0 ] || skip "root needs none"
-    command -v sudo > /dev/null && skip "there is a sudo"
+    mkdir "$BATS_TEST_TMPDIR/bin"
+    ln -s $(type -P vagga newuidmap newgidmap) "$BATS_TEST_TMPDIR/bin"
     export XDG_RUNTIME_DIR=$BATS_TEST_TMPDIR
-    run --separate-stderr vagga _create_netns
+    run --separate-stderr env PATH="$BATS_TEST_TMPDIR/bin" vagga _create_netns
     [ "$status" -eq 121 ]
     contains "$stderr" "cannot set up the network namespace: sudo: "
     contains "$stderr" 'run `vagga _create_netns` as root'

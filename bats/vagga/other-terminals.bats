@@ -22,6 +22,10 @@ other: !Supervise { children: { worker: !Command { container: bb, run: "echo oth
 YAML
     mkdir site
     begin_group up
+    # A service has the state "running" before its script has done anything.
+    eventually logged 'worker | works'
+    eventually logged 'worker | fails'
+    eventually sh -c 'vagga _ps | grep -q "setup .* finished"'
 }
 
 begin_group() {
@@ -30,6 +34,7 @@ begin_group() {
 }
 
 running() { vagga _ps | grep -Eq "^$1 +worker .* running"; }
+logged() { vagga _logs | grep -qF "$1"; }
 worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
 
 @test "_ps shows how the children are, _stop ends them one by one or all" {
@@ -83,7 +88,8 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     for line in 'setup  | prepared' 'web    | serves' 'worker | works' 'worker | fails'; do
         grep -qFx "$line" <<<"$output"
     done
-    [ "$(vagga _logs worker --tail 1)" = 'worker | fails' ]
+    # Standard output and standard error are separate pipes, so either line can be the last one.
+    [ "$(vagga _logs worker --tail 1)" = "$(grep '^worker ' <<<"$output" | tail -n 1)" ]
     vagga _logs -f worker > followed 3>&- &
     follower=$!
     eventually grep -q fails followed
@@ -121,6 +127,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     [ "$status" -eq 126 ]
     group
     begin_group other
+    eventually logged 'worker | other'
     run --separate-stderr vagga _exec worker true
     [ "$status" -eq 121 ]
     contains "$stderr" '"worker" is ambiguous'
@@ -221,6 +228,7 @@ shell: !Command { container: bb, environ: { COLOUR: red }, run: "echo hi; exec s
 YAML
     vagga shell > out 2> err 3>&- &
     eventually sh -c 'vagga _ps | grep -Eq "^shell +- +[0-9]+ .* running"'
+    eventually pgrep -f '^sleep 4249'
     [ "$(vagga _exec shell sh -c 'echo "$COLOUR"')" = red ]
     for case in '_logs|logs are kept only for service groups; this command prints to its own terminal' '_restart|only services can be restarted'; do
         run --separate-stderr vagga "${case%|*}" shell

@@ -133,8 +133,8 @@ YAML
 group: !Supervise
   isolate-network: true
   children:
-    a: !Command { container: bb, restart: on-failure, run: "echo try >> /work/tries; [ $(wc -l < /work/tries) -ge 2 ] || exit 1; readlink /proc/self/ns/net; sleep 4242" }
-    b: !Command { container: bb, run: "readlink /proc/self/ns/net; sleep 1.5; exit 0" }
+    a: !Command { container: bb, restart: on-failure, run: "echo try >> /work/tries; [ $(wc -l < /work/tries) -ge 2 ] || exit 1; readlink /proc/self/ns/net; touch /work/printed; sleep 4242" }
+    b: !Command { container: bb, run: "readlink /proc/self/ns/net; until [ -e /work/printed ]; do sleep 0.05; done" }
 YAML
     run --separate-stderr timeout 20 vagga group
     [ "$status" -eq 0 ]
@@ -212,8 +212,8 @@ YAML
 group: !Supervise
   mode: wait-all-successful
   children:
-    a: !Command { container: bb, ready: { file: /tmp/x }, run: "touch /tmp/x; sleep 0.5" }
-    b: !Command { container: bb, after: [a], run: "true" }
+    a: !Command { container: bb, ready: { file: /tmp/x }, run: "touch /tmp/x; until [ -e /work/ran ]; do sleep 0.05; done" }
+    b: !Command { container: bb, after: [a], run: "touch /work/ran" }
 YAML
     run script -qec 'vagga group' /dev/null < /dev/null
     contains "$output" 'waiting for a'
@@ -226,7 +226,7 @@ YAML
     commands <<'YAML'
 services: !Supervise
   children:
-    db: !Command { container: bb, ready: { file: /work/up }, run: "sleep 0.3; touch /work/up; trap 'echo bye >> /work/log; exit 0' TERM; while true; do sleep 0.1; done" }
+    db: !Command { container: bb, ready: { file: /work/up }, run: "sleep 0.3; trap 'echo bye >> /work/log; exit 0' TERM; touch /work/up; while true; do sleep 0.1; done" }
 test: !Command { container: bb, prerequisites: [services], run: "ls /work/up && echo testing >> /work/log; exit 7" }
 reads: !Command { container: bb, prerequisites: [services], run: "cat" }
 YAML

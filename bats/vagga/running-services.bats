@@ -24,8 +24,8 @@ YAML
     cat > server <<'SH'
 echo began >> log
 [ ! -e slow ] || sleep 1
-echo $$ > /data/pid
 trap 'rm /data/pid; echo ended >> log; exit 0' TERM INT
+echo $$ > /data/pid
 while :; do sleep 0.1; done
 SH
     vagga _build db 2>/dev/null
@@ -124,6 +124,8 @@ log() { tr '\n' ' ' < log; }
     kill -9 "$(sed -n '/"serves":true/s/.*"process":\([0-9]*\).*/\1/p' .vagga/.running/*.json)"
     touch end-3
     wait "$third" || true
+    # The killed server's PID file would pass the readiness check before the next server has started.
+    rm .vagga/.volumes/db/pid
     touch end-4
     run --separate-stderr timeout 20 vagga prompt 4
     [ "$status" -eq 0 ]
@@ -138,15 +140,18 @@ containers:
     volumes: { /data: !Persistent { name: db, init-command: _fill } }
 commands:
   use: !Command { container: db, run: "cat /data/filled" }
-  _fill: !Command { container: db, run: "[ ! -e /data/filled ] || exit 7; echo began >> began; sleep 1; echo whole > /data/filled" }
+  _fill: !Command { container: db, run: "[ ! -e /data/filled ] || exit 7; echo began >> began; until [ -e go ]; do sleep 0.05; done; echo whole > /data/filled" }
 YAML
     vagga _build db 2>/dev/null
     vagga use > out 2> err 3>&- &
+    first=$!
     eventually [ -e began ]
-    run --separate-stderr timeout 20 vagga use
-    [ "$output" = whole ]
-    contains "$stderr" 'for another process to initialize the volume "db"'
+    timeout 20 vagga use > second-out 2> second-err 3>&- &
+    eventually grep -q 'for another process to initialize the volume "db"' second-err || { touch go; false; }
+    touch go
     wait $!
+    [ "$(cat second-out)" = whole ]
+    wait "$first"
     [ "$(cat out)" = whole ]
     [ "$(cat began)" = began ]
 }

@@ -172,7 +172,7 @@ YAML
     commands <<'YAML'
 exec: !Command { container: bb, pid1mode: exec, run: "echo $$" }
 all: !Command { container: bb, pid1mode: wait-all-children, run: "(sleep 0.3; echo late) & exit 0" }
-first: !Command { container: bb, pid1mode: wait, run: "(sleep 0.3; echo late) & exit 0" }
+first: !Command { container: bb, pid1mode: wait, run: "(sleep 1.5; echo late) & exit 0" }
 YAML
     run vagga exec
     [ "$output" = 1 ]

@@ -298,12 +298,11 @@ group: !Supervise
     counter: !Command { container: bb, run: "while true; do echo tick; sleep 0.3; done" }
 YAML
     play <<'PY'
-import time
 start("vagga", "group")
 expect("REPL> ")
 expect("tick")
-send("sleep 20\n")
-time.sleep(0.7)
+send("/bin/sleep 4546\n")
+until(lambda: os.system("pgrep -f 'sleep 454[6]' > /dev/null") == 0)
 send("\x03")
 expect("REPL> ")
 send("echo status=$?\n")
@@ -415,7 +414,7 @@ expect("count 3")
 time.sleep(3)
 send("\x03")
 time.sleep(1)
-assert os.system("pgrep -f '# 454[7]' > /dev/null") != 0, "the counter still runs"
+until(lambda: os.system("pgrep -f '# 454[7]' > /dev/null") != 0)
 send("q")
 expect("PROMPT> ")
 send("jobs; echo none\n")

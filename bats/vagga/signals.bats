@@ -26,13 +26,10 @@ YAML
         [ "$status" -eq "${pair#*:}" ]
     done
     # A shell starts background jobs with INT ignored, so INT is sent from a terminal.
+    rm started
     play <<'PY'
 start("vagga", "traps")
-import os, time
-for _ in range(200):
-    if os.path.exists("started"): break
-    time.sleep(0.05)
-time.sleep(0.3)
+until(lambda: os.path.exists("started"))
 send("\x03")
 assert end() == 8, "expected the INT handler's status"
 PY
@@ -53,9 +50,12 @@ PY
 }
 
 @test "no signal is lost while the container is being set up" {
+    shell=$(< /proc/$$/comm)
     for pause in 0.002 0.004 0.006 0.008 0.01 0.012 0.015 0.02 0.03 0.04; do
         vagga sleep > out 2> err &
         pid=$!
+        # Until the exec, bash would receive the signal. `eventually` polls too slowly to hit the setup phase.
+        while read -r name < "/proc/$pid/comm" && [ "$name" = "$shell" ]; do :; done
         sleep "$pause"
         kill -TERM "$pid"
         status=0; timeout 10 tail --pid="$pid" -f /dev/null || status=$?
@@ -67,12 +67,13 @@ PY
 
 @test "under nohup the end of the terminal ends nothing" {
     commands <<'YAML'
-slow: !Command { container: bb, write-mode: transient-hard-link-copy, run: "touch /work/started; sleep 1; echo survived" }
+slow: !Command { container: bb, write-mode: transient-hard-link-copy, run: "touch /work/started; until [ -e /work/sent ]; do sleep 0.05; done; sleep 1; echo survived" }
 YAML
     trap '' HUP
     begin slow
     trap - HUP
     kill -HUP "$pid"
+    touch sent
     status=0; wait "$pid" || status=$?
     [ "$status" -eq 0 ]
     [ "$(cat out)" = survived ]
@@ -165,23 +166,20 @@ PY
     saved
     rm started
     play <<'PY'
-import os, time
+import os
 start("vagga", "group")
 while not os.path.exists("started"): read(0.05)
 os.close(state["fd"])
-for _ in range(200):
-    if os.path.exists("log"): break
-    time.sleep(0.05)
 PY
-    saved
+    eventually saved
 }
 
 @test "an interactive shell: Ctrl-C reaches the program inside only" {
     play <<'PY'
 start("vagga", "sh")
 expect("INSIDE> ")
-send("sleep 20\n")
-import time; time.sleep(0.5)
+send("/bin/sleep 4546\n")
+until(lambda: os.system("pgrep -f 'sleep 454[6]' > /dev/null") == 0)
 send("\x03")
 expect("INSIDE> ")
 send("echo status=$?\n")
@@ -242,15 +240,17 @@ PY
 @test "Ctrl-Z of an interactive program gives the terminal back" {
     play <<'PY'
 shell()
+# The terminal does not echo input while bash is reading a command line.
+def job_has_terminal(): return os.tcgetpgrp(state["fd"]) != state["pid"]
 send("vagga cat\n")
-import time; time.sleep(0.7)
+until(job_has_terminal)
 send("hello\n")
 expect("hello\r\nhello")
 send("\x1a")
 expect("Stopped")
 expect("PROMPT> ")
 send("fg\n")
-time.sleep(0.7)
+until(job_has_terminal)
 send("again\n")
 expect("again\r\nagain")
 send("\x04")

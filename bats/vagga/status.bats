@@ -12,7 +12,8 @@ os.environ["TERM"] = "xterm"
 os.environ.pop("VAGGA_SETTINGS", None)
 
 def text(lines): return "\n".join(lines)
-def settled(lines): return "ready" in text(lines) and "restarts 1" in text(lines)
+def settled(lines):
+    return all(part in text(lines) for part in [" again   running", "restarts 1", " server  ready", " talker  running"])
 PY
 }
 
@@ -91,7 +92,7 @@ for columns, lines in [(40, 9), (70, 20), (60, 5), (60, 16)]:
     def right(l):
         headings = [i for i, line in enumerate(l) if line.startswith("-- group")]
         return headings == ([lines - block] if block else [])
-    on_screen(right)
+    on_screen(lambda l: right(l) and state["screen"].region == (0, lines - block - 1))
     import time; time.sleep(0.3); read(0.1)
     assert right(state["screen"].lines()), state["screen"].lines()
     assert state["screen"].region == (0, lines - block - 1), state["screen"].region
@@ -133,6 +134,7 @@ shell()
 size(60, 12)
 def stops():
     expect("half")
+    until(lambda: os.path.exists("written"))
     send("\x03")
     expect("PROMPT> ")
 send("vagga group 2> err\n")
@@ -141,7 +143,8 @@ send("TERM=dumb vagga group\n")
 stops()
 send("VAGGA_SETTINGS='status-block: false' vagga group\n")
 stops()
-send("vagga group & sleep 1; kill %1; wait\n")
+os.remove("written")
+send("vagga group & until [ -e written ]; do sleep 0.1; done; kill %1; wait\n")
 expect("half")
 expect("PROMPT> ")
 assert "-- group" not in state["seen"] and "\x1b[1;" not in state["seen"], repr(state["seen"])
@@ -162,6 +165,7 @@ size(60, 12)
 send("vagga group & echo pid $!; fg\n")
 expect("pid ")
 on_screen(settled)
+until(lambda: "half" in state["seen"])
 pid = state["seen"].split("pid ")[-1].split()[0]
 def switches(): return [l for l in open(f"/proc/{pid}/status") if "ctxt" in l]
 import time; time.sleep(0.5)

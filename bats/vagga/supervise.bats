@@ -47,8 +47,8 @@ load project
 stubborn: !Supervise
   kill-unresponsive-after: 1
   children:
-    quick: !Command { container: bb, run: "sleep 0.5; exit 3" }
-    stuck: !Command { container: bb, run: "trap '' TERM; while true; do sleep 1; done" }
+    quick: !Command { container: bb, run: "until [ -e /work/started ]; do sleep 0.05; done; exit 3" }
+    stuck: !Command { container: bb, run: "trap '' TERM; touch /work/started; while true; do sleep 1; done" }
 YAML
     SECONDS=0
     run --separate-stderr timeout 30 vagga stubborn
