@@ -52,6 +52,7 @@ Y
     start() { agent 1 --interval 200 --config-dir "$PWD/config" --storage-dir "$PWD/storage"; }
     start
     within 15 grep -q old storage/alerts.json
+    eventually test -s told
     kill -9 "${AGENTS[0]}"
     wait "${AGENTS[0]}" || true
     start

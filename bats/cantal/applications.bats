@@ -15,6 +15,7 @@ teardown() {
 program() {
     env CANTAL_PATH="$1" CANTAL_APPNAME=shop sleep 1000 3>&- &
     PROGRAMS+=($!)
+    eventually grep -qx sleep "/proc/$!/comm"
 }
 # files PREFIX: a counter of 1000, a level of -2, and the state `sql`.
 files() {

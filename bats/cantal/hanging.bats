@@ -66,6 +66,7 @@ stuck=()
 for file in cmdline environ; do
     sleep 1000 &
     stuck+=($!)
+    eventually grep -qx sleep /proc/$!/comm
     mount --bind disk/$file /proc/$!/$file
 done
 touch silent

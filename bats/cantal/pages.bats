@@ -21,6 +21,7 @@ program() {
     python3 -c 'import ctypes, sys, time; ctypes.CDLL(None).prctl(15, sys.argv[1].encode()); time.sleep(300)' "$@" 3>&- &
     PROGRAM=$!
     AGENTS+=("$PROGRAM")
+    eventually grep -qxF "${1:0:15}" "/proc/$PROGRAM/comm"
 }
 
 @test "the machine is seen at a glance, and all pages can be opened" {

@@ -75,6 +75,8 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     for n in 1 2 3; do agent "$n" --cluster-name shop --join "$(at 1)" --interval 200; done
     eventually sees 3 'n1 n2'
     rules='{"rules": {"q": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]}, "extract": ["HistoryByNum", 2], "functions": []}}}'
+    has_two_samples() { get "$1" /query.json -d "$rules" | python3 -c 'import json, sys; assert len(json.load(sys.stdin)["values"]["q"]["times"]) == 2'; }
+    for n in 1 2 3; do eventually has_two_samples "$n"; done
     get 3 /remote/query_by_host.json -d "$rules" > all.json
     python3 -c 'import json; a = json.load(open("all.json")); assert [(int(id), len(v["q"]["series"][0]["values"])) for id, v in sorted(a.items())] == [(1, 2), (2, 2), (3, 2)], a'
 }
@@ -184,7 +186,7 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     eventually grep -q 'node n2 has left' 1.log
     holds 1 /v2/events 'not any(e["is_wrong"] for e in a["events"])'
     [[ $(cantal peers --agent "$(at 1)") == *"left "*n2* ]]
-    holds 3 /all_peers.json "[(p['is_alive'], p['has_left']) for p in a['peers'] if p['name'] == 'n2'] == [(False, True)]"
+    eventually holds 3 /all_peers.json "[(p['is_alive'], p['has_left']) for p in a['peers'] if p['name'] == 'n2'] == [(False, True)]"
     run -1 --separate-stderr cantal remove-host --agent "$(at 1)" n3
     [[ $stderr == 'cantal: cannot remove "n3": the node is alive '* ]]
     cantal remove-host --agent "$(at 1)" n2

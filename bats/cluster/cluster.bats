@@ -58,8 +58,8 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
     took 30 agree alpha beta gamma
     took 30 complete alpha beta gamma
     runs next "${rest[@]}"
-    run ! runs plain "$dead"
-    [ "$(proxy alpha beta gamma)" != "$dead" ]
+    took 30 not runs plain "$dead"
+    took 30 not proxy "$dead"
 }
 
 @test "a machine that is cut off decides nothing; the others go on without it, and take it back" {

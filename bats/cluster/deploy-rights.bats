@@ -50,7 +50,7 @@ alike() {
     run ! port_is_open alpha
     accept alpha
     took 20 port_is_open alpha
-    run ! errors
+    took 20 not errors
     accept alpha 'configuration: {all: /etc/verwalter}'
     run -0 spread image
     took 20 errors
@@ -217,7 +217,7 @@ alike() {
     run ! has "$image" beta
     chmod 700 "$CLUSTER/beta/srv/images"
     took 30 has "$image" beta
-    run ! says beta 'Warning.*chmod'
+    took 20 not says beta 'Warning.*chmod'
 }
 
 @test "a machine with the key of the cluster and an owner of its own changes the configuration of no other" {
@@ -226,7 +226,7 @@ alike() {
     carriers_start alpha beta
     configure
     echo 'allow-root: true' >> etc/sandboxes/shop.yaml
-    ENTRY=10.77.0.12 run -11 configure --key stranger --wait 3s
+    ENTRY=10.77.0.12 run -11 configure --key stranger --wait 10s
     [[ $output == *'alpha has received 0 %: rejected configuration v'*': key SHA256:'* ]]
     alike beta
     run ! grep allow-root "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"

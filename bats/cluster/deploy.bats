@@ -16,7 +16,8 @@ teardown() { carriers_end; }
     [[ ${lines[-1]} == 'shop v2'*' is running on 3 of 3 nodes after '* && $output == *' on gamma'* ]]
     first=$(image_of "$output")
     for name in "${NAMES[@]}"; do [ "$(content "$CLUSTER/$name/srv/images/$first")" = "$(content image)" ]; done
-    on beta verwalter_ctl images | grep -E "^$first +v2[0-9.]+ +ops +alpha, beta, gamma +used by a role\$"
+    is_listed() { on beta verwalter_ctl images | grep -E "^$first +v2[0-9.]+ +ops +alpha, beta, gamma +used by a role\$"; }
+    took 20 is_listed
 
     # The same again is the same version, and nothing moves. Another content under one name is refused.
     run -0 spread image
@@ -106,7 +107,7 @@ teardown() { carriers_end; }
     chown 7:1 image/bin/tool
     chmod 4755 image/bin/tool
     setcap cap_net_bind_service=p image/srv/data
-    run -11 deploy image --wait 3s
+    run -11 deploy image --wait 10s
     [[ $output == *'beta has received 0 %: sandbox shop has different ID maps'* ]]
     cd "$CLUSTER/alpha/srv/images/$(image_of "$output")"
     [ "$(stat -c '%u:%g %a' srv/data bin/tool | xargs)" = '310000:310001 644 65534:310001 755' ]
@@ -219,6 +220,7 @@ SH
     took 60 runs "v2 $second" "${east[@]}" "${west[@]}"
     outside ip link set dev out down
     took 60 says e1 'zone west.* 3 nodes'
+    took 60 says e1 'no quorum'
     echo y > image/bin/tool
     run -11 deploy image --version v3 --wait 2s
     [[ ${lines[-1]} == 'shop v3 is waiting: no quorum'* ]]

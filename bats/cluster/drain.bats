@@ -86,6 +86,7 @@ settled() { agree alpha beta gamma && listed alpha 2 && listed beta 2 && listed 
     read -r one other < <(printf '%s\n' alpha beta gamma | grep -vx "$drained" | xargs)
     touch "$BATS_TEST_TMPDIR"/{failed,answered}
     clients "$one" 3>&- &
+    took 30 grep -qx "$drained" "$BATS_TEST_TMPDIR/answered"
     run on "$other" verwalter_ctl drain "$drained"
     echo "$output"
     [ "$status" = 0 ]
@@ -93,10 +94,12 @@ settled() { agree alpha beta gamma && listed alpha 2 && listed beta 2 && listed 
     run ! grep site/web <(on "$drained" lithos_ps)
     listed "$one" 2 "$drained"
     sleep 1
+    all_have_responded() {
+        [ "$(wc -l < "$BATS_TEST_TMPDIR/answered")" -gt 20 ] && [ "$(sort -u "$BATS_TEST_TMPDIR/answered" | wc -l)" = 3 ]
+    }
+    took 30 all_have_responded
     touch "$BATS_TEST_TMPDIR/enough"
     wait "$!"
-    [ "$(wc -l < "$BATS_TEST_TMPDIR/answered")" -gt 20 ]
-    [ "$(sort -u "$BATS_TEST_TMPDIR/answered" | wc -l)" = 3 ]
     [ ! -s "$BATS_TEST_TMPDIR/failed" ]
     # It takes over again when an operator has said so.
     on "$one" verwalter_ctl drain --undo "$drained"

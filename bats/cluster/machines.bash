@@ -6,7 +6,7 @@
 # machine_new NAME…            disks: DIR/NAME/{etc,srv,lib,log}; addresses 10.77.0.11, .12… in this order, known to all by name
 # service NAME PROGRAM         standard input becomes a script that the machine runs from boot on, again when it ends
 # share NAME DIR TARGET        DIR of this machine is at TARGET there, from the next boot on
-# machine_start NAME…          boots
+# machine_start NAME…          boots, and returns when the disks are mounted
 # machine_kill NAME…           as if the power failed: the network notices nothing, all processes are gone
 # machine_address NAME
 # on NAME COMMAND…             runs it there
@@ -14,6 +14,7 @@
 # cluster_split "A B" C…       who is not in one word with another cannot reach it; the client stays with the first word
 # cluster_heal                 all can reach all
 # took SECONDS COMMAND…        milliseconds until it succeeds; fails after so many seconds
+# not COMMAND…                 negates the command, as in `took 10 not COMMAND`
 #
 # A machine is at the bridge br0 of its own, for containers in the same network.
 # What runs ends with the shell that called cluster_begin and machine_start, however that ends.
@@ -113,7 +114,11 @@ machine_start() {
             ip link set dev br0 up
             ip address add $address/24 dev br0"
     done
+    for name; do took 60 has_mounted_disk "$name" > /dev/null || return; done
 }
+
+# The boot script brings the loopback interface up after its last mount.
+has_mounted_disk() { [ -n "$(nsenter --target "$(cat "$CLUSTER/$1/first")" --net ip link show dev lo up)" ]; }
 
 machine_kill() {
     local name disk
@@ -156,5 +161,7 @@ took() {
         sleep 0.02
     done
 }
+
+not() { ! "$@"; }
 
 MACHINES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

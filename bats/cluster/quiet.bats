@@ -36,6 +36,7 @@ applied() { [ "$(ask status.gron | grep -c 'own_roles\[.*state = "applied"')" = 
 # traced COMMAND…: what the daemon does meanwhile that costs more than memory. Files that are only read are left out. So is
 # the history, which gets a line when an operator asks for something.
 traced() {
+    : > attached # The line from an earlier strace must not end the wait below.
     strace -p "$DAEMON" -o trace -e trace=%process,openat,renameat,rename,unlink 2> attached 3>&- &
     eventually grep -q attached attached
     "$@"
@@ -55,7 +56,8 @@ traced() {
     [ "$(traced press '"new"')" = '' ]
     [ "$(ask status.gron | sed -n 's/.*scheduler_succeeded = //p')" -gt "$before" ]
     # It says something else about another machine: the schedule is kept, nothing is rendered.
-    traced press '"newer"' > changed
+    change_schedule() { press '"newer"' && eventually grep -q newer lib/schedule/schedule.json; }
+    traced change_schedule > changed
     grep -q schedule.json changed
     run ! grep -E "clone|fork|exec" changed
 }

@@ -55,7 +55,8 @@ release() {
     deploy "$root" --application "$application" "$@"
 }
 
-is_running() { on "$2" lithos_ps | grep -q "$1/main\.0"; }
+# Requires a PID, because lithos_ps also lists instances that are configured but not running.
+is_running() { on "$2" lithos_ps | grep -qE "─[0-9]+ $1/main\.0 "; }
 
 # Prints the node among the arguments on which the application runs.
 node_of() {

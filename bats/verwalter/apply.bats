@@ -75,6 +75,7 @@ at_least() { [ "$(runs "$1")" -ge "$2" ]; }
     schedule bad bad 1 good good 2
     until_holds says good 2
     until_holds at_least bad 2
+    until_holds at_least good 2
     [ "$(runs good)" = 2 ]
     touch mended
     until_holds grep -q '^Role "bad" is applied$' log/bad/latest
@@ -87,6 +88,7 @@ at_least() { [ "$(runs "$1")" -ge "$2" ]; }
     until_holds says one 1
     until_holds says two 1
     until_holds says three 1
+    for role in one two; do until_holds at_least "$role" 1; done
     schedule one good 1 two good 1
     until_holds test ! -e out/three
     stop
@@ -94,6 +96,7 @@ at_least() { [ "$(runs "$1")" -ge "$2" ]; }
     begin
     until_holds test ! -e out/two
     until_holds at_least one 2
+    until_holds test ! -e store/roles/two.json
     sleep 3
     [ "$(runs one)" = 2 ]
     [ "$(runs two)" = 1 ]

@@ -30,7 +30,11 @@ daemon() {
     mkdir -p lib log
     start_verwalter "$@"
     eventually grep -qx one note
+    eventually is_applied
 }
+
+# The renderer writes the note before the daemon records the role as applied.
+is_applied() { curl -fsS --max-time 5 "http://$NET.1:8379/v1/status.gron" | grep -Fx 'json.own_roles[0].state = "applied"'; }
 
 ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
 
@@ -60,6 +64,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     run -0 ctl action a write text=two
     [[ "$output" == *'"was": "one"'* ]]
     eventually grep -qx two note
+    eventually is_applied
     run -10 ctl diff
     [ "${lines[1]}" = '    text: "one" -> "two"' ]
     run -10 ctl action --dry-run a write text=three

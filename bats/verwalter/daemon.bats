@@ -138,7 +138,8 @@ versions() {
     agent 1
     daemon 1
     eventually grep -qx 'n1 one web' note.a
-    eventually test -n "$(ask 1 backups | grep -o 'hourly-[^"]*')"
+    has_backup() { ask 1 backups | grep hourly-; }
+    eventually has_backup
     name=$(ask 1 backups | grep -o -m 1 'hourly-[^"]*')
     echo 'text: two' > conf/runtime/app/v2.yaml
     eventually says 1 schedule 'data\.upgrades\.a\.from = "v2"'
@@ -169,7 +170,7 @@ versions() {
     head -c 1M /dev/zero > "/proc/${DAEMONS[0]}/cwd/log.1/filler" 2>/dev/null || true
     echo "{text: two, more: $(head -c 6000 /dev/zero | tr '\0' x)}" > conf/runtime/app/v2.yaml
     eventually grep -qx 'n1 two web' note.a
-    says 1 status 'errors\.logs = "cannot write the deployment logs: No space left.*'
+    eventually says 1 status 'errors\.logs = "cannot write the deployment logs: No space left.*'
     eventually says 1 schedule 'data\.upgrades\.a\.from = "v2"'
     # A role that is new has not even a folder there; one that is gone is stopped.
     script 'return { nodes = { n1 = { roles = { b = { template = "note/v1", text = "new", daemons = {} } } } } }'
@@ -327,7 +328,9 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     DAEMONS+=($!)
     eventually grep -qx run note.a
     remount() { nsenter --target "${DAEMONS[0]}" --mount mount -o "remount,$1" "$PWD/lib.1"; }
-    remount ro
+    # The remount fails while the daemon has the role's record open for writing.
+    eventually says 1 status 'own_roles\[0\]\.state = "applied"'
+    eventually remount ro
     epoch=$(ask 1 election.gron | grep epoch)
     script 'return { nodes = { n1 = { roles = { a = { template = "note/v1", text = "later" } } } } }'
     eventually says 1 status 'errors\.storage = .*Read-only file system.*'

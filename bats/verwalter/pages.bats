@@ -21,6 +21,7 @@ buttons_example() {
 daemon() {
     agent 1
     start_verwalter "$@"
+    eventually curl -s --max-time 5 "$URL/"
 }
 
 @test "a button tells what it changes, and changes it; the example of the manual" {
