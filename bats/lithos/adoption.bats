@@ -81,6 +81,7 @@ PYTHON
     stays=$(knot_of app/web.0)
     kill_tree
     kill -9 "$(knot_of app/web.1)"
+    eventually running 1
     start_tree
     eventually running 2
     [ "$(knot_of app/web.0)" = "$stays" ]
@@ -235,7 +236,9 @@ END
     kill_tree
     start_tree
     ls -l "/proc/$TREE/fd" | grep -q "socket:\[$socket\]" || skip 'descriptors of other processes cannot be taken here'
-    kill -9 "$(knot_of app/web.0)"
+    old=$(knot_of app/web.0)
+    kill -9 "$old"
+    eventually test ! -e "/proc/$old/fd/5"
     eventually running 2
     [ "$(stat -Lc %i "/proc/$(knot_of app/web.0)/fd/5")" = "$socket" ]
 }

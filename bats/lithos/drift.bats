@@ -18,6 +18,7 @@ shows() { lithos_ps --no-color | grep -q -- "$1"; }
     first=$(knot_of app/web.0)
     kill -9 "$first"
     eventually shows " app/web.0 .* restarts:1$"
+    eventually running 1
     lithos_ps --json > out
     python3 - "$TREE" <<'PY'
 import json, sys

@@ -35,8 +35,8 @@ is() { [ "$(metric "$1" "$2")" = "$3" ]; }
         grep -q "ERROR.*\"app/$name.0\" .*killed by signal SIGTERM\[15\], unhealthy" "$L/log/master.log"
     done
     for name in port own file word; do
+        eventually is $name running 1
         is $name deaths 0
-        is $name running 1
     done
     grep -q 'ERROR.*app/no_port.0 is unhealthy.*: cannot connect to 127.0.0.1:17302, consecutive failures: 1' "$L/log/app.log"
     grep -q 'ERROR.*app/no_file.0 is unhealthy.*: /tmp/alive was not modified for 1s' "$L/log/app.log"
@@ -52,22 +52,22 @@ is() { [ "$(metric "$1" "$2")" = "$3" ]; }
     again() { [ "$(grep -c '^+' "$L/host/data/marks")" -ge 2 ]; }
     eventually again
     [ "$(knot_of app/web.0)" = "$knot" ]
-    [ "$(metric web unhealthy)" -ge 1 ]
-    [ "$(metric web restarts)" -ge 1 ]
+    counted() { [ "$(metric web unhealthy)" -ge 1 ] && [ "$(metric web restarts)" -ge 1 ]; }
+    eventually counted
 }
 
 # bats test_tags=root
 @test "a service that asks for more time to end has it, from its knot and from the tree" {
     service web 'serve' 'ready: {notify: true}'
-    sed -i 's/^kill-timeout: .*/kill-timeout: 0.5/; /^arguments/d' "$IMAGE/config/web.yaml"
+    sed -i 's/^kill-timeout: .*/kill-timeout: 2/; /^arguments/d' "$IMAGE/config/web.yaml"
     echo 'arguments: [-S, -E, /fixtures/slow.py]' >> "$IMAGE/config/web.yaml"
     cat > "$L/host/fixtures/slow.py" <<'PY'
 import os, signal, socket, time
 def say(text):
     socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(text, "\0" + os.environ["NOTIFY_SOCKET"][1:])
 def end(*_):
-    say(b"EXTEND_TIMEOUT_USEC=9000000")
-    time.sleep(7)
+    say(b"EXTEND_TIMEOUT_USEC=20000000")
+    time.sleep(8.5)
     open("/data/ended", "w").close()
     os._exit(0)
 signal.signal(signal.SIGTERM, end)

@@ -56,10 +56,12 @@ failed() { grep -q "ERROR.*app/$1" "$L/log/master.log"; }
     before=$(cat /proc/self/mountinfo)
     start_tree
     for name in dev proc data self; do eventually failed "$name"; done
-    alive() { [ -e "$L/run/knots/app/web.0.json" ]; }
+    alive() { has_service "$(knot_of app/web.0)"; }
     eventually alive
     # Of what runs, nothing sees or covers the host's directory.
     for knot in $(knots); do
+        # The broken images are retried, and an init has the host's root until its setup is complete.
+        has_service "$knot" || continue
         ! grep -q "$L/victim" "/proc/$knot/mountinfo" || false
         [ ! -e "/proc/$knot/root$L/victim" ]
     done

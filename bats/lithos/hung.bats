@@ -10,6 +10,8 @@ setup() {
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes
     start_tree --log-level info
     eventually running 2
+    eventually traps_sigterm app/web.0
+    eventually traps_sigterm app/web.1
 }
 
 teardown() {

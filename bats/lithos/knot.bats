@@ -63,6 +63,7 @@ SH
     setpriv --groups 4,27 -- "$(command -v lithos_knot)" --name app/cmd.ids.1 --master "$L/master.yaml" \
         --config "$(instance ids)" > "$L/out" 2>&1 < /dev/null &
     eventually grep ready "$L/out"
+    eventually pgrep -f "^sleep 30"
     pid=$(pgrep -f "^sleep 30")
     [ "$(stat -c %u:%g "/proc/$pid")" = 10001:10000 ]
     kill "$!"

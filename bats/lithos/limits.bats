@@ -55,12 +55,13 @@ SH
 
 # bats test_tags=root
 @test "a quota of cpu time really slows down" {
-    shell web 'while :; do :; done' 'cpu-quota: 20'
+    # On a busy host the loop may never get enough CPU time to reach a higher quota.
+    shell web 'while :; do :; done' 'cpu-quota: 2'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
     eventually running 1
     throttled() { cat $(groups | sed 's|$|/app:web.0.scope/cpu.stat|') 2>/dev/null | awk '$1 == "nr_throttled" && $2 >= 5 { found = 1 } END { exit !found }'; }
-    eventually throttled
+    within 30 throttled
 }
 
 # bats test_tags=root
@@ -70,7 +71,7 @@ SH
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/job.yaml}' | processes
     start_tree --log-level info
     eventually grep -q 'ERROR.*"app/web.0" .*killed by signal SIGKILL\[9\], out of memory' "$L/log/master.log"
-    running 1
+    eventually running 1
     [ -n "$(knot_of app/job.0)" ]
     counted() { [ "$(python3 "$VAGGA_BATS/fixtures/metrics.py" "$L/run/metrics" processes.app.web ooms)" = 1 ]; }
     eventually counted

@@ -197,7 +197,7 @@ PY
     # The next look is now.
     beats() { full && reload; has "$OUT/app.log" '^beat$'; }
     eventually beats
-    has "$L/log/master.log" 'rotating .*app.log: the first [0-9]* bytes were dropped'
+    eventually has "$L/log/master.log" 'rotating .*app.log: the first [0-9]* bytes were dropped'
     has "$OUT/app.log.1" '^the same error again$'
 }
 
@@ -248,9 +248,11 @@ PY
     # A reload looks at once; three of them put more aside than is kept.
     for _ in 1 2 3; do
         large() { [ "$(stat -c %s "$OUT/app.log")" -gt 20000 ]; }
+        rotated() { [ -e "$OUT/app.log.1" ] && [ ! -e "$OUT/app.log.new" ] && ! cmp -s previous "$OUT/app.log.1"; }
+        cp "$OUT/app.log.1" previous
         eventually large
         reload
-        sleep 0.3
+        within 20 rotated
     done
     [ -s "$OUT/app.log.2" ]
     [ ! -e "$OUT/app.log.3" ]
@@ -275,6 +277,8 @@ PY
     kill -HUP "$TREE"
     eventually has "$L/log/master.log" 'configuration: sandbox app'
     eventually test -s "$OUT/app.log.1"
+    # Rotation shortens the log after copying it.
+    eventually not has "$OUT/app.log" '^5000$'
     kill -9 "$TREE"; wait "$TREE" || true
     seq 10000 > "$OUT/app.log"
     start_tree

@@ -19,7 +19,10 @@ is() { [ "$(metric "$1" "$2")" = "$3" ]; }
     eventually running 3
     [ "$(tr '\0' '\n' < "/proc/$TREE/environ" | sed -n 's/^CANTAL_PATH=//p')" = "$L/run/metrics" ]
     eventually is containers running 3
-    [ "$(metric | sort)" = "$(sed "s/TURNS/$(metric master turns)/; s/WEB/$(metric processes.app.web start_time_seconds)/; s/JOB/$(metric processes.app.job start_time_seconds)/" <<'T' | sort
+    # The number of turns can grow between two reads.
+    all=$(metric | sort)
+    turns=$(sed -n 's/^counter master turns //p' <<< "$all")
+    [ "$all" = "$(sed "s/TURNS/$turns/; s/WEB/$(metric processes.app.web start_time_seconds)/; s/JOB/$(metric processes.app.job start_time_seconds)/" <<'T' | sort
 counter master restarts 1
 level master sandboxes 1
 level master containers 3

@@ -34,6 +34,7 @@ begun() {
     entry db | processes
     start_tree --log-level info
     eventually said open
+    eventually traps_sigterm app/db.0
     echo '{}' | processes
     entry database "$2" > "$L/processes/$1.yaml"
     run lithos_check -C "$L/master.yaml"
@@ -91,6 +92,7 @@ begun() {
     entry db | processes
     start_tree --log-level info
     eventually said open
+    eventually traps_sigterm app/db.0
     entry database db | processes
     reload
     eventually said 'open two at once open'

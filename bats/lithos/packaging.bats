@@ -83,11 +83,12 @@ tree() { inside cat /run/lithos/master.pid; }
     service start
     service reload
     inside dpkg -i /root/x.deb
-    sleep 0.5
+    reloaded_twice() { [ "$(inside grep -c . /var/log/lithos/config/app.log)" = 3 ]; }
+    eventually reloaded_twice
     [ "$(tree)" = "$tree" ]
     [ "$(init_of_container)" = "$old" ]
     is_alive "$old"
-    inside sh -c 'grep -c . /var/log/lithos/config/app.log' | grep -qx 3
+    reloaded_twice
     # A refused configuration fails the command and leaves the containers running.
     inside sh -c 'echo "log-levle: info" >> /etc/lithos/master.yaml'
     run -1 service reload
@@ -102,11 +103,10 @@ tree() { inside cat /run/lithos/master.pid; }
     # Killed, it leaves its containers; the next start takes them over.
     old=$(init_of_container)
     inside kill -KILL "$(tree)"
-    sleep 0.2
-    run service status
-    [ "$status" -ne 0 ]
+    eventually not service status
+    inside rm /run/lithos/taken.json
     service start
-    sleep 0.5
+    eventually inside test -e /run/lithos/taken.json
     eventually runs
     [ "$(init_of_container)" = "$old" ]
     service stop

@@ -18,7 +18,11 @@ SH
     ./lithos_tree -- tree "$sandbox" -C /nowhere/master.yaml 3>&- &
     tree=$!
     eventually both_run
+    eventually bad_is_idle
 }
+
+# The knot of bad.0 has a child for a moment before it blocks on the FIFO. The child may remain as a zombie.
+bad_is_idle() { [ "/proc/$(cat bad)/fd/0" -ef fifo ] && ! pgrep -r D,R,S -P "$(cat bad)"; }
 
 both_run() { [ "$(lithos_ps --json | grep -o "\"name\":\"$sandbox/web.[01]\",\"pid\":[0-9]*,\"ok\":true" | wc -l)" = 2 ]; }
 

@@ -62,9 +62,10 @@ setup() {
     eventually running 2
     before=$(knots)
     echo 'web: [' > "$L/processes/app.yaml"
-    kill -HUP "$TREE"; sleep 0.7
+    kill -HUP "$TREE"
+    eventually grep -q 'ERROR.*processes/app.yaml' "$L/log/master.log"
+    sleep 0.7
     [ "$(knots)" = "$before" ]
-    grep -q 'ERROR.*processes/app.yaml' "$L/log/master.log"
     echo 'web: {image: img.gone, config: /config/web.yaml, instances: 2}' | processes
     reload; sleep 0.3
     [ "$(knots)" = "$before" ]

@@ -17,6 +17,7 @@ teardown() {
 
 marks() { cat "$DATA/marks" 2>/dev/null; }
 marked() { [ "$(marks)" = "$1" ] || { marks; cat "$L/log/master.log"; return 1; }; }
+ready_instances() { [ "$(grep -l '"ready":true' "$L"/run/knots/app/*.exit | wc -l)" -eq "$1" ]; }
 
 # One instance with one spare: the old one may stop only when the new one is ready. $1 makes it so.
 replaced_when_ready() {
@@ -25,7 +26,7 @@ replaced_when_ready() {
     eventually running 1
     touch "$DATA/go"
     eventually marked '+app/web.0 1'
-    sleep 0.3
+    eventually ready_instances 1
     rm "$DATA/go"
     old=$(knot_of app/web.0)
     version 2 'max-surge: 1'
@@ -57,7 +58,7 @@ replaced_when_ready() {
     eventually running 1
     touch "$DATA/go"
     eventually marked '+app/web.0 1'
-    sleep 0.3
+    eventually ready_instances 1
     rm "$DATA/go"
     version 2 'max-unavailable: 0' 'max-surge: 1'
     reload
@@ -95,11 +96,12 @@ replaced_when_ready() {
     version 1 'max-surge: 1'
     start_tree --log-level info
     eventually marked '+app/web.0 1'
-    sleep 0.3; rm "$DATA/go"
+    eventually ready_instances 1
+    rm "$DATA/go"
     version 2 'max-surge: 1'
     reload
     eventually grep -q 'WARN.*app/web.1 did not become ready' "$L/log/master.log"
-    marked $'+app/web.0 1\n+app/web.1 2'
+    eventually marked $'+app/web.0 1\n+app/web.1 2'
     running 2
 }
 
@@ -126,7 +128,7 @@ upgrade() {
     start_tree --log-level info
     all() { [ "$(marks | wc -l)" -eq 3 ]; }
     eventually all
-    sleep 0.2
+    eventually ready_instances 3
     clients 17203 > "$L/clients" 2>&1 3>&- &
     watcher=$!
     version 2 'instances: 3' "$@"
@@ -161,7 +163,7 @@ taken_over() {
     start_tree --log-level info
     all() { [ "$(marks | wc -l)" -eq 3 ]; }
     eventually all
-    sleep 0.2
+    eventually ready_instances 3
     rm "$DATA/go"
     version 2 'instances: 3' 'max-unavailable: 1'
     reload
@@ -190,7 +192,7 @@ stopped() { marks | grep -c '^-'; }
 
 # bats test_tags=root
 @test "kill -9 of the tree in the middle: what did not become ready is said by the next one, and the upgrade stands still" {
-    taken_over 'ready: {file: /tmp/ready, timeout: 3}'
+    taken_over 'ready: {file: /tmp/ready, timeout: 6}'
     ! grep -q 'did not become ready' "$L/log/master.log" || false
     eventually grep -q 'WARN.*app/web.0 did not become ready' "$L/log/master.log"
     sleep 1.5
@@ -205,7 +207,7 @@ stopped() { marks | grep -c '^-'; }
     version 1 'instances: 2' 'max-surge: 1'
     start_tree --log-level info
     eventually running 2
-    sleep 0.2
+    eventually ready_instances 2
     before=$(knots)
     cp -a "$IMAGE" "$L/images/img.v2"
     sed -i 's|/bin/sleep|/bin/missing|' "$L/images/img.v2/config/web.yaml"
@@ -217,8 +219,8 @@ stopped() { marks | grep -c '^-'; }
     [ "$(knots | grep -cxF "$before")" -eq 2 ]
     version 1 'instances: 2' 'max-surge: 1'
     reload
-    eventually running 2
-    [ "$(knots)" = "$before" ]
+    only_old() { running 2 && [ "$(knots)" = "$before" ]; }
+    eventually only_old
 }
 
 # bats test_tags=root

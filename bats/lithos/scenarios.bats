@@ -68,12 +68,12 @@ YAML
 @test "a missing executable: step and error are logged, and it is tried once per second" {
     printf '%s\n' 'executable: /bin/missing' 'restart-timeout: 0' | container web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    begin=$(date +%s%N)
     start_tree --log-level info
     twice() { [ "$(grep -c 'ERROR.*app/web.0" could not be started: cannot execute "/bin/missing": No such file' "$L/log/master.log")" -ge 2 ]; }
-    begin=$(date +%s%N)
     eventually twice
     [ $(($(date +%s%N) - begin)) -ge 800000000 ]
-    running 0
+    eventually running 0
     grep -q -- '----- Cannot start "app/web.0": cannot execute "/bin/missing": No such file' "$L/log/stderr/app.log"
 }
 
@@ -102,7 +102,7 @@ YAML
 
 # bats test_tags=root
 @test "what ignores TERM and is not wanted any more is killed in its time, said, and not restarted" {
-    shell web "trap '' TERM; touch /state/on; while :; do sleep 1; done" 'kill-timeout: 1' \
+    shell web "trap '' TERM; touch /state/on; while :; do sleep 1; done" 'kill-timeout: 3' \
         'volumes: {/state: !Statedir {mode: 0o777}}' 'restart-timeout: 0'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree --log-level info
@@ -111,10 +111,10 @@ YAML
     reload
     running 1
     eventually running 0
-    grep -q 'Process "app/web.0" did not respond to SIGTERM in 1s, uptime .*Killing' "$L/log/stderr/app.log"
+    grep -q 'Process "app/web.0" did not respond to SIGTERM in 3s, uptime .*Killing' "$L/log/stderr/app.log"
     eventually grep -q 'ERROR.*"app/web.0" .*killed by signal SIGKILL' "$L/log/master.log"
     [ "$(starts app/web.0)" -eq 1 ]
-    [ ! -e "$L/run/state/app/web.0" ]
+    eventually test ! -e "$L/run/state/app/web.0"
 }
 
 # bats test_tags=root

@@ -71,7 +71,8 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
     eventually grep -q 'exited with code 1' "$L/log/master.log"
-    [ "$(listeners 17015)" -eq 0 ]
+    closed() { [ "$(listeners 17015)" -eq 0 ]; }
+    eventually closed
 }
 
 # bats test_tags=root
@@ -81,7 +82,7 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     start_tree
     eventually running 1
     knot=$(knot_of app/web.0)
-    sleep 0.3
+    eventually traps_sigterm app/web.0
     : | processes
     reload
     # The history, for which `reload` waits, is written before the sockets are closed.
@@ -122,7 +123,7 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     start_tree
     eventually running 1
     [ -n "$(knot_of app/web.0)" ]
-    grep -q 'ERROR.*app/bad' "$L/log/master.log"
+    eventually grep -q 'ERROR.*app/bad' "$L/log/master.log"
 }
 
 # bats test_tags=root

@@ -71,6 +71,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
 @test "the tree is told, and nobody else" {
     # A process of another name must not be hit, whatever the file says.
     sleep 60 3>&- & local other=$!
+    eventually grep -qx sleep "/proc/$other/comm"
     echo "$other" > run/master.pid
     switch app new.yaml
     [ "$status" -eq 0 ]
@@ -80,6 +81,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     # A stand-in of the right name.
     cp "$(command -v sleep)" lithos_tree 2>/dev/null || cp /bin/sleep lithos_tree
     env --default-signal=QUIT ./lithos_tree 60 3>&- & local tree=$!
+    eventually grep -qx lithos_tree "/proc/$tree/comm"
     echo "$tree" > run/master.pid
     switch -v app new.yaml
     # It ends by the signal, so it has not confirmed.

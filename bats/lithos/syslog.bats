@@ -142,7 +142,8 @@ while True:
             out.write(text.replace(b"\0", b"\n"))
 PY
     daemon=$!
-    eventually test -S "$HOST/log"
+    # The daemon creates this file after it has called listen().
+    eventually test -e "$L/heard"
     start_tree
     eventually heard 'li.[0-9]*.: Starting container "app/web.0"$'
     eventually heard 'li-app: Starting "app/web.0"$'

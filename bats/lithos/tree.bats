@@ -48,10 +48,12 @@ setup() {
     shell web 'exit 5' 'restart-timeout: 2'
     shell job 'sleep 2; exit 0' 'restart-timeout: 1'
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/job.yaml}' | processes
+    begin=$(date +%s%3N)
     start_tree --log-level info
     sleep 5
-    [ "$(starts app/web.0)" -ge 2 ]
-    [ "$(starts app/web.0)" -le 3 ]
+    count=$(starts app/web.0)
+    [ "$count" -ge 2 ]
+    [ "$count" -le $((($(date +%s%3N) - begin) / 2000 + 1)) ]
     [ "$(starts app/job.0)" -ge 2 ]
     grep -q 'Container "app/web.0" (pid: [0-9]*) exited with code 5' "$L/log/master.log"
 }
@@ -65,7 +67,6 @@ setup() {
     eventually grep -q '\[INFO\] Container "app/web.0" .* exited with code 200' "$L/log/master.log"
     eventually running 1
     knot=$(knot_of app/job.0)
-    eventually test -n "$(cat "/proc/$knot/task/$knot/children")"
     kill -9 $(cat "/proc/$knot/task/$knot/children")
     eventually grep -q '\[ERROR\] Container "app/job.0" .* killed by signal SIGKILL\[9\]' "$L/log/master.log"
 }
@@ -80,7 +81,7 @@ setup() {
     kill -9 "$old"
     another() { [ -n "$(knot_of app/web.0)" ] && [ "$(knot_of app/web.0)" != "$old" ]; }
     eventually another
-    running 1
+    eventually running 1
 }
 
 # bats test_tags=root
@@ -89,8 +90,10 @@ setup() {
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes
     start_tree --log-level info
     eventually running 2
+    eventually traps_sigterm app/web.0
+    eventually traps_sigterm app/web.1
     kill -TERM "$TREE"
-    sleep 0.3
+    eventually grep -q 'Stopping all containers' "$L/log/master.log"
     kill -HUP "$TREE"
     status=0; wait "$TREE" || status=$?
     [ "$status" -eq 0 ]

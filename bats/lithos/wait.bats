@@ -109,6 +109,6 @@ entry() { echo "$1: {image: img.v1, config: /config/${2:-$1}.yaml, variables: {}
     contains "$stderr" app/web.0
     lacks "$stderr" app/worker.0
     eventually grep -aq 'exit code 0, [0-9]* restarts' "$L/run/metrics.values"
-    grep -aq 'ready, exit code 3' "$L/run/metrics.values"
+    eventually grep -aq 'ready, exit code 3' "$L/run/metrics.values"
     ! grep -aq 'exit code 3, ' "$L/run/metrics.values" || false
 }

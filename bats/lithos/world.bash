@@ -1,19 +1,21 @@
 # Sourced by the tests of lithos_tree, after lithos.bash: a tree in the scratch directory and what can be asked about it.
 #
-# start_tree [OPTION…]   starts lithos_tree and waits for its pid file; $TREE is its process id
+# start_tree [OPTION…]   starts lithos_tree and waits until it has read its configuration; $TREE is its process id
 # stop_tree              ends it with all containers
 # teardown               does that after each test
 # knots                  process ids of the running containers of this test, one line each, sorted
 # reload                 asks for a reload and waits until it has happened
 
 start_tree() {
+    # A previous tree leaves its report. The new tree writes one after it has adopted the running containers.
+    rm -f "$L/run/taken.json"
     lithos_tree -C "$L/master.yaml" "$@" > "$L/tree.out" 2>&1 3>&- &
     TREE=$!
     eventually test -s "$L/run/master.pid"
-    eventually tree_is_up
+    within 30 tree_is_up
 }
 
-tree_is_up() { [ "$(cat "$L/run/master.pid")" = "$TREE" ] && [ -e "$L/run/last-good/entries.json" ]; }
+tree_is_up() { [ "$(cat "$L/run/master.pid")" = "$TREE" ] && [ -e "$L/run/taken.json" ]; }
 
 # Longer than it pauses between two looks at logs that grow.
 tree_sleeps() {
@@ -45,7 +47,30 @@ knot_of() {
     sed -n 's/.*"pid":\([0-9]*\).*/\1/p' "$L/run/knots/$1.json"
 }
 
-running() { [ "$(knots | wc -l)" -eq "$1" ]; }
+# running COUNT: exactly COUNT containers exist, and each has a record and has executed its service.
+# A container's init appears in `knots` before either step.
+running() {
+    local pids init
+    mapfile -t pids < <(knots)
+    [ "${#pids[@]}" -eq "$1" ] || return
+    for init in "${pids[@]}"; do
+        grep -qs "\"pid\":$init," "$L"/run/knots/*/*.json && has_service "$init" || return
+    done
+}
+
+# has_service PID: the first child of this container init has executed its program.
+has_service() {
+    local children program
+    children=$(cat "/proc/$1/task/$1/children") && [ -n "$children" ] || return
+    read -rd '' program < "/proc/${children%% *}/cmdline" && [[ $program != *lithos_knot ]]
+}
+
+# traps_sigterm NAME: the service of this container ignores or catches SIGTERM.
+traps_sigterm() {
+    local init; init=$(knot_of "$1")
+    # SIGTERM is bit 0x4000 of the masks.
+    has_service "$init" && grep -qE '^Sig(Ign|Cgt):.*[4-7c-f]...$' "/proc/$(pgrep -o -P "$init")/status"
+}
 
 # shellcheck disable=SC2002 # Without a file there are none.
 history_lines() { cat "$L/log/config/app.log" 2>/dev/null | wc -l; }
