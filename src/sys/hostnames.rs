@@ -49,7 +49,7 @@ fn use_built_in_nss_services() {
 }
 
 #[cfg(not(target_env = "gnu"))]
-fn ask_built_in_sources() {}
+fn use_built_in_nss_services() {}
 
 /// Resolves `host` with getent(1). Returns an empty list if the host has no name services other than `files`
 /// and `dns`.

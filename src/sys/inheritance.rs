@@ -54,7 +54,7 @@ pub fn reset_personality() {
 pub type RlimitResource = libc::__rlimit_resource_t;
 /// The resource argument of getrlimit(2).
 #[cfg(not(target_env = "gnu"))]
-pub type Resource = libc::c_int;
+pub type RlimitResource = libc::c_int;
 
 /// Raises this process's limits for `resources` to at least those of PID 1. If a hard limit cannot be raised,
 /// the soft limit is raised as far as the hard limit allows.

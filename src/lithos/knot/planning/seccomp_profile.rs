@@ -102,7 +102,7 @@ const IO_PGETEVENTS: i64 = 292;
 /// Allowed legacy system calls, which differ between architectures.
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
-const OLDER: &[i64] = &[
+const ARCH_SPECIFIC_SYSCALLS: &[i64] = &[
     libc::SYS_access, libc::SYS_alarm, libc::SYS_arch_prctl, libc::SYS_chmod, libc::SYS_chown,
     libc::SYS_creat, libc::SYS_dup2, libc::SYS_epoll_create, libc::SYS_epoll_wait, libc::SYS_eventfd,
     libc::SYS_fork, libc::SYS_futimesat, libc::SYS_getdents, libc::SYS_getpgrp, libc::SYS_inotify_init,
@@ -113,7 +113,7 @@ const OLDER: &[i64] = &[
     libc::SYS_unlink, libc::SYS_utime, libc::SYS_utimes, libc::SYS_vfork,
 ];
 #[cfg(not(target_arch = "x86_64"))]
-const OLDER: &[i64] = &[libc::SYS_newfstatat, libc::SYS_renameat];
+const ARCH_SPECIFIC_SYSCALLS: &[i64] = &[libc::SYS_newfstatat, libc::SYS_renameat];
 
 /// Exceptions to the system call allowlist. Each rule either blocks certain arguments of an allowed call, or
 /// makes a call fail with a specific error that programs can handle.
@@ -152,7 +152,10 @@ const fn block_socket_families(call: i64, range_index: usize) -> SeccompRule {
 ///
 /// See `allow_only` for the possible errors.
 pub fn install() -> io::Result<()> {
-    allow_only(&[COMMON_SYSCALLS, RECENT_SYSCALLS, OLDER], EXCEPTIONS)
+    allow_only(
+        &[COMMON_SYSCALLS, RECENT_SYSCALLS, ARCH_SPECIFIC_SYSCALLS],
+        EXCEPTIONS,
+    )
 }
 
 #[cfg(test)]
@@ -161,7 +164,7 @@ mod tests {
 
     #[test]
     fn dangerous_calls_are_not_listed() {
-        let all = [COMMON_SYSCALLS, RECENT_SYSCALLS, OLDER].concat();
+        let all = [COMMON_SYSCALLS, RECENT_SYSCALLS, ARCH_SPECIFIC_SYSCALLS].concat();
         for call in [
             libc::SYS_mount,
             libc::SYS_umount2,

@@ -4,9 +4,9 @@ use super::*;
 
 #[cfg(not(feature = "wasm"))]
 #[test]
-fn a_module_is_refused_with_what_to_do() {
+fn rejects_module_without_wasm_support() {
     let mut daemon = SchedulerTestDaemon::new("return { scheduler = function() return { by = 'lua' } end }");
-    assert_eq!(daemon.next(), json!({"by": "lua"}));
+    assert_eq!(daemon.next_schedule(), json!({"by": "lua"}));
     daemon.write("scheduler/v1/scheduler.wasm", "\0asm");
     let refused = |scheduler: &SchedulerRunner, _: Option<&SchedulerEvent>| {
         let mut errors = scheduler.errors();
@@ -15,8 +15,12 @@ fn a_module_is_refused_with_what_to_do() {
                 && text.contains("built without WebAssembly support; rebuild it with")
         })
     };
-    daemon.until(refused);
-    assert_eq!(daemon.next(), json!({"by": "lua"}), "the old code goes on");
+    daemon.run_until(refused);
+    assert_eq!(
+        daemon.next_schedule(),
+        json!({"by": "lua"}),
+        "the old code goes on"
+    );
 }
 
 #[cfg(feature = "wasm")]

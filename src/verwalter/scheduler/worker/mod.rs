@@ -128,7 +128,7 @@ pub const MISSING: &str =
     "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
 
 #[cfg(not(feature = "wasm"))]
-fn wasm(_: &[u8], _: SchedulerResourceLimits) -> Result<LoadedScheduler, String> {
+fn load_wasm(_: &[u8], _: SchedulerResourceLimits) -> Result<LoadedScheduler, String> {
     Err(MISSING.into())
 }
 

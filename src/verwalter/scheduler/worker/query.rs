@@ -58,7 +58,7 @@ fn execute_query(module: &[u8], request: &str, limits: SchedulerResourceLimits) 
 }
 
 #[cfg(not(feature = "wasm"))]
-fn answer(_: &[u8], _: &str, _: SchedulerResourceLimits) -> Result<Value, String> {
+fn execute_query(_: &[u8], _: &str, _: SchedulerResourceLimits) -> Result<Value, String> {
     Err(super::MISSING.into())
 }
 
