@@ -20,7 +20,7 @@ const ALLOWED_CYCLES: [&str; 4] = [
 
 /// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
 /// Test code is exempt.
-const SHARED_LAYERS: [&str; 12] = [
+const SHARED_LAYERS: [&str; 11] = [
     "sys",
     "config",
     "cli",
@@ -32,7 +32,6 @@ const SHARED_LAYERS: [&str; 12] = [
     "http",
     "graphql",
     "cluster",
-    "carrier",
 ];
 
 /// Maps each `(importer, imported)` module pair to the source location of the first such import.

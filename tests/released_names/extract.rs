@@ -114,7 +114,7 @@ impl ExtractedNames {
             "keys" => self.sets.extend(serde_types::configuration(input)),
             "steps" => walk(' ', input, &mut |_, paths| {
                 let tags = split_at_commas(paths).into_iter().filter_map(|path| match path {
-                    [.., Word(tag)] => Some(tag.clone()),
+                    [Word(tag), ..] => Some(tag.clone()),
                     _ => None,
                 });
                 self.sets.push(ExposedNameSet::new("config", "Step", tags));
