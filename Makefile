@@ -16,9 +16,11 @@ RUSTC_COMMAND := $(if $(shell command -v cargo),rustc)
 endif
 # With `sudo make install` there may be no Rust; then it is what has been built.
 HOST    := $(if $(RUSTC_COMMAND),$(shell $(RUSTC_COMMAND) -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(wildcard $(TARGET)/*/release/vagga)))
-OUT     := $(TARGET)/$(HOST)/release
+# `make dist`, `make deb` and `make bench` use the Cargo profile `dist`, which is fully optimized and slow to compile.
+PROFILE := release
+OUT     := $(TARGET)/$(HOST)/$(PROFILE)
 STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
-OPTIONS := --release --locked --target $(HOST) --no-default-features
+OPTIONS := --profile $(PROFILE) --locked --target $(HOST) --no-default-features
 CARGO   := $(STATIC) cargo build $(OPTIONS)
 TOOLS   := vagga lithos cantal verwalter
 # Other names of verwalter.
@@ -31,7 +33,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench order doc docs install uninstall deb clean
+.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm
 
 all: build
@@ -109,14 +111,9 @@ demo demo-lithos demo-cluster:
 	+@MAKE="$(MAKE)" PATH="$(abspath $(OUT)):$$PATH" exec examples/$@
 
 bench: NEEDS = bench
-bench: prepare build
-	@VAGGA_BIN=$(abspath $(OUT)) benches/run
-
-# Finds anew which functions the start of a command runs, for the linker. As root.
-order:
-	$(STATIC) cargo rustc $(OPTIONS) --features "$(ALL)" --bin vagga -- -C strip=none
-	benches/order $(OUT)/vagga > $(TARGET)/vagga.ld
-	mv $(TARGET)/vagga.ld src/bin/vagga.ld
+bench: prepare
+	@$(MAKE) --no-print-directory PROFILE=dist build
+	@VAGGA_BIN=$(abspath $(TARGET)/$(HOST)/dist) benches/run
 
 # The manual as a searchable site.
 docs:
@@ -197,10 +194,13 @@ ZIP     ?= gzip -9n
 RELEASE := orchestration-$(VERSION)-$(firstword $(subst -, ,$(HOST)))-linux
 EPOCH   := $(or $(SOURCE_DATE_EPOCH),$(shell git log -1 --format=%ct 2>/dev/null),0)
 
-dist: build dist-files
+dist deb:
+	@$(MAKE) --no-print-directory PROFILE=dist build
+	@$(MAKE) --no-print-directory PROFILE=dist $@-files
 
+# Cargo keeps the build scripts of the profile `dist` in the same directory, so only earlier archives are removed.
 dist-files:
-	rm -rf $(DIST)
+	rm -rf $(DIST)/orchestration-*
 	$(MAKE) install-files install-docs DESTDIR=$(abspath $(DIST))/$(RELEASE) PREFIX= AT=cat INIT=systemd
 	rm -r $(DIST)/$(RELEASE)/etc
 	install -m 755 packaging/install.sh $(DIST)/$(RELEASE)
@@ -209,7 +209,7 @@ dist-files:
 	    $(ZIP) > $(DIST)/$(RELEASE).tar.gz
 	rm -r $(DIST)/$(RELEASE)
 	cd $(DIST) && sha256sum $(RELEASE).tar.gz > $(RELEASE).tar.gz.sha256
-	@ls -sh $(DIST)/*
+	@ls -sh $(DIST)/orchestration-*
 
 # A Debian package of the static binaries. They need nothing; what makes them better is recommended.
 ARCH    := $(shell dpkg --print-architecture 2>/dev/null)
@@ -238,8 +238,6 @@ Description: containers for development and production
  The services are installed but not enabled.
 endef
 export CONTROL
-
-deb: build deb-files
 
 # Packs what is built.
 deb-files:
