@@ -9,14 +9,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Module pairs that may import each other, because keeping related code in one file is worth the cycle.
-const ALLOWED_CYCLES: [&str; 4] = [
+const ALLOWED_CYCLES: [&str; 3] = [
     // The API's index page lists the routes and is itself a route.
     "cantal: api and page",
     // Each build step keeps its configuration keys, version hashing and build logic in one file.
-    "vagga: build and config",
     "vagga: build and storage",
     "vagga: build and version",
 ];
+
+/// The only file of vagga's `config` module that may import from `build`. It names the step types as data, so
+/// its imports do not count as a cycle. See `vagga_config_does_not_call_build_code`.
+const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/config/steps.rs";
 
 /// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
 /// Test code is exempt.
@@ -78,7 +81,8 @@ fn module_imports(tool: &str) -> ModuleImportMap {
         let (absolute, relative) = (format!("crate::{tool}::"), "super::".repeat(module.len()));
         for (number, line) in sources::code(file) {
             for name in [imported_names(&line, &absolute), imported_names(&line, &relative)].concat() {
-                if top_modules.contains(name) && name != top_module {
+                let is_step_type = name == "build" && file.ends_with(VAGGA_STEP_TYPES_FILE);
+                if top_modules.contains(name) && name != top_module && !is_step_type {
                     let location = format!("{}:{}", file.strip_prefix(&root).unwrap().display(), number);
                     found
                         .entry((top_module.clone(), name.to_string()))
@@ -107,6 +111,70 @@ fn no_two_modules_import_each_other() {
         }
     }
     assert!(pairs.is_empty(), "{} pairs:\n{}", pairs.len(), pairs.join("\n"));
+}
+
+/// Returns the names of the methods that `build` defines for the step types in `types`, including the methods
+/// of the `BuildStep` trait.
+fn vagga_step_methods(types: &[String]) -> BTreeSet<String> {
+    let starts_step_block = |line: &str| {
+        line == "pub trait BuildStep {" || types.iter().any(|name| line == format!("impl {name} {{"))
+    };
+    let mut methods = BTreeSet::new();
+    for file in sources::files("vagga/build") {
+        let mut block_end = None;
+        for (_, line) in sources::code(&file) {
+            if starts_step_block(line.trim_start()) {
+                let indent = line.len() - line.trim_start().len();
+                block_end = Some(format!("{}}}", " ".repeat(indent)));
+            } else if block_end.as_ref() == Some(&line) {
+                block_end = None;
+            } else if block_end.is_some() {
+                methods.extend(imported_names(&line, "fn ").into_iter().map(String::from));
+            }
+        }
+    }
+    methods
+}
+
+/// Checks that vagga's `config` imports only step types from `build`, and calls none of their methods.
+#[test]
+fn vagga_config_does_not_call_build_code() {
+    let code = sources::code(&Path::new(env!("CARGO_MANIFEST_DIR")).join(VAGGA_STEP_TYPES_FILE));
+    let code: String = code.into_iter().map(|(_, line)| line).collect();
+    let mut types = Vec::new();
+    for import in code.split("::build::").skip(1) {
+        let path = import.split(';').next().unwrap();
+        assert!(path.starts_with("step::"), "config imports build::{path}");
+        let items = path.split_once('{').map_or(path, |(_, group)| group);
+        for item in items
+            .split([',', '}'])
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+        {
+            let name = item.rsplit("::").next().unwrap();
+            let is_data_type = name.starts_with(char::is_uppercase)
+                && (name.ends_with("Step") || name.ends_with("Source"))
+                && name != "BuildStep";
+            assert!(is_data_type, "config imports {name} from build");
+            types.push(name.to_string());
+        }
+    }
+    let methods = vagga_step_methods(&types);
+    assert!(
+        methods.contains("hash") && methods.contains("describe"),
+        "{methods:?}"
+    );
+    let mut calls = Vec::new();
+    for file in sources::files("vagga/config") {
+        for (number, line) in sources::code(&file) {
+            let is_called = |method: &&String| {
+                line.contains(&format!(".{method}(")) || line.contains(&format!("Step::{method}"))
+            };
+            let called = methods.iter().filter(is_called);
+            calls.extend(called.map(|method| format!("{}:{number} calls {method}", file.display())));
+        }
+    }
+    assert!(calls.is_empty(), "{calls:#?}");
 }
 
 #[test]

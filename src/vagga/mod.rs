@@ -14,6 +14,7 @@ pub mod check;
 pub mod clean;
 pub mod cli;
 pub mod config;
+pub mod dockerfile;
 pub mod docopt;
 pub mod doctor;
 pub mod expansion;

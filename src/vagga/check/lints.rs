@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::{networks, paths};
-use crate::vagga::build::dockerfile;
+use crate::vagga::config::dockerfile_expansion;
 use crate::vagga::config::references::{
     build_references, processes, source_container, volumes, ConfigFinding, ConfigFindingSeverity,
     ConfigKeyPath,
@@ -101,7 +101,7 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
             let not_first_error =
                 (n > 0).then(|| "!Dockerfile must be the first step of a container".to_string());
             let expansion_error =
-                || dockerfile::find_error(step, root).filter(|_| root.join(&step.path).exists());
+                || dockerfile_expansion::find_error(step, root).filter(|_| root.join(&step.path).exists());
             if let Some(text) = not_first_error.or_else(expansion_error) {
                 let trail = ConfigKeyPath::new("containers", name).join("setup").join(n);
                 findings.push(trail.finding(ConfigFindingSeverity::FailsOnUse, text));

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::range::ConfiguredIdRange;
+use super::steps::SetupStep;
 use super::volume::VaggaVolumeConfig;
 use crate::config::keys::keys;
 use crate::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
-use crate::vagga::build::step::SetupStep;
 
 /// The default ID range, 0 to 65535.
 const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
-use super::{references, salvage, settings_files, version, ProjectConfig};
+use super::{dockerfile_expansion, references, salvage, settings_files, version, ProjectConfig};
 use crate::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
 use crate::config::YamlDocument;
 use crate::sys::path::is_escape_error;
-use crate::vagga::build::dockerfile;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{exit, VaggaError};
 
@@ -36,7 +35,7 @@ pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<
     let files = lookup::find(cwd)?;
     let (mut config, origins) = read_all(&files)?;
     references::check(&config)?;
-    dockerfile::expand_all(&mut config, &files.root);
+    dockerfile_expansion::expand_all(&mut config, &files.root);
     let settings = settings_files::read(&files.root, env)?;
     let work_dir = cwd
         .strip_prefix(&files.root)

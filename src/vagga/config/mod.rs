@@ -6,6 +6,7 @@
 pub mod children;
 pub mod command;
 pub mod container;
+pub mod dockerfile_expansion;
 pub mod load;
 pub mod lookup;
 pub mod owner;
@@ -21,6 +22,7 @@ pub mod samples;
 pub mod schema;
 pub mod settings;
 pub mod settings_files;
+mod steps;
 pub mod version;
 pub mod volume;
 
@@ -30,7 +32,6 @@ use std::path::PathBuf;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
 
-pub use super::build::step::SetupStep;
 pub use command::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ServiceCommandConfig,
     ServiceGroupConfig,
@@ -40,6 +41,7 @@ pub use load::{load_file, load_orphaned_project, load_project, ConfigEntrySource
 pub use project::VaggaProject;
 pub use range::ConfiguredIdRange;
 pub use settings::VaggaSettings;
+pub use steps::SetupStep;
 pub use volume::VaggaVolumeConfig;
 
 /// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not

@@ -348,7 +348,7 @@ mod tests {
         };
         f.write("Dockerfile", &(0..18).map(stage).collect::<String>());
         f.write("a", "first");
-        crate::vagga::build::dockerfile::expand_all(&mut f.project.config, &f.project.root);
+        crate::vagga::config::dockerfile_expansion::expand_all(&mut f.project.config, &f.project.root);
         let memory = VersionHashCache::silent();
         let stages = f.project.config.containers.keys();
         let inlined = stages.filter(|name| !memory.is_too_large_to_inline(&f.project, name));

@@ -13,13 +13,12 @@ use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::files::copy::{warn_about_skipped, FIXED_TIME};
+use crate::vagga::dockerfile::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
+use crate::vagga::dockerfile::instruction::DockerfileCopyInstruction;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::selection::{is_transient, walk, CompiledFileFilter, FilteredDirWalkError};
 use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
-
-use super::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
-use super::instruction::DockerfileCopyInstruction;
 
 /// Permission bits that are cleared on files copied from the project. These bits depend on the umask of the
 /// user who checked out the project.

@@ -15,12 +15,14 @@ use crate::vagga::account::ImageUserAccount;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::{mounts, source_mtimes};
+use crate::vagga::dockerfile::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
+use crate::vagga::dockerfile::instruction::{
+    DockerfileMountKind, DockerfileRunInstruction, DockerfileRunMount,
+};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
-use super::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
 use super::copy::{absolute_path, hash_source};
-use super::instruction::{DockerfileMountKind, DockerfileRunInstruction, DockerfileRunMount};
 
 /// Subdirectory of the cache that holds the `--mount=type=cache` directories.
 const MOUNT_CACHE_DIR: &str = "dockerfile";

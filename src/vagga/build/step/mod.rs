@@ -2,7 +2,8 @@
 //! build action and checks.
 //!
 //! To add a step, create its file in the directory for its category. Then declare the module here and add the
-//! type to the `steps!` list. The category directories also contain helper modules that several steps share.
+//! type to the `steps!` list. If the step needs the image of another container, also add it to
+//! [`SetupStep::container`]. The category directories also contain helper modules that several steps share.
 
 pub mod archives {
     //! Steps that download files and unpack archives.
@@ -165,11 +166,6 @@ pub trait BuildStep {
     /// following them.
     fn accepts_symlinks(&self) -> bool {
         false
-    }
-
-    /// Returns the name of the container whose image the step needs.
-    fn container(&self) -> Option<&str> {
-        None
     }
 
     /// Returns whether the step runs programs that the project specifies or that packages provide. Such

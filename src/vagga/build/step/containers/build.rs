@@ -69,10 +69,6 @@ impl BuildStep for CopyFromContainerStep {
     fn title(&self) -> String {
         self.container.clone()
     }
-
-    fn container(&self) -> Option<&str> {
-        Some(&self.container)
-    }
 }
 
 impl CopyFromContainerStep {

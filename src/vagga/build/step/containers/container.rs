@@ -55,10 +55,6 @@ impl BuildStep for BaseContainerStep {
         self.0.clone()
     }
 
-    fn container(&self) -> Option<&str> {
-        Some(&self.0)
-    }
-
     fn never_writes_to_project(&self) -> bool {
         true
     }

@@ -6,14 +6,16 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::schema::RELATIVE;
-use crate::vagga::build::dockerfile::{
-    self, without_project_mounts, DockerBuildContext, DockerfileCommandForm, DockerfileOperation,
-};
+use crate::vagga::build::dockerfile::{self, without_project_mounts};
 use crate::vagga::build::state::DockerfileBuildState;
 use crate::vagga::build::step::containers::from_image::FromImageStep;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
+use crate::vagga::config::dockerfile_expansion;
+use crate::vagga::dockerfile::context::DockerBuildContext;
+use crate::vagga::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
+use crate::vagga::dockerfile::words;
 use crate::vagga::expansion::InputExpansionByteBudget;
 
 keys! {
@@ -33,8 +35,8 @@ keys! {
     }
 }
 
-/// [`dockerfile::expand_all`] replaces every usable `!Dockerfile` step with its instructions. A step that
-/// remains could not be expanded, so hashing and building it always fail.
+/// [`dockerfile_expansion::expand_all`] replaces every usable `!Dockerfile` step with its instructions. A
+/// step that remains could not be expanded, so hashing and building it always fail.
 impl BuildStep for DockerfileStep {
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         Err(VersionHashError::failed(self.expansion_error(&e.project.root)))
@@ -55,7 +57,7 @@ impl BuildStep for DockerfileStep {
 
 impl DockerfileStep {
     fn expansion_error(&self, project: &std::path::Path) -> String {
-        dockerfile::find_error(self, project).unwrap_or_else(|| {
+        dockerfile_expansion::find_error(self, project).unwrap_or_else(|| {
             "!Dockerfile must be the first step of a container in the project's own configuration".into()
         })
     }
@@ -122,15 +124,6 @@ impl BuildStep for DockerfileInstructionStep {
 
     fn title(&self) -> String {
         self.title.clone()
-    }
-
-    fn container(&self) -> Option<&str> {
-        match &self.op {
-            DockerfileOperation::Copy(copy) => copy.from.as_deref(),
-            DockerfileOperation::Run(run) => run.mounts.iter().find_map(|mount| mount.container()),
-            DockerfileOperation::Need(container) => Some(container),
-            _ => None,
-        }
     }
 
     fn never_writes_to_project(&self) -> bool {
@@ -248,7 +241,7 @@ impl DockerfileInstructionStep {
 
     /// Expands the variables in `text` with their current values.
     fn expand_word(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        dockerfile::expand(
+        words::expand(
             text,
             self.escape,
             &InputExpansionByteBudget::default(),
@@ -258,7 +251,7 @@ impl DockerfileInstructionStep {
     }
 
     fn expand_heredoc(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        dockerfile::expand_document(
+        words::expand_document(
             text,
             self.escape,
             &InputExpansionByteBudget::default(),

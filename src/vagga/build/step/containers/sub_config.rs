@@ -92,13 +92,6 @@ impl BuildStep for SubConfigStep {
             .into_iter()
             .collect()
     }
-
-    fn container(&self) -> Option<&str> {
-        match &self.source {
-            SubConfigSource::Container(name) => Some(name),
-            _ => None,
-        }
-    }
 }
 
 impl SubConfigStep {

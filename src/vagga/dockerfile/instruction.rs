@@ -58,6 +58,18 @@ pub enum DockerfileOperation {
     Stage,
 }
 
+impl DockerfileOperation {
+    /// Returns the name of the container whose image the instruction needs.
+    pub fn container(&self) -> Option<&str> {
+        match self {
+            DockerfileOperation::Copy(copy) => copy.from.as_deref(),
+            DockerfileOperation::Run(run) => run.mounts.iter().find_map(|mount| mount.container()),
+            DockerfileOperation::Need(container) => Some(container),
+            _ => None,
+        }
+    }
+}
+
 /// The command of a `RUN`, `CMD` or `ENTRYPOINT` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DockerfileCommandForm {

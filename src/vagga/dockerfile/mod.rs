@@ -1,0 +1,10 @@
+//! Parses Dockerfiles and plans their stages, so that `!Dockerfile` can build from an unmodified file.
+//!
+//! This module only reads files. `config::dockerfile_expansion` turns a plan into build steps, and
+//! `build::dockerfile` executes them.
+
+pub mod context;
+pub mod instruction;
+mod lexer;
+pub mod stage;
+pub mod words;
