@@ -51,7 +51,7 @@ pub fn fetch_all(
     let total: u64 = missing.iter().map(|f| f.size).sum();
     for file in &missing {
         if let Some(dir) = file.target.parent() {
-            fs::create_dir_all(dir).map_err(|e| FileFetchError(format!("{}: {e}", dir.display())))?;
+            fs::create_dir_all(dir).map_err(|e| FileFetchError::Other(format!("{}: {e}", dir.display())))?;
         }
     }
     if missing.len() <= 2 {
@@ -88,7 +88,7 @@ fn fetch_in_workers(
     let mut running = Vec::new();
     for worker in 0..WORKERS {
         match fork(NamespaceFlags::empty()).map_err(|e| {
-            FileFetchError(format!(
+            FileFetchError::Other(format!(
                 "cannot start a download process: {e}; check the process limit (`ulimit -u`) and \
                  free memory"
             ))
@@ -151,7 +151,7 @@ fn fetch_one(
     let actual = match file.url.strip_prefix("file://") {
         Some(path) => {
             copy_local(Path::new(path), &part)?;
-            sha256_of(&part).map_err(|e| FileFetchError(format!("{}: {e}", part.display())))?
+            sha256_of(&part).map_err(|e| FileFetchError::Other(format!("{}: {e}", part.display())))?
         }
         None => {
             client
@@ -163,22 +163,23 @@ fn fetch_one(
     };
     if let Some(expected) = file.sha256.as_ref().filter(|expected| **expected != actual) {
         let _ = fs::remove_file(&part);
-        return Err(FileFetchError(format!(
+        return Err(FileFetchError::Other(format!(
             "checksum mismatch: expected {expected} but got {actual} ({}); the download is corrupt or the \
              file on the server has changed",
             file.url
         )));
     }
-    fs::rename(&part, &file.target).map_err(|e| FileFetchError(format!("{}: {e}", file.target.display())))
+    fs::rename(&part, &file.target)
+        .map_err(|e| FileFetchError::Other(format!("{}: {e}", file.target.display())))
 }
 
 fn copy_local(from: &Path, to: &Path) -> Result<(), FileFetchError> {
     match fs::copy(from, to) {
         Ok(_) => Ok(()),
-        Err(e) if e.kind() == ErrorKind::NotFound => Err(FileFetchError(format!(
+        Err(e) if e.kind() == ErrorKind::NotFound => Err(FileFetchError::Other(format!(
             "cannot download file://{}: no such file",
             from.display()
         ))),
-        Err(e) => Err(FileFetchError(format!("{}: {e}", from.display()))),
+        Err(e) => Err(FileFetchError::Other(format!("{}: {e}", from.display()))),
     }
 }

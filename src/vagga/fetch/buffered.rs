@@ -58,6 +58,6 @@ fn read_body(
     };
     Ok((
         document,
-        error.filter(|error| !matches!(error, DownloadAttemptError::Permanent(_))),
+        error.filter(|error| !matches!(error, DownloadAttemptError::Rejected(_))),
     ))
 }

@@ -146,7 +146,7 @@ impl DownloadClient {
         progress: DownloadProgressCallback,
     ) -> Result<CompletedDownload, FileFetchError> {
         let mut file =
-            open_part(part, resume).map_err(|e| FileFetchError(format!("{}: {e}", part.display())))?;
+            open_part(part, resume).map_err(|e| FileFetchError::Other(format!("{}: {e}", part.display())))?;
         let mut validator = if resume {
             DownloadResumeValidator::Digest
         } else {

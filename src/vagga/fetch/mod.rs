@@ -28,13 +28,25 @@ pub use urls::split_userinfo;
 
 use std::fmt;
 
-/// An error from fetching a file, as a one-line message that names the file.
+use ureq::http::StatusCode;
+
+/// An error from fetching a file. It is displayed as one line that names the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileFetchError(pub String);
+pub enum FileFetchError {
+    /// The server rejected the request with an HTTP status that a retry cannot change, such as 404.
+    Rejected { url: String, status: StatusCode },
+    /// Any other error, with its message.
+    Other(String),
+}
 
 impl fmt::Display for FileFetchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        match self {
+            FileFetchError::Rejected { url, status } => {
+                write!(f, "cannot download {url}: {}", retry::status_message(*status))
+            }
+            FileFetchError::Other(message) => f.write_str(message),
+        }
     }
 }
 

@@ -24,7 +24,9 @@ pub enum DownloadAttemptError {
     Transient(String),
     /// The server is overloaded. Contains the `Retry-After` delay, if any.
     Busy(String, Option<Duration>),
-    /// An error that a retry cannot fix.
+    /// The server returned an error status that a retry cannot change.
+    Rejected(StatusCode),
+    /// Any other error that a retry cannot fix.
     Permanent(String),
     /// Another request that the download depends on has failed, such as the request for a token. The error
     /// already names that request.
@@ -34,7 +36,7 @@ pub enum DownloadAttemptError {
 impl DownloadAttemptError {
     /// Classifies an HTTP response by its status. Only 200 and 206 count as success.
     pub fn check_status(status: StatusCode, headers: &HeaderMap) -> Result<(), DownloadAttemptError> {
-        let reason = || format!("the server returned HTTP {status}");
+        let reason = || status_message(status);
         let after = headers.get(RETRY_AFTER).and_then(|v| v.to_str().ok());
         let after = after.and_then(|text| retry_after(text, calendar::now()));
         match status.as_u16() {
@@ -44,9 +46,13 @@ impl DownloadAttemptError {
                 Some(_) => Err(DownloadAttemptError::Busy(reason(), after)),
                 None => Err(DownloadAttemptError::Transient(reason())),
             },
-            _ => Err(DownloadAttemptError::Permanent(reason())),
+            _ => Err(DownloadAttemptError::Rejected(status)),
         }
     }
+}
+
+pub fn status_message(status: StatusCode) -> String {
+    format!("the server returned HTTP {status}")
 }
 
 /// Parses a `Retry-After` value, which is a number of seconds or a date (RFC 9110 §10.2.3).
@@ -69,9 +75,13 @@ impl DownloadRetryBudget {
     pub fn wait(&mut self, url: &str, error: DownloadAttemptError) -> Result<(), FileFetchError> {
         let (delay, reason) = match error {
             DownloadAttemptError::Prerequisite(error) => return Err(error),
+            DownloadAttemptError::Rejected(status) => {
+                let url = url.to_owned();
+                return Err(FileFetchError::Rejected { url, status });
+            }
             error => self
                 .next_delay(error)
-                .map_err(|reason| FileFetchError(format!("cannot download {url}: {reason}")))?,
+                .map_err(|reason| FileFetchError::Other(format!("cannot download {url}: {reason}")))?,
         };
         match delay >= WARN_DELAY {
             true => log::warn!("{url}: {reason}; retrying in {}", units::duration(delay)),
@@ -90,8 +100,9 @@ impl DownloadRetryBudget {
     /// if no retry is allowed.
     fn next_delay(&mut self, error: DownloadAttemptError) -> Result<(Duration, String), String> {
         let (reason, unit) = match error {
-            DownloadAttemptError::Permanent(reason)
-            | DownloadAttemptError::Prerequisite(FileFetchError(reason)) => return Err(reason),
+            DownloadAttemptError::Permanent(reason) => return Err(reason),
+            DownloadAttemptError::Rejected(status) => return Err(status_message(status)),
+            DownloadAttemptError::Prerequisite(error) => return Err(error.to_string()),
             DownloadAttemptError::Busy(reason, Some(requested)) => {
                 let delay = requested.max(Duration::from_secs(1));
                 if delay > MAX_TOTAL_RETRY_AFTER.saturating_sub(self.waited) {

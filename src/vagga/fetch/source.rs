@@ -81,7 +81,7 @@ fn obtain(
     let url = request
         .urls
         .first()
-        .ok_or_else(|| FileFetchError("no URL specified".into()))?;
+        .ok_or_else(|| FileFetchError::Other("no URL specified".into()))?;
     if let Some(path) = local_path(url, request.project, request.external_volumes) {
         let path = path?;
         verify(&path, expected.as_deref(), url)?;
@@ -95,7 +95,7 @@ fn obtain(
         return Ok(target);
     }
     let dir = request.cache.join("downloads");
-    fs::create_dir_all(&dir).map_err(|e| FileFetchError(format!("{}: {e}", dir.display())))?;
+    fs::create_dir_all(&dir).map_err(|e| FileFetchError::Other(format!("{}: {e}", dir.display())))?;
     let _lock = lock_for(&target)?;
     if !use_cache || !is_usable(&target, expected.as_deref()) {
         let client = client.get_or_insert_with(make_client);
@@ -116,7 +116,7 @@ fn download(
     let mut last_error = None;
     for url in urls {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            last_error = Some(FileFetchError(format!(
+            last_error = Some(FileFetchError::Other(format!(
                 "{url}: expected an http:// or https:// URL; for a local file, use ./NAME (in the project) \
                  or /volumes/NAME/… (from `external-volumes` in your settings)"
             )));
@@ -125,12 +125,12 @@ fn download(
         match download_one(client, url, &part, expected, progress) {
             Ok(()) => {
                 return fs::rename(&part, target)
-                    .map_err(|e| FileFetchError(format!("{}: {e}", target.display())))
+                    .map_err(|e| FileFetchError::Other(format!("{}: {e}", target.display())))
             }
             Err(e) => last_error = Some(e),
         }
     }
-    Err(last_error.unwrap_or_else(|| FileFetchError("no URL specified".into())))
+    Err(last_error.unwrap_or_else(|| FileFetchError::Other("no URL specified".into())))
 }
 
 /// Downloads `url` into `part`.
@@ -177,7 +177,7 @@ fn verify_download(
 }
 
 fn mismatch_error(expected: &str, actual: &str, source: &str) -> FileFetchError {
-    FileFetchError(format!(
+    FileFetchError::Other(format!(
         "checksum mismatch: expected {expected} but got {actual} ({source}); the file is corrupt or has \
          changed, so update `sha256` only if you trust the new contents"
     ))
@@ -205,7 +205,7 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
 
 fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FileFetchError> {
     if !path.is_file() {
-        return Err(FileFetchError(format!(
+        return Err(FileFetchError::Other(format!(
             "cannot read {name:?}: no such file ({})",
             path.display()
         )));
@@ -213,7 +213,7 @@ fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FileFet
     let Some(expected) = expected else {
         return Ok(());
     };
-    let actual = sha256_of(path).map_err(|e| FileFetchError(format!("cannot read {name:?}: {e}")))?;
+    let actual = sha256_of(path).map_err(|e| FileFetchError::Other(format!("cannot read {name:?}: {e}")))?;
     if actual.starts_with(expected) {
         Ok(())
     } else {
@@ -228,7 +228,7 @@ fn check_digest(text: &str) -> Result<String, FileFetchError> {
         || digits.len() > DIGEST_LEN
         || digits.len() < MIN_DIGEST_LEN
     {
-        return Err(FileFetchError(format!(
+        return Err(FileFetchError::Other(format!(
             "sha256: {text:?} is not a SHA-256 checksum; expected {DIGEST_LEN} hex digits"
         )));
     }
@@ -255,7 +255,7 @@ pub fn local_path(
     Some(match volume {
         Some((host, rest)) if rest.as_os_str().is_empty() => Ok(host.clone()),
         Some((host, rest)) => resolve_beneath(host, rest, url),
-        None => Err(FileFetchError(format!(
+        None => Err(FileFetchError::Other(format!(
             "{url}: no such volume; add it to `external-volumes` in your settings"
         ))),
     })
@@ -265,12 +265,14 @@ pub fn local_path(
 /// in a container.
 fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FileFetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
-        return Err(FileFetchError(format!("{url}: the path must not contain `..`")));
+        return Err(FileFetchError::Other(format!(
+            "{url}: the path must not contain `..`"
+        )));
     }
     let resolved = ConfinedRootDir::open(base).and_then(|base| base.canonicalize_inside(path));
     resolved.map_err(|e| match is_escape_error(&e) {
-        true => FileFetchError(symlink_escape_message(url, base)),
-        false => FileFetchError(format!("cannot read {url:?}: {e} (in {})", base.display())),
+        true => FileFetchError::Other(symlink_escape_message(url, base)),
+        false => FileFetchError::Other(format!("cannot read {url:?}: {e} (in {})", base.display())),
     })
 }
 
@@ -305,7 +307,8 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
 fn lock_for(target: &Path) -> Result<FileLock, FileFetchError> {
     let path = with_suffix(target, ".lock");
     let on_wait = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
-    lock_waiting(&path, on_wait).map_err(|e| FileFetchError(format!("cannot lock {}: {e}", path.display())))
+    lock_waiting(&path, on_wait)
+        .map_err(|e| FileFetchError::Other(format!("cannot lock {}: {e}", path.display())))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

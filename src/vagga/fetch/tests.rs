@@ -125,7 +125,7 @@ fn verifies_digest_case_insensitively() {
         b"payload"
     );
     let wrong_digest = "0".repeat(64);
-    let error = get(&url, Some(&wrong_digest), &temp.0).unwrap_err().0;
+    let error = get(&url, Some(&wrong_digest), &temp.0).unwrap_err().to_string();
     assert!(
         error.contains(&format!(
             "checksum mismatch: expected {wrong_digest} but got {PAYLOAD_DIGEST}"
@@ -170,7 +170,7 @@ fn repeated_truncation_reports_url_and_byte_count() {
     let temp = FetchTestDir::new();
     let (url, _) = serve(|_, _, _| ok(b"pay", 7, ""));
     let url = format!("{url}/x");
-    let error = get(&url, None, &temp.0).unwrap_err().0;
+    let error = get(&url, None, &temp.0).unwrap_err().to_string();
     assert!(error.contains(&url) && error.contains("3 of 7 bytes"), "{error}");
     assert_eq!(count_partial_files(&temp.0), 0);
 }
@@ -206,12 +206,13 @@ fn client_errors_are_final_and_redirects_are_followed() {
     });
     assert_eq!(get(&format!("{url}/old"), None, &temp.0).unwrap(), b"payload");
     let before = count.load(Ordering::Relaxed);
-    let error = get(&format!("{url}/none"), None, &temp.0).unwrap_err().0;
-    assert!(error.contains("404"), "{error}");
+    let error = get(&format!("{url}/none"), None, &temp.0).unwrap_err();
+    assert!(matches!(&error, FileFetchError::Rejected { status, .. } if *status == 404));
+    assert!(error.to_string().contains("404"), "{error}");
     assert_eq!(count.load(Ordering::Relaxed), before + 1);
     let error = get(&format!("{url}/none"), Some(PAYLOAD_DIGEST), &temp.0)
         .unwrap_err()
-        .0;
+        .to_string();
     assert!(
         error.contains("404") && count_partial_files(&temp.0) == 0,
         "{error}"
@@ -269,13 +270,17 @@ fn redirects_are_limited_and_must_be_http() {
         format!("HTTP/1.1 301 Moved\r\nLocation: {to}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
             .into_bytes()
     });
-    let error = get(&format!("{url}/file"), None, &temp.0).unwrap_err().0;
+    let error = get(&format!("{url}/file"), None, &temp.0)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("redirects to \"file:///etc/passwd\""), "{error}");
     let before = count.load(Ordering::Relaxed);
-    let error = get(&format!("{url}/round"), None, &temp.0).unwrap_err().0;
+    let error = get(&format!("{url}/round"), None, &temp.0)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("too many redirects"), "{error}");
     assert_eq!(count.load(Ordering::Relaxed), before + 11);
-    let error = get("file:///etc/passwd", None, &temp.0).unwrap_err().0;
+    let error = get("file:///etc/passwd", None, &temp.0).unwrap_err().to_string();
     assert!(error.contains("expected an http:// or https:// URL"), "{error}");
 }
 
@@ -358,7 +363,7 @@ fn batch_download_verifies_digest_and_size() {
         &mut |_, _| (),
     )
     .unwrap_err()
-    .0;
+    .to_string();
     assert!(error.contains("checksum mismatch"), "{error}");
     assert!(!temp.0.join("store/3").exists());
     let large = BatchDownloadItem {

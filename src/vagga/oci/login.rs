@@ -79,14 +79,14 @@ impl RegistryAuthenticator {
             200 => {}
             400 | 401 | 403 => return Ok(None),
             status => {
-                return Err(FileFetchError(format!(
+                return Err(FileFetchError::Other(format!(
                     "cannot get a registry login token from {realm}: the server returned HTTP {status}; \
                      check the registry's authentication service"
                 )))
             }
         }
         let parsed: RegistryTokenResponse = serde_json::from_slice(&response.body).map_err(|e| {
-            FileFetchError(format!(
+            FileFetchError::Other(format!(
                 "cannot log in to the registry: {realm}: invalid token response: {e}; try again \
                  later, or check the registry's authentication service"
             ))
@@ -94,7 +94,7 @@ impl RegistryAuthenticator {
         let token = parsed.token.or(parsed.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
-            None => Err(FileFetchError(format!(
+            None => Err(FileFetchError::Other(format!(
                 "cannot log in to the registry: {realm}: the response contains no token; try again \
                  later, or check the registry's authentication service"
             ))),
@@ -108,7 +108,7 @@ impl RegistryAuthenticator {
         let local = plain.flatten().is_some_and(is_loopback) && is_loopback(&self.name.registry);
         match realm.starts_with("https://") || local {
             true => Ok(()),
-            false => Err(FileFetchError(format!(
+            false => Err(FileFetchError::Other(format!(
                 "the registry's token endpoint {realm:?} is not an https URL, so vagga will not \
                      log in there; configure the registry to use https"
             ))),
@@ -123,7 +123,7 @@ impl fetch::HttpAuthenticator for RegistryAuthenticator {
         };
         let credentials = credentials::find(&self.auth_files, &self.name);
         let credentials = credentials
-            .map_err(|e| FileFetchError(e.message))?
+            .map_err(|e| FileFetchError::Other(e.message))?
             .unwrap_or_default();
         if let Some(token) = credentials.token {
             return Ok(Some(format!("Bearer {token}")));

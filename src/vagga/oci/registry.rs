@@ -99,7 +99,7 @@ impl<'a> OciRegistryClient<'a> {
             .and_then(|()| LockedTempDir::new(&dir, "fetch"))
             .map_err(|e| VaggaError::new(format!("{}: {e}", dir.display())))?;
         fetch::fetch_all(&|| self.client.clone(), &downloads, scratch.path(), progress)
-            .map_err(|e| VaggaError::new(e.0))?;
+            .map_err(|e| VaggaError::new(e.to_string()))?;
         let files = downloads
             .into_iter()
             .zip(&manifest.layers)
@@ -124,7 +124,7 @@ impl<'a> OciRegistryClient<'a> {
     /// Fetches a document and verifies it against `digest`, if one is given.
     fn document(&self, url: &str, accept: &str, digest: Option<&OciDigest>) -> Result<Vec<u8>, VaggaError> {
         let response = self.client.get_buffered(url, accept, MAX_DOCUMENT_BYTES);
-        let response = response.map_err(|e| self.with_image_name(VaggaError::new(e.0)))?;
+        let response = response.map_err(|e| self.with_image_name(VaggaError::new(e.to_string())))?;
         match response.status {
             200 => {}
             401 | 403 => return Err(self.access_denied_error()),

@@ -152,7 +152,7 @@ impl ApkDownloadCache {
             progress,
         )
         .map_err(|e| {
-            VaggaError::new(e.0).with_hint(
+            VaggaError::new(e.to_string()).with_hint(
                 "if the mirror is reachable, it may be in the middle of an update; try again later, or \
                  choose another with the `alpine-mirror` setting",
             )

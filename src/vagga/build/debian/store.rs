@@ -87,10 +87,11 @@ impl MirrorTransport for HttpMirrorTransport {
 
 /// Distinguishes missing files from other download errors. Some servers return HTTP 403 for a missing file.
 fn classify(error: FileFetchError) -> MirrorTransportError {
-    let missing = ["returned HTTP 404", "returned HTTP 403", "returned HTTP 410"];
-    match missing.iter().any(|m| error.0.contains(m)) {
-        true => MirrorTransportError::NotFound,
-        false => MirrorTransportError::Failed(error.0),
+    match error {
+        FileFetchError::Rejected { status, .. } if matches!(status.as_u16(), 403 | 404 | 410) => {
+            MirrorTransportError::NotFound
+        }
+        other => MirrorTransportError::Failed(other.to_string()),
     }
 }
 
@@ -397,5 +398,17 @@ mod tests {
             .all(|e| !e.unwrap().path().ends_with(".part")));
         assert_eq!(canned.1, 4);
         fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn only_the_http_status_marks_a_file_as_missing() {
+        let is_missing = |error| classify(error) == MirrorTransportError::NotFound;
+        for (status, expected) in [(403u16, true), (404, true), (410, true), (401, false)] {
+            let (url, status) = ("http://m/x".to_string(), status.try_into().unwrap());
+            assert_eq!(is_missing(FileFetchError::Rejected { url, status }), expected);
+        }
+        assert!(!is_missing(FileFetchError::Other(
+            "the server returned HTTP 404".into()
+        )));
     }
 }

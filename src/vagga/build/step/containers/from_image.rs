@@ -92,7 +92,7 @@ impl FromImageStep {
         let Some(path) = fetch::local_path(&self.image, &e.project.root, volumes) else {
             return Ok(());
         };
-        let path = path.map_err(|error| VersionHashError::failed(error.0))?;
+        let path = path.map_err(|error| VersionHashError::failed(error.to_string()))?;
         if !path.is_dir() {
             if let Some(path) = in_project(&self.image).filter(|_| self.sha256.is_none()) {
                 e.extra_inputs(|e| e.project_file("image", &path));
