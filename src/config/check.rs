@@ -443,7 +443,7 @@ impl<'a> SchemaValidator<'a> {
                 format!("required key {} is missing", key.name),
             ),
             (
-                ConfigErrorStage::Decode(self.path_text()),
+                ConfigErrorStage::MissingKeyDetail(self.path_text()),
                 format!("missing field `{}`", key.name),
             ),
         ];

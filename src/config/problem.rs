@@ -27,6 +27,9 @@ pub enum ConfigErrorStage {
     },
     /// A value cannot be converted to its type. Contains the path of the value, such as `.commands.test.run`.
     Decode(String),
+    /// The second line of a missing key's `Validation` error, which is not an error of its own. Contains the
+    /// path of the mapping that lacks the key.
+    MissingKeyDetail(String),
 }
 
 /// An error or warning about a configuration file.
@@ -87,6 +90,7 @@ impl ConfigDiagnostic {
             | ConfigErrorStage::Preprocess => 1,
             ConfigErrorStage::Validation
             | ConfigErrorStage::Decode(_)
+            | ConfigErrorStage::MissingKeyDetail(_)
             | ConfigErrorStage::Consistency { .. } => 2,
         }
     }
@@ -185,7 +189,9 @@ impl fmt::Display for ConfigDiagnosticList {
                 ConfigErrorStage::Validation => write!(f, "{label}: Validation Error: {}", p.text)?,
                 ConfigErrorStage::Consistency { error: true } => write!(f, "{label}: Error: {}", p.text)?,
                 ConfigErrorStage::Consistency { error: false } => write!(f, "{label}: Warning: {}", p.text)?,
-                ConfigErrorStage::Decode(path) => write!(f, "{label}: Decode error at {path}: {}", p.text)?,
+                ConfigErrorStage::Decode(path) | ConfigErrorStage::MissingKeyDetail(path) => {
+                    write!(f, "{label}: Decode error at {path}: {}", p.text)?
+                }
             }
             if p.excerpt {
                 self.write_excerpt(f, p.location)?;

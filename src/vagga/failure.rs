@@ -40,6 +40,16 @@ pub struct VaggaError {
     pub hint: Option<String>,
     /// Exit code, one of the constants in [`exit`].
     pub exit: u8,
+    pub format: VaggaErrorFormat,
+}
+
+/// The form of an error's message, which determines how the message is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VaggaErrorFormat {
+    /// A message that does not name the program.
+    Message,
+    /// A usage summary, followed by a message that already names the program.
+    Usage,
 }
 
 impl VaggaError {
@@ -49,6 +59,15 @@ impl VaggaError {
             message: message.into(),
             hint: None,
             exit: exit::LAUNCHER,
+            format: VaggaErrorFormat::Message,
+        }
+    }
+
+    /// Creates an error with exit code [`exit::USAGE`] from a `text` that starts with a usage summary.
+    pub fn usage(text: impl Into<String>) -> VaggaError {
+        VaggaError {
+            format: VaggaErrorFormat::Usage,
+            ..VaggaError::new(text).with_exit(exit::USAGE)
         }
     }
 
@@ -83,6 +102,7 @@ impl VaggaError {
     /// Prefixes the message with `context`, as in `CONTEXT: MESSAGE`.
     pub fn with_context(mut self, context: impl fmt::Display) -> VaggaError {
         self.message = format!("{context}: {}", self.message);
+        self.format = VaggaErrorFormat::Message;
         self
     }
 

@@ -32,16 +32,13 @@ pub struct ProjectCheckReport {
 
 impl ProjectCheckReport {
     fn add(&mut self, problems: &ConfigDiagnosticList) {
-        let is_warning = |p: &&ConfigDiagnostic| p.stage == ConfigErrorStage::Consistency { error: false };
-        let warnings = problems.list.iter().filter(is_warning).count();
-        self.warnings += warnings;
-        // A missing key produces two diagnostics. Count them as one error.
-        let second_lines = |p: &&ConfigDiagnostic| {
-            matches!(&p.stage, ConfigErrorStage::Decode(_))
-                && !p.excerpt
-                && p.text.starts_with("missing field")
-        };
-        self.errors += problems.list.len() - warnings - problems.list.iter().filter(second_lines).count();
+        for problem in &problems.list {
+            match problem.stage {
+                ConfigErrorStage::Consistency { error: false } => self.warnings += 1,
+                ConfigErrorStage::MissingKeyDetail(_) => {}
+                _ => self.errors += 1,
+            }
+        }
         if !problems.list.is_empty() {
             self.text.push_str(&format!("{problems}\n"));
         }

@@ -63,7 +63,7 @@ fn short_version(
     match memory.version(project, storage, &maps, name) {
         Ok(version) => Ok(CurrentContainerVersion::Version(version.short())),
         Err(VersionHashError::NotReady(reason)) => Err(reason),
-        Err(VersionHashError::Failed(e)) => Err(e.message),
+        Err(VersionHashError::Failed(e) | VersionHashError::FailedInStep(e)) => Err(e.message),
     }
 }
 

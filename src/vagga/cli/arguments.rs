@@ -5,7 +5,7 @@ use super::table::{VaggaCliOptionSpec, EXCLUDE, ONLY, SUPERVISE};
 use super::{compose_hints, globals};
 use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig};
 use crate::vagga::docopt::{DocoptParseOutcome, DocoptSpec};
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::VaggaError;
 use crate::vagga::options::ContainerBuildMode;
 use crate::vagga::run::UserCommandArguments;
 
@@ -127,7 +127,7 @@ fn parse_with_flags(
 
 /// Wraps a message that the parser has already formatted in a usage error.
 pub fn usage_error(text: String) -> VaggaError {
-    VaggaError::new(text.trim_end()).with_exit(exit::USAGE)
+    VaggaError::usage(text.trim_end())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
 use crate::cli::output;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, VaggaError, VaggaErrorFormat};
 
 /// Prints `text` to stdout and returns exit code 0.
 ///
@@ -22,7 +22,7 @@ pub fn print_failure(print_failure: &VaggaError) {
 }
 
 fn failure_text(failure: &VaggaError) -> String {
-    let verbatim = failure.exit == exit::CONFIG || failure.message.starts_with("Usage:");
+    let verbatim = failure.exit == exit::CONFIG || failure.format == VaggaErrorFormat::Usage;
     let prefix = if verbatim { "" } else { "vagga: " };
     format!("{prefix}{}\n", failure.report())
 }
@@ -37,7 +37,7 @@ mod tests {
         assert_eq!(failure_text(&f), "vagga: no\nhint: yes\n");
         let f = VaggaError::new("vagga.yaml:1:1: Parse Error: x\n").with_exit(exit::CONFIG);
         assert_eq!(failure_text(&f), "vagga.yaml:1:1: Parse Error: x\n\n");
-        let f = VaggaError::new("Usage:\n  vagga\nvagga: Unknown option --x").with_exit(exit::USAGE);
+        let f = VaggaError::usage("Usage:\n  vagga\nvagga: Unknown option --x");
         assert!(failure_text(&f).starts_with("Usage:"));
     }
 }

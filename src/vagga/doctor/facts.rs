@@ -11,7 +11,7 @@ use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
 use crate::vagga::config::range::default_ranges;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::ca_bundle;
-use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms};
+use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms, IdMapWarning};
 use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
 
 /// All information about the host that `_doctor` evaluates.
@@ -24,7 +24,7 @@ pub struct DoctorHostFacts {
     /// Name of the calling user.
     pub user: String,
     /// ID maps for the default `uids` and `gids`, and the warnings from computing them.
-    pub ids: Result<(ContainerIdMaps, Vec<String>), VaggaError>,
+    pub ids: Result<(ContainerIdMaps, Vec<IdMapWarning>), VaggaError>,
     /// Result of the namespace probe, or `None` if the ID maps could not be computed.
     pub probe: Option<NamespaceProbeResult>,
     /// Host support for services that have their own network.

@@ -159,8 +159,10 @@ fn check_subordinate_ids(facts: &DoctorHostFacts) -> DoctorFinding {
             DoctorCheckStatus::Warn,
             CHECK,
             "containers have only user ID 0, so programs that switch users will fail",
-            (!facts.surroundings.root && warnings.iter().any(|w| w.starts_with("cannot find the user")))
-                .then(|| ids::add_subids_command(&facts.user)),
+            warnings.iter().find_map(|warning| match warning {
+                ids::IdMapWarning::NoSubordinateIds { user } => Some(ids::add_subids_command(user)),
+                ids::IdMapWarning::Other(_) => None,
+            }),
         ),
         Ok((maps, warnings)) => {
             let count: u64 = maps.uid.0.iter().map(|m| u64::from(m.count)).sum();
@@ -172,7 +174,7 @@ fn check_subordinate_ids(facts: &DoctorHostFacts) -> DoctorFinding {
             let mut message = format!("{count} user IDs for {:?}", facts.user);
             for warning in warnings {
                 message.push_str("; ");
-                message.push_str(warning);
+                message.push_str(&warning.to_string());
             }
             finding(level, CHECK, message, None)
         }
@@ -473,7 +475,7 @@ mod tests {
         let mut facts = healthy();
         if let Ok((maps, warnings)) = &mut facts.ids {
             maps.method = IdMapWriteMethod::SingleId;
-            warnings.push("cannot find the user".to_string());
+            warnings.push(ids::IdMapWarning::NoSubordinateIds { user: "alice".into() });
         }
         assert!(line(&facts, "subordinate IDs").contains("usermod --add-subuids 100000-165535"));
         facts.helpers.newgidmap = None;

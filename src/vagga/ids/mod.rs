@@ -15,6 +15,7 @@ pub mod privileges;
 mod ranges;
 
 use std::cell::RefCell;
+use std::fmt;
 
 use super::config::range::ConfiguredIdRange;
 use super::failure::VaggaError;
@@ -111,7 +112,30 @@ pub fn maps_for(
     result
 }
 
-thread_local!(static DEFERRED_WARNINGS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) });
+/// A problem that limits the ID maps but does not prevent containers from running.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IdMapWarning {
+    /// Neither `/etc/subuid` nor `/etc/subgid` lists the user.
+    NoSubordinateIds { user: String },
+    /// Any other problem, with its message.
+    Other(String),
+}
+
+impl fmt::Display for IdMapWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IdMapWarning::NoSubordinateIds { user } => write!(
+                f,
+                "cannot find the user {user:?} in /etc/subuid and /etc/subgid, so containers will have \
+                 only user ID 0; to fix this, run: {}",
+                add_subids_command(user)
+            ),
+            IdMapWarning::Other(message) => f.write_str(message),
+        }
+    }
+}
+
+thread_local!(static DEFERRED_WARNINGS: RefCell<Vec<IdMapWarning>> = const { RefCell::new(Vec::new()) });
 
 /// Logs the deferred ID map warnings, each at most once per process. Called when a build starts.
 pub fn log_deferred_warnings() {
@@ -156,13 +180,13 @@ fn with_caller<T>(f: impl FnOnce(&CallingUser) -> T) -> T {
     CALLER.with(f)
 }
 
-fn warn_once(warnings: &[String]) {
-    thread_local!(static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) });
+fn warn_once(warnings: &[IdMapWarning]) {
+    thread_local!(static LOGGED: RefCell<Vec<IdMapWarning>> = const { RefCell::new(Vec::new()) });
     LOGGED.with_borrow_mut(|logged| {
-        for text in warnings {
-            if !logged.contains(text) {
-                log::warn!("{text}");
-                logged.push(text.clone());
+        for warning in warnings {
+            if !logged.contains(warning) {
+                log::warn!("{warning}");
+                logged.push(warning.clone());
             }
         }
     });
@@ -212,7 +236,7 @@ pub fn compute_maps(
     caller: &CallingUser,
     uids: &[ConfiguredIdRange],
     gids: &[ConfiguredIdRange],
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<IdMapWarning>,
 ) -> Result<ContainerIdMaps, VaggaError> {
     let maps = match mappable_ids(caller, warnings)? {
         MappableSubordinateIds::Nothing => {
@@ -243,7 +267,7 @@ pub fn compute_maps(
 /// Computes the maps that cover all IDs available to `caller`. This is the pure core of `maximal_maps`.
 pub fn compute_maximal_maps(
     caller: &CallingUser,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<IdMapWarning>,
 ) -> Result<ContainerIdMaps, VaggaError> {
     let maps = match mappable_ids(caller, warnings)? {
         MappableSubordinateIds::Nothing => single_id_maps(caller),
@@ -290,15 +314,15 @@ fn single_id_maps(caller: &CallingUser) -> ContainerIdMaps {
 
 fn mappable_ids(
     caller: &CallingUser,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<IdMapWarning>,
 ) -> Result<MappableSubordinateIds, VaggaError> {
     let is_root = caller.uid == 0;
     if is_root && !caller.can_map_other_ids {
-        warnings.push(
+        warnings.push(IdMapWarning::Other(
             "running as root without the SETUID and SETGID capabilities, so containers will have only \
              user ID 0"
                 .to_string(),
-        );
+        ));
         return Ok(MappableSubordinateIds::Nothing);
     }
     let lines = subordinate_ranges(caller, warnings)?;
@@ -306,7 +330,9 @@ fn mappable_ids(
         return Ok(if is_root {
             ids_of_current_namespace(caller, warnings)
         } else {
-            warnings.push(no_subids_warning(caller));
+            warnings.push(IdMapWarning::NoSubordinateIds {
+                user: caller.name.clone(),
+            });
             MappableSubordinateIds::Nothing
         });
     };
@@ -325,13 +351,16 @@ fn mappable_ids(
 
 /// Returns all IDs that are mapped in the current user namespace, except the caller's own. These IDs are used
 /// when root has no subordinate IDs, as in nested containers and CI jobs.
-fn ids_of_current_namespace(caller: &CallingUser, warnings: &mut Vec<String>) -> MappableSubordinateIds {
+fn ids_of_current_namespace(
+    caller: &CallingUser,
+    warnings: &mut Vec<IdMapWarning>,
+) -> MappableSubordinateIds {
     let uids = ranges::mapped_except(&caller.own_uid_map, caller.uid);
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);
     if uids.is_empty() && gids.is_empty() {
-        warnings.push(
+        warnings.push(IdMapWarning::Other(
             "the current user namespace has only user ID 0, so containers will have no other IDs".to_string(),
-        );
+        ));
         return MappableSubordinateIds::Nothing;
     }
     MappableSubordinateIds::Ranges {
@@ -345,11 +374,13 @@ fn ids_of_current_namespace(caller: &CallingUser, warnings: &mut Vec<String>) ->
 #[allow(clippy::type_complexity)]
 fn subordinate_ranges(
     caller: &CallingUser,
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<IdMapWarning>,
 ) -> Result<Option<(Vec<ConfiguredIdRange>, Vec<ConfiguredIdRange>)>, VaggaError> {
     let mut read = |kind, file| {
         ranges::caller_ranges(caller, kind, file).inspect_err(|_| {
-            warnings.push("cannot read /etc/subuid or /etc/subgid".to_string());
+            warnings.push(IdMapWarning::Other(
+                "cannot read /etc/subuid or /etc/subgid".to_string(),
+            ));
         })
     };
     let uids = read(SubordinateIdKind::User, &caller.subuid)?;
@@ -363,7 +394,7 @@ fn check_ranges(
     kind: SubordinateIdKind,
     caller_id: u32,
     available: &[ConfiguredIdRange],
-    warnings: &mut Vec<String>,
+    warnings: &mut Vec<IdMapWarning>,
 ) -> Result<(), VaggaError> {
     for r in available {
         let text = ranges::format_ranges(&[*r]);
@@ -382,20 +413,25 @@ fn check_ranges(
             )));
         }
         if r.start < MIN_SAFE_SUBID {
-            warnings.push(format!(
+            warnings.push(IdMapWarning::Other(format!(
                 "{}: range {text} of {:?} starts below {MIN_SAFE_SUBID}, so it may overlap the IDs of real \
                  users",
                 kind.file(),
                 caller.name
-            ));
+            )));
         }
     }
     Ok(())
 }
 
-fn helper_method(helpers: &IdMapHelperPrograms, warnings: &mut Vec<String>) -> Option<IdMapWriteMethod> {
+fn helper_method(
+    helpers: &IdMapHelperPrograms,
+    warnings: &mut Vec<IdMapWarning>,
+) -> Option<IdMapWriteMethod> {
     if helpers.fallback {
-        warnings.push("cannot find `newuidmap` or `newgidmap` in PATH".to_string());
+        warnings.push(IdMapWarning::Other(
+            "cannot find `newuidmap` or `newgidmap` in PATH".to_string(),
+        ));
     }
     match (&helpers.newuidmap, &helpers.newgidmap) {
         (Some(newuidmap), Some(newgidmap)) => Some(IdMapWriteMethod::Helpers {
@@ -403,22 +439,13 @@ fn helper_method(helpers: &IdMapHelperPrograms, warnings: &mut Vec<String>) -> O
             newgidmap: newgidmap.clone(),
         }),
         _ => {
-            warnings.push(format!(
+            warnings.push(IdMapWarning::Other(format!(
                 "cannot find `newuidmap` or `newgidmap`, so containers will have only user ID 0; to fix \
                  this, run: {INSTALL_HELPERS_HINT}"
-            ));
+            )));
             None
         }
     }
-}
-
-fn no_subids_warning(caller: &CallingUser) -> String {
-    format!(
-        "cannot find the user {:?} in /etc/subuid and /etc/subgid, so containers will have only user ID \
-         0; to fix this, run: {}",
-        caller.name,
-        add_subids_command(&caller.name)
-    )
 }
 
 /// Returns the shell command that assigns subordinate IDs to the user `name`.

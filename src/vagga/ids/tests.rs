@@ -52,7 +52,11 @@ fn uid_map(
 ) -> Result<(String, Vec<String>), VaggaError> {
     let mut warnings = Vec::new();
     let maps = compute_maps(caller, requested, requested, &mut warnings)?;
-    Ok((maps.uid.to_string(), warnings))
+    Ok((maps.uid.to_string(), messages(&warnings)))
+}
+
+fn messages(warnings: &[IdMapWarning]) -> Vec<String> {
+    warnings.iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -149,7 +153,7 @@ fn syntax_errors_name_file_and_line() {
         e.message.contains("/etc/subuid:2: invalid subordinate ID entry"),
         "{e}"
     );
-    assert_eq!(warnings, ["cannot read /etc/subuid or /etc/subgid"]);
+    assert_eq!(messages(&warnings), ["cannot read /etc/subuid or /etc/subgid"]);
     let mut caller = alice("", "");
     caller.subgid = SubordinateIdFile::Unreadable("Permission denied".to_string());
     let e = uid_map(&caller, &DEFAULT).unwrap_err();
@@ -172,7 +176,10 @@ fn falls_back_to_single_id_without_ranges_or_helpers() {
             (maps.uid.to_string(), maps.gid.to_string()),
             ("0 1000 1\n".into(), "0 1001 1\n".into())
         );
-        assert!(warnings.iter().any(|w| w.contains(text)), "{warnings:?}");
+        assert!(
+            messages(&warnings).iter().any(|w| w.contains(text)),
+            "{warnings:?}"
+        );
         let e = uid_map(caller, &[range(0, 1_000_000_000)]).unwrap_err();
         assert!(e.message.contains("too few subuids"), "{e}");
     }

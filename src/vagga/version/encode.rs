@@ -452,10 +452,10 @@ impl<'a> VersionHashInputEncoder<'a> {
 
 /// Prefixes a fatal error with the step's name, unless the error already names a more deeply nested step.
 fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
-    const PREFIX: &str = "cannot compute the version hash of step !";
     match error {
-        VersionHashError::Failed(f) if !f.message.starts_with(PREFIX) => {
-            VersionHashError::Failed(f.with_context(format!("{PREFIX}{name}")))
+        VersionHashError::Failed(failure) => {
+            let context = format!("cannot compute the version hash of step !{name}");
+            VersionHashError::FailedInStep(failure.with_context(context))
         }
         other => other,
     }

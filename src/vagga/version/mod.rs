@@ -81,6 +81,8 @@ pub enum VersionHashError {
     /// The hash cannot be computed, for example because of invalid JSON, a missing requirements file or a git
     /// error.
     Failed(VaggaError),
+    /// Like `Failed`, but the message already starts with the name of the failing step.
+    FailedInStep(VaggaError),
 }
 
 impl VersionHashError {
@@ -254,7 +256,9 @@ pub fn print(
             );
             return Ok(exit::NOT_READY);
         }
-        Err(VersionHashError::Failed(failure)) => return Err(failure),
+        Err(VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure)) => {
+            return Err(failure)
+        }
     };
     written.map_err(|e| VaggaError::new(format!("cannot write to stdout: {e}")))?;
     Ok(0)

@@ -27,7 +27,9 @@ fn actual_result(dir: &Path, container: &str) -> Value {
     match version(&project, &storage, &ids, container) {
         Ok(version) => Value::String(version.hex()),
         Err(VersionHashError::NotReady(_)) => serde_json::json!({ "exit": 29 }),
-        Err(VersionHashError::Failed(f)) => serde_json::json!({ "exit": f.exit, "message": f.message }),
+        Err(VersionHashError::Failed(f) | VersionHashError::FailedInStep(f)) => {
+            serde_json::json!({ "exit": f.exit, "message": f.message })
+        }
     }
 }
 

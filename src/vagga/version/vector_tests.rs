@@ -249,13 +249,13 @@ fn git_describe_at_and_after_a_tag() {
     };
     let f = VersionTestProject::new(vec![("x", container(vec![SetupStep::GitDescribe(step.clone())]))]);
     assert!(
-        matches!(f.version("x"), Err(VersionHashError::Failed(_))),
+        matches!(f.version("x"), Err(VersionHashError::FailedInStep(_))),
         "no repository"
     );
     f.git(&["init", "-q"]);
     f.git(&["commit", "-q", "--allow-empty", "-m", "one"]);
     assert!(
-        matches!(f.version("x"), Err(VersionHashError::Failed(_))),
+        matches!(f.version("x"), Err(VersionHashError::FailedInStep(_))),
         "no tag"
     );
     f.git(&["tag", "-a", "-m", "t", "v1.2.3"]);
@@ -303,7 +303,7 @@ fn python_steps_match_vectors() {
     assert_eq!(f.version("x").unwrap().short(), "3e5148e7");
     f.write("more.txt", "-r ./r.txt\n");
     match f.version("x") {
-        Err(VersionHashError::Failed(e)) => assert!(e.message.contains("includes itself"), "{e}"),
+        Err(VersionHashError::FailedInStep(e)) => assert!(e.message.contains("includes itself"), "{e}"),
         other => panic!("{other:?}"),
     }
 }

@@ -80,7 +80,7 @@ impl ContainerBuildCoordinator<'_> {
                 log::info!("the version of container {name:?} cannot be computed yet: {reason}");
                 Ok(None)
             }
-            Err(VersionHashError::Failed(failure)) => Err(failure
+            Err(VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure)) => Err(failure
                 .with_context(format!("container {name:?}"))
                 .with_exit(exit::LAUNCHER)),
         }

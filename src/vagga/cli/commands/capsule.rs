@@ -77,7 +77,7 @@ fn usage(message: &str) -> VaggaError {
          vagga _capsule download [--sha256 HASH] [--refresh] URL\n  \
          vagga _capsule script [--sha256 HASH] [--refresh] URL [ARG...]\n\nvagga _capsule: {message}"
     );
-    VaggaError::new(text).with_exit(exit::USAGE)
+    VaggaError::usage(text)
 }
 
 /// Parses the leading options, which must be in `allowed`, and returns them with the remaining arguments.

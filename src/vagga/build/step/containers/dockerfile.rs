@@ -86,7 +86,7 @@ impl BuildStep for DockerfileInstructionStep {
     /// Hashes the instruction and the files that it reads.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let add_location = |error: VersionHashError| match error {
-            VersionHashError::Failed(failure) => {
+            VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure) => {
                 VersionHashError::Failed(failure.with_context(&self.location))
             }
             other => other,

@@ -104,7 +104,7 @@ impl SubConfigStep {
         let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         self.steps(&root).map_err(|e| match e {
             VersionHashError::NotReady(reason) => VaggaError::new(reason),
-            VersionHashError::Failed(failure) => failure,
+            VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure) => failure,
         })
     }
 
