@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -243,9 +244,27 @@ keys! {
         /// Command that must exit with code 0 in the service's container.
         command: Option<CommandScriptOrArgv>,
         /// The service fails if it is not ready within this time.
-        timeout: u64 as TIMEOUT = 60_000,
+        #[serde(with = "duration_as_millis")]
+        timeout: Duration as TIMEOUT = 60_000,
         /// Maximum interval between two checks.
-        interval: u64 as INTERVAL = 250,
+        #[serde(with = "duration_as_millis")]
+        interval: Duration as INTERVAL = 250,
+    }
+}
+
+/// Represents a `Duration` as a number of milliseconds, which is the form that the schema validator produces
+/// and that `vagga _dump_config` prints.
+mod duration_as_millis {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(crate::sys::time::millis(*duration))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        u64::deserialize(deserializer).map(Duration::from_millis)
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{fail, path_failure, ProjectStorage, VaggaError};
 use crate::cli::units;
 use crate::sys::fs::{lock, lock_waiting, FileLock};
 
-/// A wait for the build lock is reported to the user if it takes longer than this.
-const LONG_WAIT_SECS: u64 = 5;
+/// A wait for the build lock is reported to the user if it takes at least this long.
+const LONG_WAIT: Duration = Duration::from_secs(6);
 
 impl ProjectStorage {
     /// Acquires the lock of the build directory `dir` (the sibling file `<dir>.lock`).
@@ -36,9 +36,9 @@ impl ProjectStorage {
             );
         })
         .map_err(lock_error)?;
-        let seconds = start.elapsed().as_secs();
-        if seconds > LONG_WAIT_SECS {
-            crate::tell!("Waited {} for the build lock.", units::seconds(seconds));
+        let waited = start.elapsed();
+        if waited >= LONG_WAIT {
+            crate::tell!("Waited {} for the build lock.", units::seconds(waited.as_secs()));
         }
         Ok(guard)
     }

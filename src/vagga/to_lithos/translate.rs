@@ -328,7 +328,10 @@ fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -
     };
     let keys = [
         condition,
-        ("timeout", YamlOutputValue::Number(ready.timeout.div_ceil(1000))),
+        (
+            "timeout",
+            YamlOutputValue::Number(crate::sys::time::millis(ready.timeout).div_ceil(1000)),
+        ),
     ];
     Some(YamlOutputValue::Map(
         keys.map(|(k, v)| (k.to_owned(), v)).to_vec(),

@@ -10,6 +10,7 @@ use super::{
 use crate::cli::columns::table;
 use crate::config::problem::sanitize_for_terminal;
 use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
+use crate::sys::time::UnixTime;
 use crate::sys::{clock, listeners};
 use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::supervision::control::ServiceStatusResponse;
@@ -54,7 +55,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> R
 }
 
 fn row(command: &str, child: ServiceStatusResponse) -> [String; 6] {
-    let since = |seconds| clock::time_of_day(UNIX_EPOCH + Duration::from_secs(seconds));
+    let since = |time: UnixTime| clock::time_of_day(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
     let state = match child.restarts {
         0 => child.state,
         n => format!("{}, restarts {n}", child.state),

@@ -228,7 +228,7 @@ fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
 /// services of `up`.
 fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<GeneratedYamlMappingEntry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
-    let grace_period = services.iter().filter_map(|s| s.stop_grace_secs).max();
+    let grace_period = services.iter().filter_map(|s| s.stop_grace_period).max();
     let group = |name: &str, description: String, children: GeneratedYamlMappingEntry| {
         let mut keys = vec![
             GeneratedYamlMappingEntry::new("description", GeneratedYamlValue::text(description)),
@@ -238,7 +238,7 @@ fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<Generat
         if let Some(grace) = grace_period {
             keys.push(GeneratedYamlMappingEntry::new(
                 "kill-unresponsive-after",
-                GeneratedYamlValue::text(grace.to_string()),
+                GeneratedYamlValue::text(grace.as_secs().max(1).to_string()),
             ));
         }
         keys.push(children);

@@ -1,6 +1,7 @@
 //! Translates one Compose service into a vagga container and a service of the `!Supervise` group.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::containers::ComposeContainerSet;
 use super::healthcheck::{self, parse_duration};
@@ -20,8 +21,8 @@ pub struct TranslatedComposeService {
     pub profiles: Vec<String>,
     /// Warnings about Compose settings that have no vagga equivalent.
     pub notes: Vec<ConfigImportWarning>,
-    /// The service's `stop_grace_period`, in seconds.
-    pub stop_grace_secs: Option<u64>,
+    /// The service's `stop_grace_period`.
+    pub stop_grace_period: Option<Duration>,
     /// Whether the service is omitted because it cannot be translated.
     pub is_skipped: bool,
     keys: Vec<GeneratedYamlMappingEntry>,
@@ -97,7 +98,7 @@ impl ComposeServiceTranslator<'_> {
             name: name.into(),
             profiles: self.profiles(item),
             notes,
-            stop_grace_secs: grace.map(|time| time.as_secs().max(1)),
+            stop_grace_period: grace,
             is_skipped: keys.is_none(),
             keys: keys.unwrap_or_default(),
         }

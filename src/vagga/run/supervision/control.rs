@@ -7,11 +7,12 @@
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::time::UnixTime;
 
 use super::group::{ServiceControlRequest, ServiceGroupStateMachine};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
@@ -59,10 +60,27 @@ pub struct ServiceStatusResponse {
     pub pid: Option<i32>,
     /// Whether the service's last process failed or was stopped.
     pub is_down: bool,
-    /// Start time of the running process, in seconds since the Unix epoch.
-    pub since: Option<u64>,
+    /// Start time of the running process.
+    #[serde(with = "unix_seconds")]
+    pub since: Option<UnixTime>,
     /// Number of times the service has been restarted.
     pub restarts: u32,
+}
+
+/// Represents an optional time as whole seconds since the Unix epoch, which is the unit of the control
+/// protocol.
+mod unix_seconds {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::sys::time::UnixTime;
+
+    pub fn serialize<S: Serializer>(time: &Option<UnixTime>, serializer: S) -> Result<S::Ok, S::Error> {
+        time.map(UnixTime::as_secs).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<UnixTime>, D::Error> {
+        Ok(Option::<u64>::deserialize(deserializer)?.map(UnixTime::from_secs))
+    }
 }
 
 /// A client connection with a control request that has not been answered yet.
@@ -182,17 +200,14 @@ fn error_response(error: String) -> ServiceGroupControlResponse {
 }
 
 fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlResponse {
-    let (instant, wall) = (Instant::now(), SystemTime::now());
-    let seconds = |at: Instant| {
-        let wall = wall - instant.saturating_duration_since(at);
-        wall.duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
-    };
+    let (instant, wall) = (Instant::now(), UnixTime::now());
+    let to_wall_clock = |at: Instant| wall - instant.saturating_duration_since(at);
     let children = group.statuses().into_iter().map(|status| ServiceStatusResponse {
         name: status.name.to_string(),
         state: status.state,
         pid: status.pid,
         is_down: status.is_down,
-        since: status.since.map(seconds),
+        since: status.since.map(to_wall_clock),
         restarts: status.restarts,
     });
     ServiceGroupControlResponse {
@@ -219,5 +234,17 @@ pub fn receive(mut stream: UnixStream) -> io::Result<Option<ServiceGroupControlR
     match text.get(json_start..) {
         None | Some([]) => Ok(None),
         Some(json) => Ok(Some(serde_json::from_slice(json)?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_time_is_sent_in_seconds() {
+        let status: ServiceStatusResponse = serde_json::from_str(r#"{"since": 1700000000}"#).unwrap();
+        assert_eq!(status.since, Some(UnixTime::from_secs(1_700_000_000)));
+        assert_eq!(serde_json::to_value(&status).unwrap()["since"], 1_700_000_000);
     }
 }

@@ -82,7 +82,7 @@ impl ReadinessProbe {
         };
         Ok(ReadinessProbe {
             condition: condition.ok_or_else(|| VaggaError::new("invalid `ready` check"))?,
-            interval: Duration::from_millis(ready.interval),
+            interval: ready.interval,
         })
     }
 }

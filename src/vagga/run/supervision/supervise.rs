@@ -203,7 +203,7 @@ fn supervision_rules(
     let index = |name: &String| children.iter().position(|(n, _)| n == name);
     ServiceSupervisionRules {
         after: info.after.iter().filter_map(index).collect(),
-        readiness_timeout: info.ready.as_ref().map(|r| Duration::from_millis(r.timeout)),
+        readiness_timeout: info.ready.as_ref().map(|r| r.timeout),
         port: info.ready.as_ref().and_then(|r| r.tcp.clone()),
         job: info.job,
         restart: info.restart,
