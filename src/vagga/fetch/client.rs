@@ -197,14 +197,24 @@ impl DownloadClient {
             ));
         }
         DownloadAttemptError::check_status(response.status(), response.headers())?;
-        if response.status() != StatusCode::PARTIAL_CONTENT || !continues_at(response.headers(), offset) {
+        let mut file_size = None;
+        if response.status() == StatusCode::PARTIAL_CONTENT {
+            let range = HttpContentRange::parse(response.headers());
+            let Some(range) = range.filter(|range| range.start == offset || range.start == 0) else {
+                file.set_len(0).map_err(cache_write_error)?;
+                return Err(DownloadAttemptError::Transient(
+                    "the server sent a part of the file that was not requested".into(),
+                ));
+            };
+            (offset, file_size) = (range.start, range.file_size);
+        } else {
             offset = 0;
         }
         if !matches!(validator, DownloadResumeValidator::Digest) {
             *validator = if_range_value(response.headers())
                 .map_or(DownloadResumeValidator::None, DownloadResumeValidator::Tag);
         }
-        let total = response.body().content_length().map(|n| n + offset);
+        let total = file_size.or_else(|| Some(response.body().content_length()?.saturating_add(offset)));
         if limit.is_some_and(|limit| total.unwrap_or(0) > limit) {
             return Err(DownloadAttemptError::Permanent(too_large_message(limit)));
         }
@@ -327,13 +337,23 @@ fn open_part(part: &Path, resume: bool) -> io::Result<File> {
         .open(part)
 }
 
-/// Returns `true` if the `Content-Range` of a partial response starts at the requested `offset`.
-fn continues_at(headers: &HeaderMap, offset: u64) -> bool {
-    let range = headers.get(CONTENT_RANGE).and_then(|v| v.to_str().ok());
-    range.is_some_and(|r| {
-        r.strip_prefix("bytes ")
-            .is_some_and(|r| r.starts_with(&format!("{offset}-")))
-    })
+/// The `Content-Range` header of a partial response (RFC 9110 §14.4).
+struct HttpContentRange {
+    /// Offset of the first byte of the body within the file.
+    start: u64,
+    /// Size of the whole file, if the server reports it. The body may end before the file does.
+    file_size: Option<u64>,
+}
+
+impl HttpContentRange {
+    fn parse(headers: &HeaderMap) -> Option<HttpContentRange> {
+        let value = headers.get(CONTENT_RANGE)?.to_str().ok()?;
+        let (start, rest) = value.strip_prefix("bytes ")?.split_once('-')?;
+        Some(HttpContentRange {
+            start: start.parse().ok()?,
+            file_size: rest.split_once('/').and_then(|(_, size)| size.parse().ok()),
+        })
+    }
 }
 
 /// Returns a value for `If-Range`: a strong entity tag, or else the modification date (RFC 9110 §13.1.5).

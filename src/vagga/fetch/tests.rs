@@ -165,6 +165,40 @@ fn interrupted_download_is_resumed() {
     assert_eq!(count.load(Ordering::Relaxed), 2);
 }
 
+/// Returns a 206 response with the bytes `first..=last` of the string `payload`.
+fn partial(first: usize, last: usize) -> Vec<u8> {
+    let body = &"payload"[first..=last];
+    let headers = format!(
+        "Content-Length: {}\r\nContent-Range: bytes {first}-{last}/7",
+        body.len()
+    );
+    format!("HTTP/1.1 206 Partial Content\r\n{headers}\r\nETag: \"1\"\r\nConnection: close\r\n\r\n{body}")
+        .into_bytes()
+}
+
+#[test]
+fn partial_response_at_another_offset_restarts_the_download() {
+    let temp = FetchTestDir::new();
+    let (url, count) = serve(|n, _, range| match (n, range) {
+        (0, None) => ok(b"pay", 7, "ETag: \"1\"\r\n"),
+        (_, Some(_)) => partial(5, 6),
+        (_, None) => ok(b"payload", 7, ""),
+    });
+    assert_eq!(get(&format!("{url}/x"), None, &temp.0).unwrap(), b"payload");
+    assert_eq!(count.load(Ordering::Relaxed), 3);
+}
+
+#[test]
+fn partial_response_that_ends_early_is_continued() {
+    let temp = FetchTestDir::new();
+    let (url, _) = serve(|_, _, range| match range {
+        None => partial(0, 4),
+        Some("bytes=5-") => partial(5, 6),
+        Some(range) => panic!("unexpected request for {range}"),
+    });
+    assert_eq!(get(&format!("{url}/x"), None, &temp.0).unwrap(), b"payload");
+}
+
 #[test]
 fn repeated_truncation_reports_url_and_byte_count() {
     let temp = FetchTestDir::new();
