@@ -17,7 +17,7 @@ use super::credentials::{HttpAuthenticator, OriginCredentials};
 use super::digest::hex;
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
 use super::route::{HttpAgentPools, ProxySettingsSource};
-use super::urls::{escape, join, split_userinfo};
+use super::urls::{escape, is_https, join, split_userinfo};
 use super::{trust_store, DownloadProgressCallback, FileFetchError};
 
 /// The retry count of a download is reset after this many more bytes have been received. A long download may
@@ -257,7 +257,7 @@ impl DownloadClient {
                 return Ok(response);
             };
             current_url = join(&current_url, &escape(&location))
-                .filter(|next| !self.https_only || next.starts_with("https://"))
+                .filter(|next| !self.https_only || is_https(next))
                 .ok_or_else(|| {
                     let expected_scheme = if self.https_only {
                         "an https"

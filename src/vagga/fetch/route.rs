@@ -9,6 +9,7 @@ use ureq::{config::Config, Agent, Proxy, ProxyProtocol};
 
 use super::forward_proxy;
 use super::resolver;
+use super::urls::is_https;
 use crate::vagga::proxies;
 
 /// The source of the proxy settings for downloads.
@@ -92,7 +93,7 @@ impl HttpAgentPools {
 
     /// Returns the agent that should send requests for `url`.
     pub fn agent_for(&self, url: &str) -> &Agent {
-        let proxied = match url.starts_with("https:") {
+        let proxied = match is_https(url) {
             true => &self.https,
             false => &self.http,
         };
@@ -271,6 +272,16 @@ mod tests {
                     .any(|l| l.eq_ignore_ascii_case("host: no-such-host.invalid:81")),
                 "{head:?}"
             );
+        }
+    }
+
+    #[test]
+    fn scheme_selects_the_proxy_in_any_case() {
+        let mut pools = HttpAgentPools::new(&ProxySettingsSource::None, &RootCerts::new_with_certs(&[]));
+        pools.https = Some(pools.direct.clone());
+        let https = pools.https.as_ref().unwrap();
+        for (url, expected) in [("https://h/", true), ("HTTPS://h/", true), ("HTTP://h/", false)] {
+            assert_eq!(std::ptr::eq(pools.agent_for(url), https), expected, "{url}");
         }
     }
 

@@ -32,6 +32,12 @@ pub fn join(base: &str, location: &str) -> Option<String> {
     is_http.then_some(joined)
 }
 
+/// Returns `true` if `url` has the `https` scheme. Schemes are case-insensitive (RFC 3986 §3.1).
+pub fn is_https(url: &str) -> bool {
+    url.split_once("://")
+        .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"))
+}
+
 /// Returns `true` if `text` starts with a URL scheme and a colon.
 fn has_scheme(text: &str) -> bool {
     text.split_once(':').is_some_and(|(scheme, _)| {
