@@ -47,8 +47,10 @@ pub fn translate(
         .get_text("retries")
         .and_then(|text| text.parse::<u32>().ok())
         .unwrap_or(3);
-    let timeout = duration_of("start_period", 0)
-        + (duration_of("interval", 30) + duration_of("timeout", 30)).saturating_mul(retries);
+    let timeout = duration_of("interval", 30)
+        .saturating_add(duration_of("timeout", 30))
+        .saturating_mul(retries)
+        .saturating_add(duration_of("start_period", 0));
     if timeout > DEFAULT_READY_TIMEOUT && check.get("retries").is_some() {
         let seconds = timeout.as_secs().min(86_400);
         keys.push(GeneratedYamlMappingEntry::new(

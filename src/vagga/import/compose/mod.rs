@@ -17,6 +17,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableSource;
@@ -224,6 +225,9 @@ fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
         .collect()
 }
 
+/// The largest value that `kill-unresponsive-after` accepts.
+const MAX_STOP_GRACE_PERIOD: Duration = Duration::from_secs(86_400);
+
 /// Generates the `up` command and one `up-PROFILE` command per profile. Each profile command also runs the
 /// services of `up`.
 fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<GeneratedYamlMappingEntry> {
@@ -238,7 +242,12 @@ fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<Generat
         if let Some(grace) = grace_period {
             keys.push(GeneratedYamlMappingEntry::new(
                 "kill-unresponsive-after",
-                GeneratedYamlValue::text(grace.as_secs().max(1).to_string()),
+                GeneratedYamlValue::text(
+                    grace
+                        .as_secs()
+                        .clamp(1, MAX_STOP_GRACE_PERIOD.as_secs())
+                        .to_string(),
+                ),
             ));
         }
         keys.push(children);

@@ -43,6 +43,19 @@ fn project(files: &[(&str, &str)]) -> LockedTempDir {
 }
 
 #[test]
+fn huge_durations_are_limited_to_one_day() {
+    let huge = "10000000000000000000s";
+    let compose = format!(
+        "services: {{web: {{image: a, stop_grace_period: {huge}, healthcheck: \
+         {{test: x, retries: 3, interval: {huge}, timeout: {huge}, start_period: {huge}}}}}}}"
+    );
+    let dir = project(&[("compose.yaml", &compose)]);
+    let text = import(dir.path(), &[]).unwrap().text;
+    assert_eq!(text.matches("86400").count(), 2, "{text}");
+    load_file(YamlDocument::parse("vagga.yaml", &text)).unwrap();
+}
+
+#[test]
 fn errors_report_file_and_line() {
     let web = "services: {web: {image: a}}";
     for (files, part) in [
