@@ -4,6 +4,7 @@
 //! Checking symlinks is not enough. A `.git` or `commondir` file redirects Git to another directory, and
 //! `alternates` adds other object stores. An untrusted project can contain any of them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
@@ -16,8 +17,8 @@ use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::repository::GitRepositoryMounts;
 
-/// The entries of a Git directory that `git clone` reads.
-const CLONED_ENTRIES: [&str; 5] = ["HEAD", "objects", "packed-refs", "refs", "reftable"];
+/// The entries of a Git directory that `git clone` reads, apart from `objects`.
+const CLONED_ENTRIES: [&str; 4] = ["HEAD", "packed-refs", "refs", "reftable"];
 
 /// Returns the directory that a path or a `file://` URL refers to.
 pub fn directory(address: &str) -> &Path {
@@ -97,10 +98,35 @@ fn check_git_dir(root: &ConfinedRootDir, git_dir: &Path) -> io::Result<()> {
     for part in CLONED_ENTRIES {
         check_symlinks(root, &common.join(part))?;
     }
-    let objects = common.join("objects");
-    let alternates = read_if_exists(&objects.join("info/alternates"))?.unwrap_or_default();
-    for line in alternates.split(|&c| c == b'\n').filter(|line| !line.is_empty()) {
-        root.canonicalize_inside(objects.join(OsStr::from_bytes(line)))?;
+    check_object_dirs(root, &common.join("objects"))
+}
+
+/// Checks the object directory `objects` and its alternates. Each alternate can list further alternates. See
+/// gitrepository-layout(5).
+fn check_object_dirs(root: &ConfinedRootDir, objects: &Path) -> io::Result<()> {
+    if objects.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let (mut pending, mut visited) = (vec![objects.to_path_buf()], BTreeSet::new());
+    while let Some(dir) = pending.pop() {
+        let dir = root.canonicalize_inside(dir)?;
+        if !visited.insert(dir.clone()) {
+            continue;
+        }
+        check_symlinks(root, &dir)?;
+        let alternates = read_if_exists(&dir.join("info/alternates"))?.unwrap_or_default();
+        for line in alternates.split(|&c| c == b'\n') {
+            match line.first() {
+                None | Some(b'#') => {}
+                // Git removes the quotes, so it would read another path than the one that is checked here.
+                Some(b'"') => {
+                    return Err(io::Error::other(
+                        "quoted paths in objects/info/alternates are not supported",
+                    ))
+                }
+                Some(_) => pending.push(dir.join(OsStr::from_bytes(line))),
+            }
+        }
     }
     Ok(())
 }
@@ -140,5 +166,36 @@ fn read_if_exists(file: &Path) -> io::Result<Option<Vec<u8>>> {
     match file.is_file() {
         true => read_limited(file).map(Some),
         false => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn alternates_of_alternates_must_stay_in_the_project() {
+        let temp = TestTempDir::new();
+        let top = fs::canonicalize(&temp.0).unwrap();
+        let project = top.join("project");
+        for name in ["project/a", "project/b", "outside"] {
+            fs::create_dir_all(top.join(name).join("objects/info")).unwrap();
+        }
+        fs::write(project.join("a/objects/info/alternates"), "../../b/objects\n").unwrap();
+        let root = ConfinedRootDir::open(&project).unwrap();
+        let check_with = |second_level: &str| {
+            fs::write(project.join("b/objects/info/alternates"), second_level).unwrap();
+            check_git_dir(&root, &project.join("a"))
+        };
+        check_with("# A cycle is harmless.\n../../a/objects\n").unwrap();
+        let outside = top.join("outside/objects");
+        assert!(is_escape_error(
+            &check_with(outside.to_str().unwrap()).unwrap_err()
+        ));
+        let error = check_with(&format!("{outside:?}")).unwrap_err();
+        assert!(error.to_string().contains("quoted paths"), "{error}");
+        std::os::unix::fs::symlink(&outside, project.join("b/objects/pack")).unwrap();
+        assert!(is_escape_error(&check_with("").unwrap_err()));
     }
 }
