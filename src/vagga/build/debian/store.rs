@@ -395,7 +395,7 @@ mod tests {
         assert_eq!(fs::read(fresh).unwrap(), b"local");
         assert!(fs::read_dir(dir.join("tmp"))
             .unwrap()
-            .all(|e| !e.unwrap().path().ends_with(".part")));
+            .all(|e| e.unwrap().path().extension() != Some("part".as_ref())));
         assert_eq!(canned.1, 4);
         fs::remove_dir_all(&dir).unwrap();
     }
