@@ -12,7 +12,7 @@ use crate::vagga::build::step::{
 };
 
 keys! {
-    /// Writes text files. Maps absolute paths to file contents. The parent directories must exist.
+    /// Writes text files. Maps absolute paths to file contents. Creates missing parent directories.
     pub struct TextStep(BTreeMap<PathBuf, String>);
 }
 
