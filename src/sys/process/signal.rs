@@ -44,8 +44,10 @@ fn parse_realtime_signal(text: &str) -> Option<i32> {
         None if distance.is_empty() => 0,
         _ => return None,
     };
-    let in_range = distance <= last - first;
-    in_range.then_some(if sign == '+' {
+    if distance > last - first {
+        return None;
+    }
+    Some(if sign == '+' {
         from + distance
     } else {
         from - distance
@@ -176,5 +178,6 @@ mod tests {
         ] {
             assert_eq!(signal_by_name(invalid), None, "{invalid:?}");
         }
+        assert_eq!(signal_by_name(&format!("RTMIN+{}", i32::MAX)), None);
     }
 }
