@@ -16,6 +16,21 @@ pub const fn millis(duration: Duration) -> u64 {
     whole_seconds.saturating_add(duration.subsec_millis() as u64)
 }
 
+/// Stores a [`Duration`] as a number of milliseconds. Use it with `#[serde(with = "…")]`.
+pub mod duration_as_millis {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(super::millis(*duration))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        u64::deserialize(deserializer).map(Duration::from_millis)
+    }
+}
+
 macro_rules! time_point {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -8,6 +8,7 @@
 //! peer has exited or does not support the protocol.
 
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
 use std::{fmt, io};
 
 use serde_derive::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::log::reopen::ContainerLogPaths;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::process::ChildWaitStatus;
+use crate::sys::time::MonotonicTime;
 
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
@@ -143,13 +145,14 @@ impl ContainerExitStatus {
 /// restarted in the same container, this line follows the exit status of the previous process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningContainerState {
-    /// Grace period between a stop request and SIGKILL, in milliseconds.
-    pub kill_timeout: u64,
+    /// Grace period between a stop request and SIGKILL.
+    #[serde(with = "crate::sys::time::duration_as_millis")]
+    pub kill_timeout: Duration,
     /// The result of the readiness check, or `None` while it is pending.
     pub ready: Option<bool>,
-    /// The extended stop deadline that the process requested, in milliseconds of the monotonic clock.
+    /// The extended stop deadline that the process requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stops_until: Option<u64>,
+    pub stops_until: Option<MonotonicTime>,
     /// The log files that the container writes to. `None` if the container cannot reopen its logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<ContainerLogPaths>,
@@ -283,7 +286,7 @@ mod tests {
         assert_eq!(ContainerExitStatus::parse(""), None);
         assert_eq!(ContainerExitStatus::parse("{\"code\":300}"), None);
         let state = RunningContainerState {
-            kill_timeout: 250,
+            kill_timeout: Duration::from_millis(250),
             ready: Some(true),
             stops_until: None,
             logs: None,

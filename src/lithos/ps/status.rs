@@ -10,12 +10,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
 use crate::lithos::tree::{self, ContainerReloadAction};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{instance, reader, MetricLabels};
+use crate::sys::time::UnixTime;
 
 /// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.
 #[derive(Debug, Default)]
@@ -221,17 +221,16 @@ fn restart_counts<'a>(
 }
 
 fn crash_loops(values: &BTreeMap<String, MetricValue>) -> BTreeMap<String, String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    let now = UnixTime::now();
     let crash = |(description, value): (&String, &MetricValue)| {
         let MetricValue::State(since, text) = value else {
             return None;
         };
         let mut labels: BTreeMap<String, String> = serde_json::from_str(description).ok()?;
         let instance = instance::parse(text)?;
-        let cause = instance
-            .cause
-            .filter(|_| instance.is_crash_looping(now.saturating_sub(*since) / 1000))?;
+        let cause = instance.cause.filter(|_| {
+            instance.is_crash_looping(now.duration_since(UnixTime::from_millis(*since)).as_secs())
+        })?;
         Some((
             labels.remove("state")?,
             format!("{cause}, {} restarts", instance.restarts),

@@ -27,9 +27,9 @@ use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::daemon::{executable, ONCE_VARIABLE};
 use crate::sys::fs::{lock, replace, FileLock};
-use crate::sys::monotonic;
 use crate::sys::pidfd;
 use crate::sys::proc::running_name;
+use crate::sys::time::MonotonicTime;
 
 /// The maximum size of a processes file. The configuration loader rejects larger files.
 const MAX_PROCESSES_FILE_BYTES: u64 = 1 << 20;
@@ -38,7 +38,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time to wait for another `lithos_switch` to release the sandbox's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default of `--timeout`, which limits how long `--wait` waits for the containers.
-const DEFAULT_WAIT_TIMEOUT_SECS: u64 = 600;
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The exit code if the file was replaced but `lithos_tree` did not apply it.
 const EXIT_NOT_APPLIED: i32 = 3;
 
@@ -57,7 +57,7 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
             return Ok(TOOL.usage_error("--timeout requires --wait"))
         }
         Some(Ok(seconds)) => Duration::from_secs(seconds),
-        None => Duration::from_secs(DEFAULT_WAIT_TIMEOUT_SECS),
+        None => DEFAULT_WAIT_TIMEOUT,
     };
     let master_path = PathBuf::from(parsed.last(LithosSwitchFlag::Master).unwrap_or(DEFAULT_PATH));
     let new = Path::new(new);
@@ -90,7 +90,7 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     // Wait 2 ms before requesting the reload, so that the reload gets a later timestamp than the file
     // replacement. Timestamps have millisecond resolution, and a reload with the same timestamp may have read
     // the old file.
-    let replaced = monotonic::millis();
+    let replaced = MonotonicTime::now();
     let before = report::read(&master.runtime_dir);
     thread::sleep(Duration::from_millis(2));
     Ok(match signal_reload(&master, verbose) {
@@ -249,7 +249,7 @@ fn report_not_applied(reason: &str) -> i32 {
     EXIT_NOT_APPLIED
 }
 
-/// Waits until `lithos_tree` has reloaded, and returns the monotonic time in milliseconds at which it started
+/// Waits until `lithos_tree` has reloaded, and returns the time at which it started
 /// reading the configuration.
 ///
 /// Fails if `lithos_tree` rejects the sandbox's configuration or does not confirm the reload.
@@ -257,9 +257,9 @@ fn wait_for_reload(
     name: &str,
     master: &LithosMasterConfig,
     tree: &OwnedFd,
-    since: u64,
+    since: MonotonicTime,
     before: Option<ConfigReloadReport>,
-) -> Result<u64, String> {
+) -> Result<MonotonicTime, String> {
     let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), RELOAD_TIMEOUT)?;
     let problems = report.problems_for(name);
     match problems.is_empty() {

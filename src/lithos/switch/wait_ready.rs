@@ -19,8 +19,8 @@ use crate::lithos::tree::lifecycle::{DesiredProcessEntry, DiscoveredContainer};
 use crate::lithos::tree::takeover::adoption::{scan_containers, ContainerScanResult};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{self, reader};
-use crate::sys::monotonic;
 use crate::sys::poll::wait;
+use crate::sys::time::MonotonicTime;
 
 /// The exit code if the file was replaced but the containers did not reach the configured state.
 const EXIT_NOT_READY: i32 = 4;
@@ -80,8 +80,8 @@ impl SandboxSwitchWaiter {
     /// Waits until the containers match the processes file, the timeout expires or `lithos_tree` exits.
     /// Returns the exit code for `lithos_switch`.
     ///
-    /// `since` is the monotonic time in milliseconds at which `lithos_tree` started reading the file.
-    pub fn wait(&self, tree: &OwnedFd, since: u64) -> i32 {
+    /// `since` is the time at which `lithos_tree` started reading the file.
+    pub fn wait(&self, tree: &OwnedFd, since: MonotonicTime) -> i32 {
         let deadline = Instant::now().checked_add(self.timeout);
         loop {
             let findings = self.find_containers();
@@ -135,7 +135,7 @@ impl SandboxSwitchWaiter {
     /// Returns the exit code when `lithos_tree` is not running. The wait succeeds only if the sandbox has no
     /// configured daemons and no running containers.
     pub fn exit_code_without_supervisor(&self) -> i32 {
-        match self.progress(&self.find_containers(), &BTreeMap::new(), 0) {
+        match self.progress(&self.find_containers(), &BTreeMap::new(), MonotonicTime::ZERO) {
             SandboxSwitchProgress::Done if self.desired.is_empty() => 0,
             SandboxSwitchProgress::Pending(missing) => report_not_ready(&format!(
                 "the supervisor is not running, and {}",
@@ -174,7 +174,7 @@ impl SandboxSwitchWaiter {
         &self,
         findings: &ContainerScanResult,
         active_config: &BTreeMap<String, DesiredProcessEntry>,
-        since: u64,
+        since: MonotonicTime,
     ) -> SandboxSwitchProgress {
         if let Some(reason) = &findings.incomplete_reason {
             return SandboxSwitchProgress::Failed(format!(
@@ -191,7 +191,7 @@ impl SandboxSwitchWaiter {
             active_config,
             &self.completed_workers(),
             since,
-            monotonic::millis(),
+            MonotonicTime::now(),
         ) {
             SandboxSwitchProgress::Pending(missing) => missing,
             SandboxSwitchProgress::Done => Vec::new(),
@@ -244,8 +244,8 @@ impl SandboxSwitchWaiter {
         found: &[&DiscoveredContainer],
         active_config: &BTreeMap<String, DesiredProcessEntry>,
         completed: &BTreeSet<String>,
-        since: u64,
-        now: u64,
+        since: MonotonicTime,
+        now: MonotonicTime,
     ) -> SandboxSwitchProgress {
         let mut missing = Vec::new();
         for container in found
@@ -269,14 +269,16 @@ impl SandboxSwitchWaiter {
             if !is_new || completed.contains(name) {
                 continue;
             }
-            let uptime = now.saturating_sub(container.started.unwrap_or(now));
+            let uptime = now.duration_since(container.started.unwrap_or(now));
             match container.ready {
                 Some(false) => {
                     return SandboxSwitchProgress::Failed(format!(
                         "{name} did not become ready within its readiness timeout"
                     ))
                 }
-                Some(true) if uptime >= entry.map_or(0, |entry| entry.probation(container.rapid_exits)) => {}
+                Some(true)
+                    if uptime
+                        >= entry.map_or(Duration::ZERO, |entry| entry.probation(container.rapid_exits)) => {}
                 _ => missing.push(format!("{name} is not ready")),
             }
         }
@@ -305,14 +307,15 @@ mod tests {
     use super::*;
     use crate::lithos::config::parse;
 
-    const SINCE: u64 = 10_000;
+    const SINCE: MonotonicTime = MonotonicTime::from_millis(10_000);
+    const EARLIER: MonotonicTime = MonotonicTime::from_millis(1);
 
     fn waiter(text: &str) -> SandboxSwitchWaiter {
         let processes: ProcessesFileConfig = parse("p", text.as_bytes()).unwrap();
         SandboxSwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
     }
 
-    fn found(name: &str, image: &str, started: u64, ready: Option<bool>) -> DiscoveredContainer {
+    fn found(name: &str, image: &str, started: MonotonicTime, ready: Option<bool>) -> DiscoveredContainer {
         let json = waiter(&format!("x: {{image: {image}, config: /c}}")).desired["app/x.0"].clone();
         DiscoveredContainer {
             name: name.into(),
@@ -332,14 +335,20 @@ mod tests {
             waiter("web: {image: new, config: /c}\njob: {image: new, config: /c, kind: Command}");
         let evaluate = |found: &[DiscoveredContainer]| {
             let found: Vec<&DiscoveredContainer> = found.iter().collect();
-            waiter_for_app.evaluate(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
+            waiter_for_app.evaluate(
+                &found,
+                &BTreeMap::new(),
+                &BTreeSet::new(),
+                SINCE,
+                SINCE + Duration::from_secs(10),
+            )
         };
         let missing = |messages: &[&str]| {
             SandboxSwitchProgress::Pending(messages.iter().map(ToString::to_string).collect())
         };
         let ready = found("app/web.0", "new", SINCE, Some(true));
         assert_eq!(evaluate(&[]), missing(&["app/web.0 is not running"]));
-        let old = found("app/web.0", "old", 1, Some(true));
+        let old = found("app/web.0", "old", EARLIER, Some(true));
         assert_eq!(evaluate(&[old]), missing(&["app/web.0 has not exited"]));
         let starting = found("app/web.0", "new", SINCE, None);
         assert_eq!(evaluate(&[starting]), missing(&["app/web.0 is not ready"]));
@@ -347,7 +356,7 @@ mod tests {
             evaluate(std::slice::from_ref(&ready)),
             SandboxSwitchProgress::Done
         );
-        let gone = found("app/gone.0", "new", 1, Some(true));
+        let gone = found("app/gone.0", "new", EARLIER, Some(true));
         assert_eq!(
             evaluate(&[ready.clone(), gone]),
             missing(&["app/gone.0 has not exited"])
@@ -357,11 +366,11 @@ mod tests {
             evaluate(&[ready.clone(), spare]),
             missing(&["app/web.1 has not exited"])
         );
-        let other = found("app.eu/gone.0", "new", 1, None);
+        let other = found("app.eu/gone.0", "new", EARLIER, None);
         assert_eq!(evaluate(&[ready, other]), SandboxSwitchProgress::Done);
         let never = found("app/web.0", "new", SINCE, Some(false));
         assert!(matches!(evaluate(&[never]), SandboxSwitchProgress::Failed(_)));
-        let stays = found("app/web.0", "new", 1, Some(false));
+        let stays = found("app/web.0", "new", EARLIER, Some(false));
         assert_eq!(evaluate(&[stays]), SandboxSwitchProgress::Done, "it ran before");
     }
 }

@@ -10,8 +10,9 @@ use super::options::{self, LithosTreeFlag};
 use crate::cli::ParsedArgs;
 use crate::daemon::pid_file;
 use crate::lithos::running::TREE_PROCESS_NAME;
+use crate::sys::pidfd;
 use crate::sys::proc::running_name;
-use crate::sys::{monotonic, pidfd};
+use crate::sys::time::MonotonicTime;
 
 /// The time to wait for the reload report. It is shorter than the 90 seconds that systemd allows for
 /// `ExecReload` by default.
@@ -23,7 +24,7 @@ pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
         options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;
     let tree = running_tree(runtime_dir)?;
-    let (requested_at, previous) = (monotonic::millis(), report::read(runtime_dir));
+    let (requested_at, previous) = (MonotonicTime::now(), report::read(runtime_dir));
     // Wait before signalling, so that the reload report gets a later timestamp than this request.
     std::thread::sleep(Duration::from_millis(2));
     pidfd::send_signal(tree.as_fd(), libc::SIGQUIT)

@@ -12,7 +12,7 @@ use super::takeover::adoption;
 use crate::config::YamlDocument;
 use crate::daemon::executable;
 use crate::lithos::config::{LithosConfigFileKind, LithosMasterConfig};
-use crate::sys::monotonic;
+use crate::sys::time::MonotonicTime;
 
 /// The changes that a configuration reload would make to the running containers.
 #[derive(Debug, Default)]
@@ -60,11 +60,11 @@ pub fn compute_preview(
                 .origin
                 .map(|origin| (container.container.name.clone(), origin)),
         );
-        lifecycle.adopt(container.container, monotonic::millis());
+        lifecycle.adopt(container.container, MonotonicTime::now());
     }
     let read = reading::read(&loaded.master, &loaded.path, &lifecycle.last_good(), alternates);
     problems.extend(read.problems.iter().map(ToString::to_string));
-    lifecycle.update_desired_state(&read.readings, monotonic::millis());
+    lifecycle.update_desired_state(&read.readings, MonotonicTime::now());
     let verdicts = lifecycle.preview();
     let master_fingerprint = YamlDocument::parse_bytes("", loaded.text.as_bytes())
         .fingerprint(LithosMasterConfig::FINGERPRINT_EXCLUDED_KEYS);

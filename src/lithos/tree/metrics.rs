@@ -5,12 +5,12 @@
 //! so this module publishes start times instead of uptimes.
 
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::lifecycle::counters::{ContainerCounters, SupervisorCounters};
 use crate::metrics::instance::InstanceStateMetric;
 use crate::metrics::meta::MAX_FIELDS;
 use crate::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// The name and kind of a metric, with accessors for its value in a counters struct `T`.
 struct CounterMetricAccessor<T> {
@@ -76,8 +76,8 @@ const METRICS_PER_PROCESS: usize = COUNTER_METRICS.len() + 1;
 
 /// An instance's `SANDBOX/PROCESS` key and index.
 pub type IndexedInstanceName = (String, u32);
-/// An instance's status and the time of its last start or exit, in milliseconds of the monotonic clock.
-type TimedInstanceStatus = (InstanceStateMetric, u64);
+/// An instance's status and the time of its last start or exit.
+type TimedInstanceStatus = (InstanceStateMetric, MonotonicTime);
 
 /// Writes the supervisor's counters and instance statuses to its metrics files.
 #[derive(Debug)]
@@ -91,10 +91,10 @@ pub struct SupervisorMetricsPublisher {
     instances: Vec<(IndexedInstanceName, Option<TimedInstanceStatus>)>,
 }
 
-/// A start time, both in monotonic milliseconds and as a Unix timestamp in seconds.
+/// A start time, both on the monotonic clock and as a Unix timestamp in seconds.
 #[derive(Debug, Clone, Copy, Default)]
 struct CachedStartTime {
-    monotonic: u64,
+    monotonic: MonotonicTime,
     unix_secs: i64,
 }
 
@@ -133,7 +133,7 @@ impl SupervisorMetricsPublisher {
         Ok(())
     }
 
-    /// Writes all metrics. `now` is the current monotonic time in milliseconds.
+    /// Writes all metrics.
     ///
     /// The metrics files are recreated when the set of entries or instances changes. If that fails, the error
     /// is returned once and is not repeated until the set changes again. The error message includes the file
@@ -142,7 +142,7 @@ impl SupervisorMetricsPublisher {
         &mut self,
         figures: &SupervisorCounters,
         instances: impl Iterator<Item = (&'a str, u32, TimedInstanceStatus)> + Clone,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), String> {
         if self.is_outdated(figures, instances.clone()) {
             self.open(figures, instance_names(instances.clone()))?;
@@ -186,7 +186,7 @@ impl SupervisorMetricsPublisher {
                 writer.set_state(
                     numeric_count,
                     index,
-                    to_unix_millis(status.1, now),
+                    to_unix_time(status.1, now).as_millis(),
                     &status.0.to_string(),
                 );
             }
@@ -251,18 +251,15 @@ impl SupervisorMetricsPublisher {
 }
 
 impl CachedStartTime {
-    fn new(monotonic: u64, now: u64) -> CachedStartTime {
-        let unix_secs = i64::try_from(to_unix_millis(monotonic, now) / 1000).unwrap_or(i64::MAX);
+    fn new(monotonic: MonotonicTime, now: MonotonicTime) -> CachedStartTime {
+        let unix_secs = i64::try_from(to_unix_time(monotonic, now).as_secs()).unwrap_or(i64::MAX);
         CachedStartTime { monotonic, unix_secs }
     }
 }
 
-/// Converts the monotonic time `moment` to milliseconds since the Unix epoch. `now` is the current monotonic
-/// time.
-fn to_unix_millis(moment: u64, now: u64) -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let millis = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-    millis.saturating_sub(now.saturating_sub(moment))
+/// Converts `moment` to wall-clock time. `now` is the current monotonic time.
+fn to_unix_time(moment: MonotonicTime, now: MonotonicTime) -> UnixTime {
+    UnixTime::now() - now.duration_since(moment)
 }
 
 /// Collects the instance names in the form that `restore_counters` expects.
@@ -315,6 +312,10 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
     use std::iter::empty;
 
+    fn at(millis: u64) -> MonotonicTime {
+        MonotonicTime::from_millis(millis)
+    }
+
     fn sample_counters() -> SupervisorCounters {
         let mut figures = SupervisorCounters {
             restarts: 1,
@@ -324,7 +325,7 @@ mod tests {
         figures.update("app/web", |c| {
             c.started += 3;
             c.running += 2;
-            c.last_start = 10_000;
+            c.last_start = at(10_000);
         });
         figures
     }
@@ -350,7 +351,9 @@ mod tests {
     fn publishes_counters_and_gauges() {
         let dir = TestTempDir::new();
         let mut publisher = SupervisorMetricsPublisher::new(dir.0.join("m"));
-        publisher.publish(&sample_counters(), empty(), 11_000).unwrap();
+        publisher
+            .publish(&sample_counters(), empty(), at(11_000))
+            .unwrap();
         let all = read(&dir);
         assert_eq!(all.len(), GLOBAL_METRIC_COUNT + METRICS_PER_PROCESS);
         assert_eq!(value(&all, "master", "containers"), Some(MetricValue::Integer(2)));
@@ -365,7 +368,7 @@ mod tests {
         let Some(MetricValue::Integer(start)) = value(&all, "processes.app.web", START_TIME_METRIC) else {
             panic!("no start time");
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
+        let now = UnixTime::now().as_secs() as i64;
         assert!(
             (now - 4..=now).contains(&start),
             "{start} is not about a second before {now}"
@@ -378,7 +381,7 @@ mod tests {
     fn restores_counters_but_not_gauges_after_crash() {
         let dir = TestTempDir::new();
         SupervisorMetricsPublisher::new(dir.0.join("m"))
-            .publish(&sample_counters(), empty(), 11_000)
+            .publish(&sample_counters(), empty(), at(11_000))
             .unwrap();
         let mut next = SupervisorCounters::default();
         next.entries
@@ -395,11 +398,11 @@ mod tests {
         let dir = TestTempDir::new();
         let mut publisher = SupervisorMetricsPublisher::new(dir.0.join("m"));
         let mut figures = sample_counters();
-        publisher.publish(&figures, empty(), 0).unwrap();
+        publisher.publish(&figures, empty(), at(0)).unwrap();
         figures
             .entries
             .insert("app/mail".into(), ContainerCounters::default());
-        publisher.publish(&figures, empty(), 0).unwrap();
+        publisher.publish(&figures, empty(), at(0)).unwrap();
         assert_eq!(
             value(&read(&dir), "processes.app.mail", "started"),
             Some(MetricValue::Counter(0))
@@ -409,7 +412,7 @@ mod tests {
             Some(MetricValue::Counter(3))
         );
         figures.entries.remove("app/web");
-        publisher.publish(&figures, empty(), 0).unwrap();
+        publisher.publish(&figures, empty(), at(0)).unwrap();
         assert_eq!(value(&read(&dir), "processes.app.web", "started"), None);
     }
 
@@ -426,15 +429,15 @@ mod tests {
             });
             states.collect()
         };
-        let one = [("app/web", 0, (crashing, 9000))];
+        let one = [("app/web", 0, (crashing, at(9000)))];
         publisher
-            .publish(&sample_counters(), one.into_iter(), 11_000)
+            .publish(&sample_counters(), one.into_iter(), at(11_000))
             .unwrap();
         let name = |index: u32| format!("{{\"state\":\"app/web.{index}\"}}");
         assert_eq!(states(&dir), [(name(0), true, text.into())]);
-        let two = [one[0], ("app/web", 1, (crashing, 9000))];
+        let two = [one[0], ("app/web", 1, (crashing, at(9000)))];
         publisher
-            .publish(&sample_counters(), two.into_iter(), 11_000)
+            .publish(&sample_counters(), two.into_iter(), at(11_000))
             .unwrap();
         assert_eq!(states(&dir).len(), 2);
         assert_eq!(
@@ -446,8 +449,8 @@ mod tests {
     #[test]
     fn reports_unwritable_path_only_once() {
         let mut publisher = SupervisorMetricsPublisher::new("/proc/none/m".into());
-        let error = publisher.publish(&sample_counters(), empty(), 0).unwrap_err();
+        let error = publisher.publish(&sample_counters(), empty(), at(0)).unwrap_err();
         assert!(error.contains("/proc/none/m.tmp"), "{error}");
-        publisher.publish(&sample_counters(), empty(), 0).unwrap();
+        publisher.publish(&sample_counters(), empty(), at(0)).unwrap();
     }
 }

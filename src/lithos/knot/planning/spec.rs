@@ -231,7 +231,7 @@ impl ProcessSupervisionSpec {
     /// runs.
     pub fn initial_runtime_state(&self) -> RunningContainerState {
         RunningContainerState {
-            kill_timeout: u64::try_from(self.kill_timeout.as_millis()).unwrap_or(u64::MAX),
+            kill_timeout: self.kill_timeout,
             ready: None,
             stops_until: None,
             logs: None,

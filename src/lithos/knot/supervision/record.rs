@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerState};
-use crate::sys::monotonic;
+use crate::sys::time::MonotonicTime;
 
 /// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
 ///
@@ -50,8 +50,7 @@ impl ExitRecordWriter {
 
     /// Records that the stopping process has `remaining` time left to exit.
     pub fn set_stop_deadline(&mut self, remaining: Duration) {
-        let remaining = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
-        self.state.stops_until = Some(monotonic::millis().saturating_add(remaining));
+        self.state.stops_until = Some(MonotonicTime::now() + remaining);
         self.write(&self.state.to_line());
     }
 

@@ -104,7 +104,7 @@ mod tests {
             name: format!("{key}.{index}"),
             json: String::new(),
             image: None,
-            restart_timeout: 0,
+            restart_timeout: std::time::Duration::ZERO,
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,

@@ -2,6 +2,7 @@
 //! state machine uses.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig};
@@ -30,9 +31,9 @@ pub fn describe_instance(
         name: name.to_string(),
         json: instance.to_json(),
         image: None,
-        restart_timeout: container.restart_timeout,
+        restart_timeout: Duration::from_millis(container.restart_timeout),
         backoff: (backoff.max > 0).then_some(RestartBackoffPolicy {
-            max: backoff.max,
+            max: Duration::from_millis(backoff.max),
             jitter: backoff.jitter,
         }),
         // Always wait for `lithos_knot` to report readiness, even without a readiness check. The instance is

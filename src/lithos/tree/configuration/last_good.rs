@@ -82,7 +82,7 @@ mod tests {
         .into();
         lifecycle.configure(
             &ConfigReadResult::Good([("app".to_string(), ConfigReadResult::Good(entries))].into()),
-            0,
+            crate::sys::time::MonotonicTime::ZERO,
         );
         write(&t.0, &lifecycle).unwrap();
         assert_eq!(read(&t.0).unwrap().keys().collect::<Vec<_>>(), ["app/web"]);

@@ -13,17 +13,18 @@ mod volume_paths;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
+use std::time::Duration;
 
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
 use super::lifecycle::DesiredProcessEntry;
 use super::HELPER_PROCESS_NAME;
 use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::LithosMasterConfig;
-use crate::sys::monotonic;
+use crate::sys::time::MonotonicTime;
 
 /// The maximum time that the configuration-loading helper process may go without reporting progress.
 /// `lithos_switch` waits twice this long for a reload.
-const READ_STALL_TIMEOUT_MS: u64 = 5000;
+const READ_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The inputs for loading the supervisor's configuration.
 #[derive(Debug, Clone)]
@@ -36,8 +37,8 @@ pub struct ConfigLoadInputs<'a> {
     pub active_entries: BTreeMap<&'a str, &'a DesiredProcessEntry>,
 }
 
-/// A loaded configuration and the monotonic time in milliseconds at which loading started.
-pub type TimestampedNodeConfig = (LoadedNodeConfig, u64);
+/// A loaded configuration and the time at which loading started.
+pub type TimestampedNodeConfig = (LoadedNodeConfig, MonotonicTime);
 
 /// Loads the supervisor's configuration in a helper process without blocking the main loop.
 #[derive(Debug, Default)]
@@ -50,9 +51,9 @@ pub struct BackgroundConfigLoader(Option<ConfigLoadJob>);
 #[derive(Debug)]
 struct ConfigLoadJob {
     process: ForkedWorkerProcess,
-    started_at: u64,
-    /// The monotonic time in milliseconds at which the helper is considered hung.
-    deadline: u64,
+    started_at: MonotonicTime,
+    /// The time at which the helper is considered hung.
+    deadline: MonotonicTime,
     /// The sandboxes to skip, because earlier helper processes hung or crashed while reading them.
     hung_sandboxes: BTreeSet<String>,
 }
@@ -87,7 +88,7 @@ impl BackgroundConfigLoader {
         hung_sandboxes: BTreeSet<String>,
     ) -> Option<TimestampedNodeConfig> {
         self.cancel();
-        let started_at = monotonic::millis();
+        let started_at = MonotonicTime::now();
         let read = |on_progress: &mut dyn FnMut(&str)| {
             let none = ProcessesFileOverrides::new();
             read::read_with_progress(
@@ -108,7 +109,7 @@ impl BackgroundConfigLoader {
                 self.0 = Some(ConfigLoadJob {
                     process,
                     started_at,
-                    deadline: started_at + READ_STALL_TIMEOUT_MS,
+                    deadline: started_at + READ_STALL_TIMEOUT,
                     hung_sandboxes,
                 });
                 None
@@ -130,8 +131,8 @@ impl BackgroundConfigLoader {
         self.0.as_ref().map(|job| job.process.fd())
     }
 
-    /// Returns the monotonic time in milliseconds at which to call `skip_hung_sandbox`.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time at which to call `skip_hung_sandbox`.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.0.as_ref().map(|job| job.deadline)
     }
 
@@ -146,7 +147,7 @@ impl BackgroundConfigLoader {
         let before = job.process.received.len();
         if !job.process.read_output() {
             if job.process.received.len() > before {
-                job.deadline = monotonic::millis() + READ_STALL_TIMEOUT_MS;
+                job.deadline = MonotonicTime::now() + READ_STALL_TIMEOUT;
             }
             return None;
         }

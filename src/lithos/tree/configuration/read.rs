@@ -417,7 +417,10 @@ mod tests {
         };
         assert_eq!(entry.instances.len(), 2);
         let web = &entry.instances[1];
-        assert_eq!((web.name.as_str(), web.restart_timeout), ("app/web.1", 3000));
+        assert_eq!(
+            (web.name.as_str(), web.restart_timeout),
+            ("app/web.1", std::time::Duration::from_secs(3))
+        );
         assert_eq!(
             web.json,
             r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","kind":"Daemon"}"#

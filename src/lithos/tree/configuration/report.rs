@@ -14,6 +14,7 @@ use serde_derive::{Deserialize, Serialize};
 use crate::lithos::tree::lifecycle::{ConfigReadResult, ProcessEntryReadResults, SandboxReadResults};
 use crate::sys::fs::replace;
 use crate::sys::poll;
+use crate::sys::time::MonotonicTime;
 
 /// The maximum size of a report file. Larger files are ignored.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
@@ -21,10 +22,9 @@ const MAX_REPORT_BYTES: u64 = 1 << 20;
 /// The result of one configuration reload of `lithos_tree`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigReloadReport {
-    /// The time at which reading started, in milliseconds of the monotonic clock, which all processes on the
-    /// host share.
+    /// The time at which reading started. All processes on the host share the monotonic clock.
     #[serde(rename = "begun")]
-    pub started_at: u64,
+    pub started_at: MonotonicTime,
     /// The errors, keyed by sandbox name. Errors that affect all sandboxes have the empty string as their
     /// key.
     pub problems: BTreeMap<String, Vec<String>>,
@@ -59,12 +59,12 @@ pub fn read(runtime: &Path) -> Option<ConfigReloadReport> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Waits for a report that differs from `previous` and whose reload started after `since` (monotonic
-/// milliseconds). `tree` is a pidfd of `lithos_tree`.
+/// Waits for a report that differs from `previous` and whose reload started after `since`.
+/// `tree` is a pidfd of `lithos_tree`.
 pub fn wait_for_next(
     runtime: &Path,
     tree: &OwnedFd,
-    since: u64,
+    since: MonotonicTime,
     previous: Option<&ConfigReloadReport>,
     timeout: Duration,
 ) -> Result<ConfigReloadReport, String> {
@@ -98,7 +98,7 @@ pub fn wait_for_next(
 }
 
 /// Builds the reload report from the errors in `readings`.
-pub fn from_read_results(readings: &SandboxReadResults, started_at: u64) -> ConfigReloadReport {
+pub fn from_read_results(readings: &SandboxReadResults, started_at: MonotonicTime) -> ConfigReloadReport {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut add_problem = |sandbox: &str, text: &String| {
         problems.entry(sandbox.into()).or_default().push(text.clone());
@@ -135,7 +135,7 @@ mod tests {
         let problems = [("", "x"), ("app", "y"), ("other", "z")];
         let problems = problems.map(|(name, text)| (name.to_string(), vec![text.to_string()]));
         let report = ConfigReloadReport {
-            started_at: 1,
+            started_at: MonotonicTime::from_millis(1),
             problems: problems.into(),
         };
         assert_eq!(report.problems_for("app"), ["x", "y"]);

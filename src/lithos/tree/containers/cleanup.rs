@@ -16,9 +16,9 @@ use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::at;
 use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
 use crate::sys::fs::force_remove_at;
-use crate::sys::monotonic;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::{is_alive, running_name};
+use crate::sys::time::MonotonicTime;
 
 /// The time allowed for a cgroup to become empty after its container exits.
 const CGROUP_EMPTY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -88,7 +88,7 @@ impl ContainerCleaner {
     /// The new name matches no container. If the removal is interrupted, the next `lithos_tree` deletes the
     /// directory as an orphan.
     fn remove_in_background(&mut self, top: OwnedFd, sandbox: &str, instance: &str) -> io::Result<()> {
-        let name = OsString::from(format!("{instance}~{}", monotonic::millis()));
+        let name = OsString::from(format!("{instance}~{}", MonotonicTime::now().as_millis()));
         at::rename(top.as_fd(), OsStr::new(instance), top.as_fd(), &name)?;
         drop(top);
         let (state, sandbox) = (self.state.clone(), sandbox.to_string());

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
 use crate::daemon::handover::{claim, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
@@ -201,7 +202,9 @@ pub fn container_exit(
         oom: outcome.is_some_and(|outcome| outcome.oom),
         unhealthy: outcome.is_some_and(|outcome| outcome.unhealthy),
         stop_requested: outcome.is_some_and(|outcome| outcome.stop),
-        uptime: outcome.map_or(0, |outcome| (outcome.uptime * 1000.0) as u64),
+        uptime: outcome
+            .and_then(|outcome| Duration::try_from_secs_f64(outcome.uptime).ok())
+            .unwrap_or_default(),
     }
 }
 

@@ -101,7 +101,7 @@ mod tests {
             name: "app/web.0".into(),
             json: "{}".into(),
             image: None,
-            restart_timeout: 0,
+            restart_timeout: std::time::Duration::ZERO,
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,

@@ -12,6 +12,7 @@ pub mod sockets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
 
 use self::cleanup::ContainerCleaner;
 use self::container_handle::{container_exit, ContainerHandle};
@@ -25,15 +26,15 @@ use super::takeover::handover::ContainerHandoverState;
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerState};
-use crate::sys::monotonic;
 use crate::sys::process::{self, ChildWaitStatus};
+use crate::sys::time::MonotonicTime;
 
 /// The interval for polling the status file of an adopted container that has not yet reported readiness.
-const READINESS_POLL_INTERVAL_MS: u64 = 1000;
+const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The kill timeout for a container whose `lithos_knot` is too old to report one.
 ///
 /// This is the largest allowed `kill-timeout`, so that no container is killed early.
-const FALLBACK_KILL_TIMEOUT_MS: u64 = 86_400_000;
+const FALLBACK_KILL_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// The reason why a container's file descriptor became readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,9 +53,9 @@ pub struct ContainerManager {
     sockets: ListenSocketPool,
     records: ContainerRecordStore,
     cleaner: ContainerCleaner,
-    /// The monotonic time in milliseconds of the next readiness poll of adopted containers. `None` if no
+    /// The time of the next readiness poll of adopted containers. `None` if no
     /// adopted container has yet to report readiness.
-    next_readiness_poll: Option<u64>,
+    next_readiness_poll: Option<MonotonicTime>,
     /// The container name and reason of each failed start that has not yet been written to the output logs.
     start_failures: Vec<(String, String)>,
 }
@@ -90,8 +91,8 @@ impl ContainerManager {
         })
     }
 
-    /// Returns the monotonic time in milliseconds at which to call `poll_adopted_readiness`.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time at which to call `poll_adopted_readiness`.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.next_readiness_poll
     }
 
@@ -329,7 +330,7 @@ impl ContainerManager {
     /// `ready.timeout` expires.
     pub fn poll_adopted_readiness(
         &mut self,
-        now: u64,
+        now: MonotonicTime,
         journal: &DaemonLogger,
     ) -> Vec<(String, ContainerStateEvent)> {
         if self.next_readiness_poll.is_none_or(|at| at > now) {
@@ -345,11 +346,11 @@ impl ContainerManager {
                 ));
             }
         }
-        self.schedule_readiness_poll(now + READINESS_POLL_INTERVAL_MS);
+        self.schedule_readiness_poll(now + READINESS_POLL_INTERVAL);
         events
     }
 
-    fn schedule_readiness_poll(&mut self, at: u64) {
+    fn schedule_readiness_poll(&mut self, at: MonotonicTime) {
         self.next_readiness_poll = self
             .handles
             .values()
@@ -357,8 +358,8 @@ impl ContainerManager {
             .then_some(at);
     }
 
-    /// Sends SIGTERM to a container and returns its kill timeout in milliseconds.
-    pub fn stop(&self, name: &str, journal: &DaemonLogger) -> Option<u64> {
+    /// Sends SIGTERM to a container and returns its kill timeout.
+    pub fn stop(&self, name: &str, journal: &DaemonLogger) -> Option<Duration> {
         let live = self.handles.get(name)?;
         journal.info(&format!("Stopping container {name:?}"));
         // Also send SIGCONT and thaw the cgroup. A stopped or frozen init process can neither handle SIGTERM
@@ -368,22 +369,21 @@ impl ContainerManager {
             .and_then(|()| live.signal(libc::SIGCONT));
         self.after_signal(name, sent, journal);
         let living = self.records.knot_status(name);
-        Some(living.map_or(FALLBACK_KILL_TIMEOUT_MS, |living| living.kill_timeout))
+        Some(living.map_or(FALLBACK_KILL_TIMEOUT, |living| living.kill_timeout))
     }
 
     /// Sends SIGKILL to the init process of a container that has not exited in time, which kills the whole
     /// container.
     ///
-    /// If the container's process has extended its stop timeout, sends nothing and returns the remaining time
-    /// in milliseconds.
-    pub fn kill(&self, name: &str, now: u64, journal: &DaemonLogger) -> Option<u64> {
+    /// If the container's process has extended its stop timeout, sends nothing and returns the remaining time.
+    pub fn kill(&self, name: &str, now: MonotonicTime, journal: &DaemonLogger) -> Option<Duration> {
         let live = self.handles.get(name)?;
         let until = self
             .records
             .knot_status(name)
             .and_then(|living| living.stops_until);
         if let Some(until) = until.filter(|until| *until > now) {
-            return Some(until - now);
+            return Some(until.duration_since(now));
         }
         let pid = live.init_pid.unwrap_or_default();
         journal.warn(&format!(
@@ -480,7 +480,7 @@ impl ContainerManager {
         self.handles = handles
             .map(|(name, life)| (name, ContainerHandle::inherited(life)))
             .collect();
-        self.schedule_readiness_poll(monotonic::millis());
+        self.schedule_readiness_poll(MonotonicTime::now());
         let inits = self.handles.iter();
         let inits = inits.filter_map(|(name, live)| Some((name.clone(), live.init_pid?)));
         let unrecorded: Vec<(String, i32)> = inits.filter(|(name, _)| !self.records.has(name)).collect();
@@ -499,7 +499,7 @@ impl ContainerManager {
     /// Starts supervising a container that was already running.
     pub fn adopt(&mut self, name: &str, live: ContainerHandle) {
         self.handles.insert(name.to_string(), live);
-        self.schedule_readiness_poll(monotonic::millis());
+        self.schedule_readiness_poll(MonotonicTime::now());
     }
 
     /// Copies the listening sockets of adopted containers into this process.

@@ -14,6 +14,7 @@ use crate::lithos::tree::lifecycle::{split_name, ContainerResourceClaims, LiveCo
 use crate::sys::cgroup::scope_name;
 use crate::sys::fs::replace;
 use crate::sys::proc;
+use crate::sys::time::MonotonicTime;
 
 /// The on-disk record of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +33,8 @@ pub struct ContainerRecord {
     pub boot_id: String,
     /// The name of the container's cgroup, or an empty string if it has none.
     pub cgroup: String,
-    /// The container's start time, in milliseconds of the monotonic clock.
-    pub started_at: u64,
+    /// The container's start time.
+    pub started_at: MonotonicTime,
     /// The container's restart backoff state.
     pub throttle: RestartThrottleState,
     /// The fingerprints of the files from which the container was started, if known.
@@ -230,7 +231,7 @@ mod tests {
             start_time: 5,
             boot_id: "b".into(),
             cgroup: String::new(),
-            started_at: 9,
+            started_at: MonotonicTime::from_millis(9),
             throttle: RestartThrottleState { rapid_exits: 2 },
             origin: None,
             claims: None,

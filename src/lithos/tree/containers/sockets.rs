@@ -174,7 +174,7 @@ mod tests {
             name: name.into(),
             json: "{}".into(),
             image: None,
-            restart_timeout: 1000,
+            restart_timeout: std::time::Duration::from_secs(1),
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,

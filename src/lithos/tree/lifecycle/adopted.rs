@@ -10,6 +10,7 @@ use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
 use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
 use super::ContainerSupervisionStateMachine;
 use crate::sys::fs::FileIdentity;
+use crate::sys::time::MonotonicTime;
 
 /// A container that was already running when the supervisor started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,8 +23,8 @@ pub struct DiscoveredContainer {
     pub json: String,
     /// The identity of the container's image, if known.
     pub image: Option<FileIdentity>,
-    /// The start time in monotonic milliseconds. An unknown start time is treated as the time of adoption.
-    pub started: Option<u64>,
+    /// The start time. An unknown start time is treated as the time of adoption.
+    pub started: Option<MonotonicTime>,
     /// The number of consecutive times that the container exited soon after starting, before its current
     /// start.
     pub rapid_exits: u32,
@@ -52,7 +53,7 @@ impl ContainerSupervisionStateMachine {
     /// Adopts a running container. Must be called before `configure`.
     ///
     /// Returns `false` if the name is invalid or a container with that name is already alive.
-    pub fn adopt(&mut self, found: DiscoveredContainer, now: u64) -> bool {
+    pub fn adopt(&mut self, found: DiscoveredContainer, now: MonotonicTime) -> bool {
         let Some((key, index)) = split_name(&found.name) else {
             return false;
         };

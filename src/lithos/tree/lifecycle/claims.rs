@@ -222,7 +222,7 @@ impl ContainerSupervisionStateMachine {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{action_strings, discovered_container, entry};
+    use super::super::tests::{action_strings, at, discovered_container, entry};
     use super::super::{
         ConfigReadResult, ContainerStateEvent, DesiredProcessEntry, DiscoveredContainer, SandboxReadResults,
     };
@@ -266,11 +266,14 @@ mod tests {
     /// Builds a state machine in which the given entries are running and ready.
     fn running_lifecycle(entries: &[(&str, &str)]) -> ContainerSupervisionStateMachine {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-        lifecycle.configure(&config_with_directories(entries), 0);
+        lifecycle.configure(&config_with_directories(entries), at(0));
         for (key, _) in entries {
             let name = format!("{}.0", key.trim_end_matches('+'));
-            assert_eq!(lifecycle.handle(&name, ContainerStateEvent::Started(5), 0), []);
-            lifecycle.handle(&name, ContainerStateEvent::Ready(true), 0);
+            assert_eq!(
+                lifecycle.handle(&name, ContainerStateEvent::Started(5), at(0)),
+                []
+            );
+            lifecycle.handle(&name, ContainerStateEvent::Ready(true), at(0));
         }
         lifecycle
     }
@@ -284,7 +287,7 @@ mod tests {
             ("a/new", "/"),
         ] {
             let mut lifecycle = running_lifecycle(&[("a/old", "/srv")]);
-            let actions = lifecycle.configure(&config_with_directories(&[(new, path)]), 1);
+            let actions = lifecycle.configure(&config_with_directories(&[(new, path)]), at(1));
             let wait = format!("wait {new}.0 for a/old.0");
             let mut expected = vec![wait, "stop a/old.0".to_string()];
             let mut actual = action_strings(&actions);
@@ -293,18 +296,18 @@ mod tests {
             assert_eq!(actual, expected);
             assert_eq!(lifecycle.blocked_instances()[&format!("{new}.0")].resource, path);
             assert!(
-                lifecycle.tick(2).is_empty() && lifecycle.deadline().is_none(),
+                lifecycle.tick(at(2)).is_empty() && lifecycle.deadline().is_none(),
                 "said once"
             );
             assert_eq!(lifecycle.socket_users().count(), 1, "its sockets stay open");
             let text = serde_json::to_string(&lifecycle).unwrap();
             let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
             assert_eq!(
-                action_strings(&lifecycle.handle("a/old.0", ContainerStateEvent::Exited(FAILED_EXIT), 3)),
+                action_strings(&lifecycle.handle("a/old.0", ContainerStateEvent::Exited(FAILED_EXIT), at(3))),
                 ["clean a/old.0 for good"]
             );
             assert_eq!(
-                action_strings(&lifecycle.tick(3)),
+                action_strings(&lifecycle.tick(at(3))),
                 [format!("start {new}.0 {path}")]
             );
         }
@@ -315,17 +318,17 @@ mod tests {
         let both = [("a/one", "/srv"), ("a/two", "/srv")];
         let mut lifecycle = running_lifecycle(&both);
         // One container crashes while the other is being stopped.
-        lifecycle.configure(&config_with_directories(&both[..1]), 5000);
-        let actions = lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), 6000);
+        lifecycle.configure(&config_with_directories(&both[..1]), at(5000));
+        let actions = lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), at(6000));
         assert_eq!(action_strings(&actions), ["clean a/one.0", "start a/one.0 /srv"]);
         let mut lifecycle = running_lifecycle(&[("a/old", "/srv")]);
         let actions = lifecycle.configure(
             &config_with_directories(&[("a/old", "/srv"), ("a/new", "/srv")]),
-            1,
+            at(1),
         );
         assert_eq!(action_strings(&actions), ["start a/new.0 /srv"]);
         let mut lifecycle = running_lifecycle(&[("a/old", "/srv")]);
-        let actions = lifecycle.configure(&config_with_directories(&[("a/new", "/other")]), 1);
+        let actions = lifecycle.configure(&config_with_directories(&[("a/new", "/other")]), at(1));
         assert!(action_strings(&actions).contains(&"start a/new.0 /other".to_string()));
     }
 
@@ -334,18 +337,19 @@ mod tests {
         for suffix in ["", "+"] {
             let (one, two) = (format!("a/one{suffix}"), format!("a/two{suffix}"));
             let mut lifecycle = running_lifecycle(&[(&one, "/1"), (&two, "/2")]);
-            let mut actions = lifecycle.configure(&config_with_directories(&[(&one, "/2"), (&two, "/1")]), 1);
-            actions.extend(lifecycle.tick(1));
+            let mut actions =
+                lifecycle.configure(&config_with_directories(&[(&one, "/2"), (&two, "/1")]), at(1));
+            actions.extend(lifecycle.tick(at(1)));
             let stops = |name: &&str| action_strings(&actions).contains(&format!("stop {name}"));
             assert_eq!(
                 ["a/one.0", "a/two.0"].iter().filter(|name| stops(name)).count(),
                 2,
                 "{actions:?}"
             );
-            lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), 2);
-            lifecycle.tick(2);
-            let mut actions = lifecycle.handle("a/two.0", ContainerStateEvent::Exited(FAILED_EXIT), 3);
-            actions.extend(lifecycle.tick(3));
+            lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), at(2));
+            lifecycle.tick(at(2));
+            let mut actions = lifecycle.handle("a/two.0", ContainerStateEvent::Exited(FAILED_EXIT), at(3));
+            actions.extend(lifecycle.tick(at(3)));
             let started = action_strings(&actions);
             assert!(started.contains(&"start a/one.0 /2".to_string()), "{started:?}");
         }
@@ -359,17 +363,17 @@ mod tests {
         };
         for (key, waits) in [("a/new", true), ("b/new", false)] {
             let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-            lifecycle.adopt(old("x"), 0);
-            lifecycle.configure(&config_with_directories(&[(key, "/srv")]), 1);
+            lifecycle.adopt(old("x"), at(0));
+            lifecycle.configure(&config_with_directories(&[(key, "/srv")]), at(1));
             assert_eq!(lifecycle.blocked_instances().len(), usize::from(waits), "{key}");
         }
         // The container's claims become known as soon as its current configuration is read.
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-        lifecycle.adopt(old("/srv"), 0);
-        lifecycle.configure(&config_with_directories(&[("a/old", "/srv")]), 1);
+        lifecycle.adopt(old("/srv"), at(0));
+        lifecycle.configure(&config_with_directories(&[("a/old", "/srv")]), at(1));
         lifecycle.configure(
             &config_with_directories(&[("b/new", "/srv"), ("a/new", "/other")]),
-            2,
+            at(2),
         );
         assert_eq!(
             lifecycle.blocked_instances().keys().collect::<Vec<_>>(),

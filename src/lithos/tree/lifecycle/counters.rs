@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::sys::time::MonotonicTime;
 use serde_derive::{Deserialize, Serialize};
 
 /// The metric counters of one `SANDBOX/PROCESS` entry. They keep their values across reloads for as long as
@@ -24,8 +25,8 @@ pub struct ContainerCounters {
     pub restarts: u64,
     /// The number of running containers.
     pub running: u64,
-    /// The time of the last start in milliseconds of the monotonic clock, or 0 if there was none.
-    pub last_start: u64,
+    /// The time of the last start, or zero if there was none.
+    pub last_start: MonotonicTime,
 }
 
 /// All counters that `lithos_tree` publishes as metrics.

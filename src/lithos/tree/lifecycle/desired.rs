@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -23,8 +24,9 @@ pub struct DesiredContainerInstance {
     /// replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<FileIdentity>,
-    /// The minimum time between two starts, in milliseconds.
-    pub restart_timeout: u64,
+    /// The minimum time between two starts.
+    #[serde(with = "crate::sys::time::duration_as_millis")]
+    pub restart_timeout: Duration,
     /// The exponential backoff for repeated failures, if enabled.
     #[serde(default)]
     pub backoff: Option<RestartBackoffPolicy>,
@@ -63,7 +65,7 @@ pub struct OutputLogFile {
 
 /// The lower bound of the probation period, during which a new instance must keep running before a rolling
 /// update counts it as available. The period is normally `restart-timeout`.
-const MIN_PROBATION_MS: u64 = 1000;
+const MIN_PROBATION: Duration = Duration::from_secs(1);
 
 impl DesiredContainerInstance {
     /// Returns whether a container with the given JSON description and image is up to date. An unknown image
@@ -85,12 +87,12 @@ impl DesiredContainerInstance {
         })
     }
 
-    /// Returns how many milliseconds the instance must run before a rolling update counts it as available.
+    /// Returns how long the instance must run before a rolling update counts it as available.
     /// `rapid_exits` is the number of consecutive times that it exited soon after starting.
-    pub fn probation(&self, rapid_exits: u32) -> u64 {
+    pub fn probation(&self, rapid_exits: u32) -> Duration {
         match self.lacks_readiness_check || rapid_exits > 0 {
-            true => self.restart_timeout.max(MIN_PROBATION_MS),
-            false => 0,
+            true => self.restart_timeout.max(MIN_PROBATION),
+            false => Duration::ZERO,
         }
     }
 }
@@ -98,8 +100,9 @@ impl DesiredContainerInstance {
 /// The settings for a restart delay that doubles each time the container exits again soon after starting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartBackoffPolicy {
-    /// The maximum delay in milliseconds. A container that runs for longer than this resets the backoff.
-    pub max: u64,
+    /// The maximum delay. A container that runs for longer than this resets the backoff.
+    #[serde(with = "crate::sys::time::duration_as_millis")]
+    pub max: Duration,
     /// The maximum random addition to the delay, in percent of the delay.
     pub jitter: u32,
 }

@@ -2,6 +2,8 @@
 //!
 //! A worker that exits normally after each batch is reported as continuously ready.
 
+use std::time::Duration;
+
 use serde_derive::{Deserialize, Serialize};
 
 use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
@@ -10,12 +12,13 @@ use crate::metrics::instance::{
     InstanceExitCause, InstanceStateMetric, ServiceInstancePhase, MAX_REPORTED_EXIT_INTERVAL_SECS,
     MAX_REPORTED_RESTARTS,
 };
+use crate::sys::time::{millis, MonotonicTime};
 
 /// The time that a process must run before exit code 0 counts as a successfully completed run. Applies only
 /// if `normal-exit-codes` does not list 0.
 ///
 /// A server that prints its usage or forks into the background also exits with 0, but does so immediately.
-const MIN_UNDECLARED_RUN_TIME_MS: u64 = 1000;
+const MIN_UNDECLARED_RUN_TIME: Duration = Duration::from_secs(1);
 
 /// A summary of the container exits that lithos did not request. If a batch worker finishes its work and
 /// exits normally, its next start does not count as a restart.
@@ -24,26 +27,28 @@ const MIN_UNDECLARED_RUN_TIME_MS: u64 = 1000;
 pub struct ContainerExitHistory {
     restarts: u32,
     cause: Option<InstanceExitCause>,
-    /// The time of the last exit, in milliseconds of the monotonic clock.
+    /// The time of the last exit.
     #[serde(rename = "ended")]
-    last_exit_at: u64,
+    last_exit_at: MonotonicTime,
     /// The time between the last two exits, in seconds.
     #[serde(rename = "pace")]
     exit_interval_secs: u32,
     /// Whether the container failed to become ready within its readiness timeout.
     #[serde(rename = "late")]
     pub readiness_timed_out: bool,
-    /// The time since which a batch worker has counted as ready, in milliseconds of the monotonic clock. A
+    /// The time since which a batch worker has counted as ready. A
     /// worker that exits normally after each batch stays ready between its runs. `None` unless the last run
     /// completed normally.
     #[serde(skip_serializing_if = "Option::is_none")]
-    worker_ready_since: Option<u64>,
+    worker_ready_since: Option<MonotonicTime>,
 }
 
 impl ContainerExitHistory {
     /// Records an unrequested exit that is followed by a restart.
-    pub fn record_restart(&mut self, cause: InstanceExitCause, now: u64) {
-        let interval_secs = now.saturating_sub(self.last_exit_at).div_ceil(1000).max(1);
+    pub fn record_restart(&mut self, cause: InstanceExitCause, now: MonotonicTime) {
+        let interval_secs = millis(now.duration_since(self.last_exit_at))
+            .div_ceil(1000)
+            .max(1);
         if self.restarts > 0 {
             self.exit_interval_secs = u32::try_from(interval_secs)
                 .unwrap_or(MAX_REPORTED_EXIT_INTERVAL_SECS)
@@ -76,7 +81,7 @@ impl ContainerInstanceSlot {
     pub fn completes_run(&self, end: &ContainerExitDetails) -> bool {
         let is_normal = match end.cause {
             InstanceExitCause::Code(_) if end.normal => true,
-            InstanceExitCause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME_MS,
+            InstanceExitCause::Code(0) => end.uptime >= MIN_UNDECLARED_RUN_TIME,
             _ => false,
         };
         is_normal && self.is_serving()
@@ -85,7 +90,7 @@ impl ContainerInstanceSlot {
     /// Records an exit after which the container restarts with the same configuration. `completed` is `true`
     /// if the process finished its work normally. The caller must get it from `completes_run` before changing
     /// the slot's state.
-    pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: u64) {
+    pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: MonotonicTime) {
         if !completed {
             return self.history.record_restart(cause, now);
         }
@@ -104,9 +109,8 @@ impl ContainerInstanceSlot {
         self.history.worker_ready_since.is_some() && !self.history.readiness_timed_out && !self.is_stopping()
     }
 
-    /// Returns the instance's status and the time of its last start or exit, in milliseconds of the monotonic
-    /// clock.
-    pub fn status(&self) -> (InstanceStateMetric, u64) {
+    /// Returns the instance's status and the time of its last start or exit.
+    pub fn status(&self) -> (InstanceStateMetric, MonotonicTime) {
         let ContainerExitHistory {
             restarts,
             cause,
@@ -137,16 +141,17 @@ impl ContainerInstanceSlot {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{config_with, entry, running_lifecycle};
+    use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
         ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
         RestartBackoffPolicy,
     };
     use crate::metrics::instance::InstanceExitCause;
+    use std::time::Duration;
 
     fn status_text(lifecycle: &ContainerSupervisionStateMachine) -> (String, u64) {
         let (_, _, (instance, since)) = lifecycle.instance_statuses().next().unwrap();
-        (instance.to_string(), since)
+        (instance.to_string(), since.as_millis())
     }
 
     #[test]
@@ -159,23 +164,26 @@ mod tests {
             })
         };
         assert_eq!(status_text(&lifecycle), ("ready".into(), 0));
-        lifecycle.handle("app/web.0", end(InstanceExitCause::Code(1)), 500);
+        lifecycle.handle("app/web.0", end(InstanceExitCause::Code(1)), at(500));
         assert_eq!(
             status_text(&lifecycle),
             ("restarting, exit code 1, 1 restart".into(), 500)
         );
-        lifecycle.tick(2000);
+        lifecycle.tick(at(2000));
         assert!(status_text(&lifecycle).0.starts_with("starting, "));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 2100);
-        lifecycle.handle("app/web.0", end(InstanceExitCause::Memory), 3500);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(2100));
+        lifecycle.handle("app/web.0", end(InstanceExitCause::Memory), at(3500));
         assert_eq!(
             status_text(&lifecycle).0,
             "restarting, out of memory, 2 restarts, every 3 s"
         );
-        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 3600);
+        lifecycle.configure(
+            &config_with(Some(ConfigReadResult::Good(entry("b", 1)))),
+            at(3600),
+        );
         assert_eq!(status_text(&lifecycle).0, "starting");
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(8), 3700);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), 9000);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(8), at(3700));
+        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), at(9000));
         assert_eq!(status_text(&lifecycle).0, "not ready");
     }
 
@@ -184,29 +192,29 @@ mod tests {
         let mut entry = entry("a", 1);
         for instance in &mut entry.instances {
             instance.reports_readiness = true;
-            instance.restart_timeout = 1000;
+            instance.restart_timeout = Duration::from_secs(1);
             instance.backoff = Some(RestartBackoffPolicy {
-                max: 60_000,
+                max: Duration::from_secs(60),
                 jitter: 0,
             });
         }
         let mut lifecycle = running_lifecycle(entry);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 0);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(0));
         lifecycle
     }
 
-    fn exit(code: u8, normal: bool, uptime: u64) -> ContainerExitDetails {
+    fn exit(code: u8, normal: bool, uptime_millis: u64) -> ContainerExitDetails {
         ContainerExitDetails {
             cause: InstanceExitCause::Code(code),
             normal,
-            uptime,
+            uptime: Duration::from_millis(uptime_millis),
             ..ContainerExitDetails::FAILURE
         }
     }
 
-    fn restart_at(lifecycle: &mut ContainerSupervisionStateMachine, now: u64) {
-        assert_eq!(lifecycle.tick(now).len(), 1, "no start is due at {now}");
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), now);
+    fn restart_at(lifecycle: &mut ContainerSupervisionStateMachine, millis: u64) {
+        assert_eq!(lifecycle.tick(at(millis)).len(), 1, "no start is due at {millis}");
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(millis));
     }
 
     #[test]
@@ -215,20 +223,20 @@ mod tests {
             let mut lifecycle = worker();
             let ready = (format!("ready, exit code {code}"), 0);
             for now in (2000..20_000).step_by(2000) {
-                lifecycle.handle("app/web.0", ContainerStateEvent::Exited(end), now - 1500);
+                lifecycle.handle("app/web.0", ContainerStateEvent::Exited(end), at(now - 1500));
                 assert_eq!(status_text(&lifecycle), ready);
                 restart_at(&mut lifecycle, now);
                 assert_eq!(status_text(&lifecycle), ready);
-                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), now);
+                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(now));
             }
-            lifecycle.handle("app/web.0", ContainerStateEvent::Restarted(end), 20_000);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Restarted(end), at(20_000));
             assert_eq!(status_text(&lifecycle), ready);
-            lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), 21_000);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), at(21_000));
             assert!(status_text(&lifecycle).0.starts_with("not ready"));
             lifecycle.handle(
                 "app/web.0",
                 ContainerStateEvent::Exited(exit(1, false, 1500)),
-                22_000,
+                at(22_000),
             );
             assert_eq!(status_text(&lifecycle).0, "starting, exit code 1, 1 restart");
         }
@@ -237,10 +245,18 @@ mod tests {
     #[test]
     fn exit_code_0_is_a_failure_before_readiness_or_immediately_after_the_start() {
         let mut lifecycle = worker();
-        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(exit(0, false, 10)), 10);
+        lifecycle.handle(
+            "app/web.0",
+            ContainerStateEvent::Exited(exit(0, false, 10)),
+            at(10),
+        );
         assert_eq!(status_text(&lifecycle).0, "restarting, exit code 0, 1 restart");
         restart_at(&mut lifecycle, 1000);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(exit(0, true, 500)), 1500);
+        lifecycle.handle(
+            "app/web.0",
+            ContainerStateEvent::Exited(exit(0, true, 500)),
+            at(1500),
+        );
         assert_eq!(
             status_text(&lifecycle).0,
             "restarting, exit code 0, 2 restarts, every 2 s"

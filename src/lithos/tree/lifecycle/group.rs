@@ -10,6 +10,7 @@ use super::rollout;
 use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
 use super::ContainerSupervisorAction;
 use crate::sys::fs::FileIdentity;
+use crate::sys::time::MonotonicTime;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,17 +55,17 @@ impl ProcessEntryInstances {
     /// update. Until then it is on probation, which began at `since`. Returns `None` if no probation applies.
     ///
     /// The probation protects against a new version that crashes right after it starts.
-    pub fn probation_end(&self, index: u32, since: u64) -> Option<u64> {
+    pub fn probation_end(&self, index: u32, since: MonotonicTime) -> Option<MonotonicTime> {
         let (entry, slot) = (self.entry()?, self.slots.get(&index)?);
         let desired = entry.instance(index).filter(|desired| slot.matches(desired))?;
         let probation = desired.probation(slot.rapid_exits);
-        (entry.max_unavailable.is_some() && probation > 0).then(|| since.saturating_add(probation))
+        (entry.max_unavailable.is_some() && !probation.is_zero()).then(|| since + probation)
     }
 
     /// Sets the entry's configuration and shortens pending restart delays. A waiting instance starts
     /// immediately if its configuration has changed. Otherwise it waits only for `restart-timeout`, without
     /// the backoff.
-    pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: u64) {
+    pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: MonotonicTime) {
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
                 DesiredProcessEntryState::Is(old) => old.instance(*index),
@@ -126,7 +127,7 @@ impl ProcessEntryInstances {
         &mut self,
         key: &str,
         others: &BTreeMap<String, ProcessEntryInstances>,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
         let plan = match &self.desired {
@@ -186,7 +187,7 @@ impl ProcessEntryInstances {
         &mut self,
         key: &str,
         others: &BTreeMap<String, ProcessEntryInstances>,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
         let DesiredProcessEntryState::Is(entry) = &self.desired else {

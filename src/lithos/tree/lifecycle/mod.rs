@@ -10,8 +10,7 @@
 //! | running | – | waiting | ready | waiting | – | stop | stop (in batches) | stop |
 //!
 //! The `stop` action is issued once. A stopped container that is still configured restarts without delay. A
-//! container that is still running `KILL_GRACE_PERIOD_MS` after its kill timeout is killed. All times are
-//! milliseconds of a monotonic clock.
+//! container that is still running `KILL_GRACE_PERIOD` after its kill timeout is killed.
 
 mod adopted;
 mod backoff;
@@ -30,11 +29,13 @@ mod slot;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric as Fares};
+use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric};
 use crate::sys::fs::FileIdentity;
+use crate::sys::time::MonotonicTime;
 pub use adopted::DiscoveredContainer;
 pub use claims::{ContainerResourceClaims, PersistentDirectory, StartBlockingContainer};
 use counters::{ContainerCounters, SupervisorCounters};
@@ -49,7 +50,7 @@ use slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
 
 /// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
 /// Without it, such attempts could repeat in a tight loop.
-const MIN_START_RETRY_DELAY_MS: u64 = 1000;
+const MIN_START_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A change in a container's state, reported to the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,8 +84,8 @@ pub struct ContainerExitDetails {
     pub stop_requested: bool,
     /// The exit cause shown in status reports.
     pub cause: InstanceExitCause,
-    /// The run time of the process in milliseconds, or 0 if unknown.
-    pub uptime: u64,
+    /// The run time of the process, or zero if unknown.
+    pub uptime: Duration,
 }
 
 impl ContainerExitDetails {
@@ -95,7 +96,7 @@ impl ContainerExitDetails {
         unhealthy: false,
         stop_requested: false,
         cause: InstanceExitCause::Setup,
-        uptime: 0,
+        uptime: Duration::ZERO,
     };
 }
 
@@ -104,8 +105,8 @@ impl ContainerExitDetails {
 pub struct LiveContainerInfo<'a> {
     /// The instance's JSON description.
     pub json: &'a str,
-    /// The time of the last start, in milliseconds of the monotonic clock.
-    pub started: Option<u64>,
+    /// The time of the last start.
+    pub started: Option<MonotonicTime>,
     /// The number of consecutive times that the container exited soon after starting, before its last start.
     pub rapid_exits: u32,
     /// The persistent directories and IP address that the container uses, if known.
@@ -169,7 +170,11 @@ impl ContainerSupervisionStateMachine {
     ///
     /// Valid entries replace their previous version, absent entries are stopped, and invalid entries keep
     /// their last good version.
-    pub fn configure(&mut self, readings: &SandboxReadResults, now: u64) -> Vec<ContainerSupervisorAction> {
+    pub fn configure(
+        &mut self,
+        readings: &SandboxReadResults,
+        now: MonotonicTime,
+    ) -> Vec<ContainerSupervisorAction> {
         if self.stopping {
             return Vec::new();
         }
@@ -180,7 +185,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Updates the desired state from `readings` without starting or stopping anything.
-    pub fn update_desired_state(&mut self, readings: &SandboxReadResults, now: u64) {
+    pub fn update_desired_state(&mut self, readings: &SandboxReadResults, now: MonotonicTime) {
         for key in desired::valid_entry_keys(readings) {
             self.groups
                 .entry(key)
@@ -216,7 +221,7 @@ impl ContainerSupervisionStateMachine {
         &mut self,
         name: &str,
         event: ContainerStateEvent,
-        now: u64,
+        now: MonotonicTime,
     ) -> Vec<ContainerSupervisorAction> {
         let Some((key, index)) = split_name(name) else {
             return Vec::new();
@@ -246,7 +251,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Processes expired timers. Returns the actions that start due containers and kill overdue ones.
-    pub fn tick(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
+    pub fn tick(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let mut actions = self.kill_overdue(now);
         let mut due = Vec::new();
         for (key, group) in &mut self.groups {
@@ -266,7 +271,7 @@ impl ContainerSupervisionStateMachine {
 
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
     /// stop request to the remaining containers.
-    pub fn terminate(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
+    pub fn terminate(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let mut actions = match std::mem::replace(&mut self.stopping, true) {
             true => self
                 .alive()
@@ -295,7 +300,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Returns the time at which to call `tick`, or `None` if no timer is pending.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let timers =
             |(_, _, slot): (_, _, &ContainerInstanceSlot)| slot.kill_at.into_iter().chain(slot.probation_end);
         self.delayed_start_times()
@@ -309,7 +314,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
-    fn delayed_start_times(&self) -> impl Iterator<Item = u64> + '_ {
+    fn delayed_start_times(&self) -> impl Iterator<Item = MonotonicTime> + '_ {
         self.slots().filter_map(|(_, _, slot)| match slot.state {
             ContainerInstanceSlotState::Waiting { until } if slot.blocked_by.is_none() => Some(until),
             _ => None,
@@ -338,7 +343,9 @@ impl ContainerSupervisionStateMachine {
 
     /// Returns each instance's `SANDBOX/PROCESS` key, index and status, with the time of its last start or
     /// exit.
-    pub fn instance_statuses(&self) -> impl Iterator<Item = (&str, u32, (Fares, u64))> + Clone {
+    pub fn instance_statuses(
+        &self,
+    ) -> impl Iterator<Item = (&str, u32, (InstanceStateMetric, MonotonicTime))> + Clone {
         self.slots().map(|(key, index, slot)| (key, index, slot.status()))
     }
 
@@ -394,7 +401,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Applies `event` to one container's state. Returns `true` if the container has ceased to exist.
-    fn apply_event(&mut self, key: &str, index: u32, event: ContainerStateEvent, now: u64) -> bool {
+    fn apply_event(&mut self, key: &str, index: u32, event: ContainerStateEvent, now: MonotonicTime) -> bool {
         let Some(group) = self.groups.get_mut(key) else {
             return false;
         };
@@ -434,7 +441,7 @@ impl ContainerSupervisionStateMachine {
             }
             ContainerStateEvent::Failed { counted } if starting => {
                 let will_restart =
-                    slot.schedule_restart(desired.as_ref(), now, &mut self.random, MIN_START_RETRY_DELAY_MS);
+                    slot.schedule_restart(desired.as_ref(), now, &mut self.random, MIN_START_RETRY_DELAY);
                 if will_restart {
                     slot.history.record_restart(InstanceExitCause::Setup, now);
                 }
@@ -449,8 +456,8 @@ impl ContainerSupervisionStateMachine {
             }
             ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if running => {
                 let (end, min_delay) = match event {
-                    ContainerStateEvent::Exited(end) => (end, 0),
-                    _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY_MS),
+                    ContainerStateEvent::Exited(end) => (end, Duration::ZERO),
+                    _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY),
                 };
                 let completed = slot.completes_run(&end);
                 if completed {
@@ -472,14 +479,14 @@ impl ContainerSupervisionStateMachine {
         }
     }
 
-    fn reconcile_all(&mut self, now: u64) -> Vec<ContainerSupervisorAction> {
+    fn reconcile_all(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let keys: Vec<String> = self.groups.keys().cloned().collect();
         keys.iter().flat_map(|key| self.reconcile(key, now)).collect()
     }
 
     /// Moves the entry `key` towards its desired state. Drops the entry once it has no configuration and no
     /// containers.
-    fn reconcile(&mut self, key: &str, now: u64) -> Vec<ContainerSupervisorAction> {
+    fn reconcile(&mut self, key: &str, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();
         };

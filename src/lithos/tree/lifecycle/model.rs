@@ -9,7 +9,9 @@ mod random_steps;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::tests::ms;
 use super::*;
+use crate::sys::time::millis;
 
 /// The version and instance count of a simulated entry. Even versions use a rolling update.
 type SimulatedProcessEntrySpec = (u32, u32);
@@ -24,17 +26,17 @@ enum SimulatedSandboxConfig {
 struct SimulatedContainer {
     name: String,
     json: String,
-    started: u64,
+    started: MonotonicTime,
     /// The time at which the setup finishes and whether it fails. `None` once the setup has finished.
-    setup: Option<(u64, bool)>,
+    setup: Option<(MonotonicTime, bool)>,
     /// The time at which the container will report readiness.
-    ready_at: Option<u64>,
+    ready_at: Option<MonotonicTime>,
     /// The time at which the container will exit after a stop request.
-    exits_at: Option<u64>,
+    exits_at: Option<MonotonicTime>,
     /// Whether the init process ignores stop requests.
     hangs: bool,
     /// The time of the first stop request.
-    stop_requested_at: Option<u64>,
+    stop_requested_at: Option<MonotonicTime>,
     /// Whether the stop request came from the current supervisor process, and not only from one that has
     /// since crashed.
     stopped_by_current_supervisor: bool,
@@ -50,7 +52,7 @@ impl SimulatedContainer {
 
 struct ContainerSupervisorSimulation {
     random: u64,
-    now: u64,
+    now: MonotonicTime,
     next_pid: i32,
     containers: BTreeMap<i32, SimulatedContainer>,
     tree: Option<ContainerSupervisionStateMachine>,
@@ -75,7 +77,7 @@ const ENTRIES: [&str; 2] = ["web", "job.x"];
 /// list. The last directory is inside the first.
 const DIRECTORIES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
 /// The time allowed for a container to stop.
-const KILL_TIMEOUT_MS: u64 = 3000;
+const KILL_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn directory_for_version(version: u32) -> &'static Path {
     Path::new(DIRECTORIES[version as usize % DIRECTORIES.len()])
@@ -86,9 +88,9 @@ fn entry(key: &str, (version, instances): SimulatedProcessEntrySpec) -> DesiredP
         name: format!("{key}.{index}"),
         json: format!("v{version}"),
         image: None,
-        restart_timeout: 1000,
+        restart_timeout: Duration::from_secs(1),
         backoff: (version % 3 == 0).then_some(RestartBackoffPolicy {
-            max: 8000,
+            max: Duration::from_secs(8),
             jitter: 50,
         }),
         reports_readiness: version % 2 == 0,
@@ -114,7 +116,7 @@ impl ContainerSupervisorSimulation {
     fn new(seed: u64) -> ContainerSupervisorSimulation {
         ContainerSupervisorSimulation {
             random: seed,
-            now: 1_000_000,
+            now: MonotonicTime::from_millis(1_000_000),
             next_pid: 100,
             containers: BTreeMap::new(),
             tree: None,
@@ -200,7 +202,7 @@ impl ContainerSupervisorSimulation {
         for (pid, knot) in &mut self.containers {
             knot.stopped_by_current_supervisor = false;
             if knot.setup.take().is_some() {
-                knot.ready_at = Some(self.now + 300);
+                knot.ready_at = Some(self.now + ms(300));
             }
             let found = DiscoveredContainer {
                 name: knot.name.clone(),
@@ -235,7 +237,7 @@ impl ContainerSupervisorSimulation {
                 .slot(key, index)
                 .is_some_and(ContainerInstanceSlot::is_stopping)
             {
-                knot.exits_at.get_or_insert(self.now + 1);
+                knot.exits_at.get_or_insert(self.now + ms(1));
             }
         }
     }
@@ -250,11 +252,11 @@ impl ContainerSupervisorSimulation {
 
     fn execute_actions(&mut self, actions: Vec<ContainerSupervisorAction>) {
         for action in actions {
-            self.log.push(format!("{} {action:?}", self.now));
+            self.log.push(format!("{:?} {action:?}", self.now));
             match action {
                 ContainerSupervisorAction::Start(instance) => self.spawn(instance),
                 ContainerSupervisorAction::Stop(name) => {
-                    let at = self.now + self.random_below(KILL_TIMEOUT_MS);
+                    let at = self.now + ms(self.random_below(millis(KILL_TIMEOUT)));
                     let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("stops only what lives");
                     knot.stop_requested_at.get_or_insert(self.now);
@@ -263,7 +265,7 @@ impl ContainerSupervisorSimulation {
                         knot.exits_at.get_or_insert(at);
                     }
                     if let Some(tree) = &mut self.tree {
-                        tree.record_stop_request(&name, KILL_TIMEOUT_MS, self.now);
+                        tree.record_stop_request(&name, KILL_TIMEOUT, self.now);
                     }
                 }
                 ContainerSupervisorAction::Kill(name) => {
@@ -272,7 +274,7 @@ impl ContainerSupervisorSimulation {
                     assert!(knot.hangs, "{name} would have ended");
                     assert!(knot
                         .stop_requested_at
-                        .is_some_and(|at| at + KILL_TIMEOUT_MS < self.now));
+                        .is_some_and(|at| at + KILL_TIMEOUT < self.now));
                     knot.exits_at = Some(self.now);
                     self.killed += 1;
                 }
@@ -302,7 +304,7 @@ impl ContainerSupervisorSimulation {
             instance.name
         );
         self.assert_no_directory_conflict(&instance);
-        let setup = (self.now + self.random_below(200), self.random_below(10) == 0);
+        let setup = (self.now + ms(self.random_below(200)), self.random_below(10) == 0);
         self.next_pid += 1;
         let knot = SimulatedContainer {
             claims: instance.claims(),
@@ -358,7 +360,7 @@ impl ContainerSupervisorSimulation {
     }
 
     fn send_event(&mut self, name: &str, event: ContainerStateEvent) {
-        self.log.push(format!("{} {name} {event:?}", self.now));
+        self.log.push(format!("{:?} {name} {event:?}", self.now));
         let now = self.now;
         if let Some(tree) = &mut self.tree {
             let actions = tree.handle(name, event, now);
@@ -388,7 +390,7 @@ impl ContainerSupervisorSimulation {
         }
     }
 
-    fn advance(&mut self, by: u64) {
+    fn advance(&mut self, by: Duration) {
         let until = self.now + by;
         while let Some(at) = self.next_event_time().filter(|at| *at <= until) {
             self.now = self.now.max(at);
@@ -397,7 +399,7 @@ impl ContainerSupervisorSimulation {
         self.now = until;
     }
 
-    fn next_event_time(&self) -> Option<u64> {
+    fn next_event_time(&self) -> Option<MonotonicTime> {
         let containers = self.containers.values().flat_map(|knot| {
             [knot.setup.map(|(at, _)| at), knot.ready_at, knot.exits_at]
                 .into_iter()
@@ -420,7 +422,7 @@ impl ContainerSupervisorSimulation {
                 continue;
             };
             let name = knot.name.clone();
-            let due = |at: Option<u64>| at.is_some_and(|at| at <= now);
+            let due = |at: Option<MonotonicTime>| at.is_some_and(|at| at <= now);
             if due(knot.exits_at) {
                 self.exit_container(pid, true);
             } else if due(knot.setup.map(|(at, _)| at)) {
@@ -432,7 +434,7 @@ impl ContainerSupervisorSimulation {
                         self.send_event(&name, ContainerStateEvent::Failed { counted: true });
                     }
                     _ => {
-                        knot.ready_at = Some(now + 300);
+                        knot.ready_at = Some(now + ms(300));
                         self.send_event(&name, ContainerStateEvent::Started(pid));
                     }
                 }

@@ -102,12 +102,13 @@ fn select_batch(
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{config_with, entry, running_lifecycle};
+    use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
         ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
         ContainerSupervisorAction,
     };
     use super::*;
+    use std::time::Duration;
 
     /// Builds an entry with three instances that are replaced one at a time, with a restart timeout of one
     /// second.
@@ -119,7 +120,7 @@ mod tests {
                 instance.lacks_readiness_check,
                 instance.reports_readiness,
                 instance.restart_timeout,
-            ) = (lacks_readiness_check, true, 1000);
+            ) = (lacks_readiness_check, true, Duration::from_secs(1));
         }
         entry
     }
@@ -130,22 +131,22 @@ mod tests {
         lacks_readiness_check: bool,
     ) -> (ContainerSupervisionStateMachine, Vec<ContainerSupervisorAction>) {
         let mut lifecycle = running_lifecycle(rolling_entry("a", lacks_readiness_check));
-        assert!(lifecycle.tick(5000).is_empty());
+        assert!(lifecycle.tick(at(5000)).is_empty());
         let actions = lifecycle.configure(
             &config_with(Some(ConfigReadResult::Good(rolling_entry(
                 "b",
                 lacks_readiness_check,
             )))),
-            10_000,
+            at(10_000),
         );
         assert_eq!(actions, [ContainerSupervisorAction::Stop("app/web.0".into())]);
         lifecycle.handle(
             "app/web.0",
             ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
-            10_000,
+            at(10_000),
         );
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), 10_000);
-        let next = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 10_000);
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), at(10_000));
+        let next = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(10_000));
         (lifecycle, next)
     }
 
@@ -154,29 +155,29 @@ mod tests {
         let (_, next) = start_rollout(false);
         assert_eq!(next, [ContainerSupervisorAction::Stop("app/web.1".into())]);
         let (mut lifecycle, next) = start_rollout(true);
-        assert_eq!((next, lifecycle.deadline()), (vec![], Some(11_000)));
-        assert!(lifecycle.clone().tick(10_999).is_empty());
+        assert_eq!((next, lifecycle.deadline()), (vec![], Some(at(11_000))));
+        assert!(lifecycle.clone().tick(at(10_999)).is_empty());
         assert_eq!(
-            lifecycle.clone().tick(11_000),
+            lifecycle.clone().tick(at(11_000)),
             [ContainerSupervisorAction::Stop("app/web.1".into())]
         );
         for n in 0..20 {
-            let at = 10_500 + n * 1000;
+            let millis = 10_500 + n * 1000;
             lifecycle.handle(
                 "app/web.0",
                 ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
-                at,
+                at(millis),
             );
             assert!(
                 matches!(
-                    lifecycle.tick(at + 500)[..],
+                    lifecycle.tick(at(millis + 500))[..],
                     [ContainerSupervisorAction::Start(_)]
                 ),
                 "{n}"
             );
-            lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at + 500);
+            lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at(millis + 500));
             assert_eq!(
-                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at + 500),
+                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(millis + 500)),
                 []
             );
         }
@@ -189,31 +190,31 @@ mod tests {
             lifecycle.handle(
                 "app/web.1",
                 ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
-                10_001,
+                at(10_001),
             );
-            lifecycle.handle("app/web.1", ContainerStateEvent::Started(9), 10_100);
+            lifecycle.handle("app/web.1", ContainerStateEvent::Started(9), at(10_100));
             match in_place {
                 true => drop(lifecycle.handle(
                     "app/web.1",
                     ContainerStateEvent::Restarted(ContainerExitDetails::FAILURE),
-                    10_200,
+                    at(10_200),
                 )),
                 false => {
                     lifecycle.handle(
                         "app/web.1",
                         ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
-                        10_200,
+                        at(10_200),
                     );
-                    lifecycle.tick(11_100);
-                    lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), 11_100);
+                    lifecycle.tick(at(11_100));
+                    lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), at(11_100));
                 }
             }
             assert_eq!(
-                lifecycle.handle("app/web.1", ContainerStateEvent::Ready(true), 11_200),
+                lifecycle.handle("app/web.1", ContainerStateEvent::Ready(true), at(11_200)),
                 []
             );
             assert_eq!(
-                lifecycle.tick(12_200),
+                lifecycle.tick(at(12_200)),
                 [ContainerSupervisorAction::Stop("app/web.2".into())]
             );
         }

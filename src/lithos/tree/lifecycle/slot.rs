@@ -1,5 +1,7 @@
 //! The state of one container instance, from waiting for its start until its exit.
 
+use std::time::Duration;
+
 use serde_derive::{Deserialize, Serialize};
 
 use super::backoff;
@@ -7,28 +9,28 @@ use super::claims::{ContainerResourceClaims, StartBlockingContainer};
 use super::desired::DesiredContainerInstance;
 use super::exit_history::ContainerExitHistory;
 use crate::sys::fs::FileIdentity;
+use crate::sys::time::MonotonicTime;
 
 /// The supervisor's state for one instance index of an entry, whether or not its container is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerInstanceSlot {
     /// The instance's lifecycle state.
     pub state: ContainerInstanceSlotState,
-    /// The time of the last start, in milliseconds of the monotonic clock.
+    /// The time of the last start.
     #[serde(default)]
-    pub started: Option<u64>,
+    pub started: Option<MonotonicTime>,
     /// The number of consecutive times that the container exited soon after starting. It determines the
     /// restart backoff.
     #[serde(default)]
     #[serde(rename = "ends")]
     pub rapid_exits: u32,
-    /// The deadline for killing the container after a stop request, in milliseconds of the monotonic clock.
+    /// The deadline for killing the container after a stop request.
     #[serde(default)]
-    pub kill_at: Option<u64>,
-    /// The time until which a ready container must keep running to count as available, in milliseconds of the
-    /// monotonic clock.
+    pub kill_at: Option<MonotonicTime>,
+    /// The time until which a ready container must keep running to count as available.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "proves")]
-    pub probation_end: Option<u64>,
+    pub probation_end: Option<MonotonicTime>,
     /// The identity of the running container's image, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<FileIdentity>,
@@ -53,8 +55,8 @@ pub struct ContainerInstanceSlot {
 pub enum ContainerInstanceSlotState {
     /// No container is running, and a start is scheduled.
     Waiting {
-        /// The scheduled start time, in milliseconds of the monotonic clock.
-        until: u64,
+        /// The scheduled start time.
+        until: MonotonicTime,
     },
     /// `lithos_knot` is setting up the container.
     Starting {
@@ -78,7 +80,7 @@ pub enum ContainerInstanceSlotState {
 
 impl ContainerInstanceSlot {
     /// Creates a slot whose container is scheduled to start at `until`.
-    pub fn waiting(until: u64) -> ContainerInstanceSlot {
+    pub fn waiting(until: MonotonicTime) -> ContainerInstanceSlot {
         ContainerInstanceSlot {
             state: ContainerInstanceSlotState::Waiting { until },
             started: None,
@@ -162,7 +164,7 @@ impl ContainerInstanceSlot {
 
     /// Records the result of the readiness check. A ready container counts as available after
     /// `probation_end`.
-    pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<u64>) {
+    pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<MonotonicTime>) {
         if let ContainerInstanceSlotState::Running { ready, .. } = &mut self.state {
             *ready = is_ready;
             self.probation_end = if is_ready { probation_end } else { None };
@@ -184,20 +186,20 @@ impl ContainerInstanceSlot {
     /// Schedules the next start after the container has exited.
     ///
     /// Returns `true` if the exit was unrequested and the same configuration will restart. The restart then
-    /// happens no earlier than `min_delay` milliseconds after the last start.
+    /// happens no earlier than `min_delay` after the last start.
     pub fn schedule_restart(
         &mut self,
         desired: Option<&DesiredContainerInstance>,
-        now: u64,
+        now: MonotonicTime,
         random: &mut u64,
-        min_delay: u64,
+        min_delay: Duration,
     ) -> bool {
         let to_restart = desired.filter(|desired| self.matches(desired) && !self.is_stopping());
         let until = match to_restart {
             Some(instance) => {
                 let started = self.started.unwrap_or(now);
                 self.advance_backoff(instance, now, random)
-                    .max(started.saturating_add(min_delay))
+                    .max(started + min_delay)
             }
             None => {
                 self.reset_history();
@@ -215,18 +217,23 @@ impl ContainerInstanceSlot {
         if let (ContainerInstanceSlotState::Waiting { until }, Some(started)) =
             (&mut self.state, self.started)
         {
-            let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY_MS);
-            *until = started.saturating_add(delay).min(*until);
+            let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY);
+            *until = (started + delay).min(*until);
         }
     }
 
     /// Updates the backoff after an unrequested exit and returns the time of the next start.
-    fn advance_backoff(&mut self, instance: &DesiredContainerInstance, now: u64, random: &mut u64) -> u64 {
+    fn advance_backoff(
+        &mut self,
+        instance: &DesiredContainerInstance,
+        now: MonotonicTime,
+        random: &mut u64,
+    ) -> MonotonicTime {
         let started = self.started.unwrap_or(now);
-        if backoff::resets_backoff(instance, now.saturating_sub(started)) {
+        if backoff::resets_backoff(instance, now.duration_since(started)) {
             self.rapid_exits = 0;
         }
         self.rapid_exits = self.rapid_exits.saturating_add(1);
-        started.saturating_add(backoff::delay(instance, self.rapid_exits, random))
+        started + backoff::delay(instance, self.rapid_exits, random)
     }
 }

@@ -1,6 +1,6 @@
 //! Unit tests for individual rules of the lifecycle state machine.
 
-use super::overdue::KILL_GRACE_PERIOD_MS;
+use super::overdue::KILL_GRACE_PERIOD;
 use super::*;
 
 const NORMAL: ContainerExitDetails = ContainerExitDetails {
@@ -9,12 +9,20 @@ const NORMAL: ContainerExitDetails = ContainerExitDetails {
 };
 const FAILURE: ContainerExitDetails = ContainerExitDetails::FAILURE;
 
+pub(super) const fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
+
+pub(super) const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
 fn instance(name: &str, json: &str) -> DesiredContainerInstance {
     DesiredContainerInstance {
         name: name.into(),
         json: json.into(),
         image: None,
-        restart_timeout: 2000,
+        restart_timeout: Duration::from_secs(2),
         backoff: None,
         reports_readiness: false,
         lacks_readiness_check: false,
@@ -82,10 +90,10 @@ pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<Strin
 pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> ContainerSupervisionStateMachine {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     let names: Vec<String> = desired.instances.iter().map(|i| i.name.clone()).collect();
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(desired))), 0);
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(desired))), at(0));
     for (name, pid) in names.iter().zip(1..) {
-        lifecycle.handle(name, ContainerStateEvent::Started(pid), 0);
-        lifecycle.handle(name, ContainerStateEvent::Ready(true), 0);
+        lifecycle.handle(name, ContainerStateEvent::Started(pid), at(0));
+        lifecycle.handle(name, ContainerStateEvent::Ready(true), at(0));
     }
     lifecycle
 }
@@ -94,20 +102,20 @@ pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> ContainerSuperv
 fn crash_loop_starts_once_per_restart_timeout() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 10)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(10))),
         ["clean app/web.0"]
     );
     assert_eq!(
         (lifecycle.deadline(), lifecycle.delayed_start_count()),
-        (Some(2000), 1)
+        (Some(at(2000)), 1)
     );
-    assert!(lifecycle.tick(1999).is_empty());
-    assert_eq!(action_strings(&lifecycle.tick(2000)), ["start app/web.0 a"]);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 2100);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 2200);
+    assert!(lifecycle.tick(at(1999)).is_empty());
+    assert_eq!(action_strings(&lifecycle.tick(at(2000))), ["start app/web.0 a"]);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(2100));
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(2200));
     assert_eq!(
         lifecycle.deadline(),
-        Some(4000),
+        Some(at(4000)),
         "counted from the start, not from the end"
     );
     assert_eq!(
@@ -127,39 +135,39 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         config_with(Some(ConfigReadResult::Good(entry)))
     };
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-    lifecycle.configure(&config_with_image(1), 0);
+    lifecycle.configure(&config_with_image(1), at(0));
     lifecycle.record_image("app/web.0", Some((1, 0)));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(5), 0);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(5), at(0));
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with_image(1), 1)),
+        action_strings(&lifecycle.configure(&config_with_image(1), at(1))),
         [""; 0]
     );
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with_image(2), 2)),
+        action_strings(&lifecycle.configure(&config_with_image(2), at(2))),
         ["stop app/web.0"]
     );
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 3);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(3));
     // The image symlink changed again without a reload. The container with the newest image must keep
     // running.
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(6), 4)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(6), at(4))),
         [""; 0]
     );
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with_image(3), 5)),
+        action_strings(&lifecycle.configure(&config_with_image(3), at(5))),
         [""; 0]
     );
     // The symlink changed and a reload ran while a container was starting from the old image.
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 9000);
-    lifecycle.configure(&config_with_image(4), 9001);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(9000));
+    lifecycle.configure(&config_with_image(4), at(9001));
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
     // The image of a container that an older version has started is unknown.
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-    lifecycle.adopt(discovered_container(0, "a"), 0);
+    lifecycle.adopt(discovered_container(0, "a"), at(0));
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with_image(1), 1)),
+        action_strings(&lifecycle.configure(&config_with_image(1), at(1))),
         [""; 0]
     );
 }
@@ -167,7 +175,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
 #[test]
 fn long_running_container_restarts_immediately() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 5000);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(5000));
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     assert_eq!(
         (lifecycle.counters.total.deaths, lifecycle.counters.total.failures),
@@ -178,14 +186,14 @@ fn long_running_container_restarts_immediately() {
 #[test]
 fn restart_delay_survives_reload_and_exec() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 10);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(10));
     let text = serde_json::to_string(&lifecycle).unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
     assert!(lifecycle
-        .configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 20)
+        .configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(20))
         .is_empty());
-    assert_eq!(lifecycle.deadline(), Some(2000));
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 30);
+    assert_eq!(lifecycle.deadline(), Some(at(2000)));
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), at(30));
     assert_eq!(
         action_strings(&actions),
         ["start app/web.0 b"],
@@ -203,19 +211,19 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
     ];
     for readings in invalid_configs {
         let mut lifecycle = running_lifecycle(entry("a", 1));
-        assert!(lifecycle.configure(&readings, 5).is_empty(), "{readings:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 9000);
+        assert!(lifecycle.configure(&readings, at(5)).is_empty(), "{readings:?}");
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(9000));
         assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     }
     for readings in [config_with(None), ConfigReadResult::Good([].into())] {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         assert_eq!(
-            action_strings(&lifecycle.configure(&readings, 5)),
+            action_strings(&lifecycle.configure(&readings, at(5))),
             ["stop app/web.0"]
         );
-        lifecycle.record_stop_request("app/web.0", 1000, 5);
-        assert!(lifecycle.configure(&readings, 6).is_empty(), "told once");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 7);
+        lifecycle.record_stop_request("app/web.0", ms(1000), at(5));
+        assert!(lifecycle.configure(&readings, at(6)).is_empty(), "told once");
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(7));
         assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
         assert_eq!(lifecycle.alive().count(), 0);
     }
@@ -224,19 +232,21 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
 #[test]
 fn adopted_container_without_valid_config_keeps_running() {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-    assert!(lifecycle.adopt(discovered_container(0, "a"), 100));
+    assert!(lifecycle.adopt(discovered_container(0, "a"), at(100)));
     assert!(
-        !lifecycle.adopt(discovered_container(0, "b"), 100),
+        !lifecycle.adopt(discovered_container(0, "b"), at(100)),
         "a name is adopted once"
     );
     assert!(lifecycle
-        .configure(&ConfigReadResult::Broken("typo".into()), 100)
+        .configure(&ConfigReadResult::Broken("typo".into()), at(100))
         .is_empty());
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), 200)),
+        action_strings(
+            &lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), at(200))
+        ),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 201);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(201));
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 b"],
@@ -257,15 +267,15 @@ fn rollout_continues_once_adopted_container_is_ready() {
             ..discovered_container(0, "b")
         };
         for found in [new, discovered_container(1, "a"), discovered_container(2, "a")] {
-            assert!(lifecycle.adopt(found, 1));
+            assert!(lifecycle.adopt(found, at(1)));
         }
         let rolling = DesiredProcessEntry {
             max_unavailable: Some(1),
             ..entry("b", 3)
         };
-        let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling))), 2);
+        let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling))), at(2));
         assert_eq!(action_strings(&actions), next, "{ready:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), 3);
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(3));
         assert_eq!(actions.len(), 1 - next.len(), "{ready:?}");
     }
 }
@@ -273,10 +283,10 @@ fn rollout_continues_once_adopted_container_is_ready() {
 #[test]
 fn scaling_does_not_restart_other_instances() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 5);
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(5));
     assert_eq!(action_strings(&actions), ["stop app/web.1"]);
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 3)))), 5);
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 3)))), at(5));
     assert_eq!(
         action_strings(&actions),
         ["start app/web.1 a", "start app/web.2 a"]
@@ -286,7 +296,7 @@ fn scaling_does_not_restart_other_instances() {
 #[test]
 fn replaces_all_instances_at_once_by_default() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), 5);
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), at(5));
     assert_eq!(action_strings(&actions), ["stop app/web.0", "stop app/web.1"]);
 }
 
@@ -301,36 +311,36 @@ fn starts_surge_instance_before_stopping_old_ones() {
     assert_eq!(lifecycle.alive().count(), 2, "no spare without a change");
     let mut next = rolling("b");
     next.surge_instances[0].reports_readiness = true;
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(next))), 5);
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(next))), at(5));
     assert_eq!(action_strings(&actions), ["start app/web.2 b"]);
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerStateEvent::Started(9), 6)
+            .handle("app/web.2", ContainerStateEvent::Started(9), at(6))
             .is_empty(),
         "not ready yet"
     );
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerStateEvent::Ready(false), 6)
+            .handle("app/web.2", ContainerStateEvent::Ready(false), at(6))
             .is_empty(),
         "not in its time: nothing is lost"
     );
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.2", ContainerStateEvent::Ready(true), 7)),
+        action_strings(&lifecycle.handle("app/web.2", ContainerStateEvent::Ready(true), at(7))),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 8);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(8));
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 b"]);
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), 9)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at(9))),
         ["stop app/web.1"]
     );
-    lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), 10);
+    lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), at(10));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.1", ContainerStateEvent::Started(11), 11)),
+        action_strings(&lifecycle.handle("app/web.1", ContainerStateEvent::Started(11), at(11))),
         ["stop app/web.2"]
     );
-    let actions = lifecycle.handle("app/web.2", ContainerStateEvent::Exited(NORMAL), 12);
+    let actions = lifecycle.handle("app/web.2", ContainerStateEvent::Exited(NORMAL), at(12));
     assert_eq!(action_strings(&actions), ["clean app/web.2 for good"]);
 }
 
@@ -341,11 +351,11 @@ fn max_unavailable_limits_batch_size() {
         ..entry(json, 5)
     };
     let mut lifecycle = running_lifecycle(rolling("a"));
-    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling("b")))), 5);
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling("b")))), at(5));
     assert_eq!(action_strings(&actions), ["stop app/web.0", "stop app/web.1"]);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 6);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(6));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), 7)),
+        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), at(7))),
         ["stop app/web.2"]
     );
 }
@@ -370,7 +380,7 @@ fn rollout_keeps_minimum_availability_while_scaling() {
         let min_available = (old.min(new) as usize).saturating_sub(max_unavailable);
         let mut next = lifecycle.configure(
             &config_with(Some(ConfigReadResult::Good(rolling("b", new, surge, missing)))),
-            5,
+            at(5),
         );
         while !next.is_empty() {
             let available = lifecycle.groups["app/web"]
@@ -385,10 +395,10 @@ fn rollout_keeps_minimum_availability_while_scaling() {
             for action in batch {
                 next.extend(match action {
                     ContainerSupervisorAction::Start(instance) => {
-                        lifecycle.handle(&instance.name, ContainerStateEvent::Started(9), 6)
+                        lifecycle.handle(&instance.name, ContainerStateEvent::Started(9), at(6))
                     }
                     ContainerSupervisorAction::Stop(name) => {
-                        lifecycle.handle(&name, ContainerStateEvent::Exited(NORMAL), 7)
+                        lifecycle.handle(&name, ContainerStateEvent::Exited(NORMAL), at(7))
                     }
                     _ => Vec::new(),
                 });
@@ -411,22 +421,22 @@ fn rollout_keeps_minimum_availability_while_scaling() {
 fn shutdown_cannot_be_cancelled() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
     assert_eq!(
-        action_strings(&lifecycle.terminate(5)),
+        action_strings(&lifecycle.terminate(at(5))),
         ["stop app/web.0", "stop app/web.1"]
     );
     assert!(lifecycle
-        .configure(&config_with(Some(ConfigReadResult::Good(entry("b", 3)))), 6)
+        .configure(&config_with(Some(ConfigReadResult::Good(entry("b", 3)))), at(6))
         .is_empty());
     assert_eq!(
-        action_strings(&lifecycle.terminate(7)),
+        action_strings(&lifecycle.terminate(at(7))),
         ["stop app/web.0", "stop app/web.1"],
         "forwarded again"
     );
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 8);
-    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), 9);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(8));
+    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), at(9));
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good", "finish"]);
     assert_eq!(
-        action_strings(&ContainerSupervisionStateMachine::new(1).terminate(0)),
+        action_strings(&ContainerSupervisionStateMachine::new(1).terminate(at(0))),
         ["finish"],
         "nothing runs"
     );
@@ -437,12 +447,16 @@ fn cleans_up_waiting_instance_on_removal_or_shutdown() {
     for removed in [false, true] {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         assert_eq!(
-            action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, 5)),
+            action_strings(&lifecycle.handle(
+                "app/web.0",
+                ContainerStateEvent::Failed { counted: true },
+                at(5)
+            )),
             ["clean app/web.0"]
         );
         let (actions, rest) = match removed {
-            true => (lifecycle.configure(&config_with(None), 6), vec![]),
-            false => (lifecycle.terminate(6), vec!["finish"]),
+            true => (lifecycle.configure(&config_with(None), at(6)), vec![]),
+            false => (lifecycle.terminate(at(6)), vec!["finish"]),
         };
         assert_eq!(
             action_strings(&actions),
@@ -455,31 +469,31 @@ fn cleans_up_waiting_instance_on_removal_or_shutdown() {
 fn kills_container_once_after_kill_timeout_and_grace_period() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
     assert_eq!(lifecycle.deadline(), None);
-    lifecycle.record_stop_request("app/web.0", 1000, 4);
+    lifecycle.record_stop_request("app/web.0", ms(1000), at(4));
     assert_eq!(lifecycle.deadline(), None, "nobody wants it to end");
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 5);
-    lifecycle.record_stop_request("app/web.1", 1000, 5);
-    lifecycle.record_stop_request("app/web.1", 1000, 900);
-    let at = 1005 + KILL_GRACE_PERIOD_MS;
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(5));
+    lifecycle.record_stop_request("app/web.1", ms(1000), at(5));
+    lifecycle.record_stop_request("app/web.1", ms(1000), at(900));
+    let kill_at = at(1005) + KILL_GRACE_PERIOD;
     assert_eq!(
         lifecycle.deadline(),
-        Some(at),
+        Some(kill_at),
         "said again, it gives no more time"
     );
     assert_eq!(lifecycle.delayed_start_count(), 0);
     let text = serde_json::to_string(&lifecycle).unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
-    assert!(lifecycle.tick(at - 1).is_empty());
-    assert_eq!(action_strings(&lifecycle.tick(at)), ["kill app/web.1"]);
-    assert!(lifecycle.tick(at + 1).is_empty() && lifecycle.deadline().is_none());
+    assert!(lifecycle.tick(kill_at - ms(1)).is_empty());
+    assert_eq!(action_strings(&lifecycle.tick(kill_at)), ["kill app/web.1"]);
+    assert!(lifecycle.tick(kill_at + ms(1)).is_empty() && lifecycle.deadline().is_none());
     // The container survived SIGKILL, so a reload repeats the stop request.
     let same = config_with(Some(ConfigReadResult::Good(entry("a", 1))));
     assert_eq!(
-        action_strings(&lifecycle.configure(&same, at + 2)),
+        action_strings(&lifecycle.configure(&same, kill_at + ms(2))),
         ["stop app/web.1"]
     );
-    lifecycle.record_stop_request("app/web.1", 1000, at + 2);
-    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(FAILURE), at + 3);
+    lifecycle.record_stop_request("app/web.1", ms(1000), kill_at + ms(2));
+    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(FAILURE), kill_at + ms(3));
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good"]);
     assert_eq!(lifecycle.deadline(), None);
 }
@@ -487,49 +501,52 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
 #[test]
 fn repeats_stop_request_issued_by_older_version() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), 5);
-    lifecycle.record_stop_request("app/web.0", 1000, 5);
-    lifecycle.record_stop_request("app/web.1", 1000, 5);
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), at(5));
+    lifecycle.record_stop_request("app/web.0", ms(1000), at(5));
+    lifecycle.record_stop_request("app/web.1", ms(1000), at(5));
     let mut state = serde_json::to_value(&lifecycle).unwrap();
     let slots = state["groups"]["app/web"]["slots"].as_object_mut().unwrap();
     slots["0"].as_object_mut().unwrap().remove("kill_at").unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_value(state).unwrap();
     assert_eq!(
-        action_strings(&lifecycle.clone().terminate(6)),
+        action_strings(&lifecycle.clone().terminate(at(6))),
         ["stop app/web.0"]
     );
     let same = config_with(Some(ConfigReadResult::Good(entry("b", 2))));
-    assert_eq!(action_strings(&lifecycle.configure(&same, 6)), ["stop app/web.0"]);
+    assert_eq!(
+        action_strings(&lifecycle.configure(&same, at(6))),
+        ["stop app/web.0"]
+    );
 }
 
 #[test]
 fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
     for (counted, failures) in [(true, 1), (false, 0)] {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 0);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, 3);
+        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
+        lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, at(3));
         assert_eq!(lifecycle.counters.total.failures, failures);
-        assert_eq!(lifecycle.deadline(), Some(2000));
+        assert_eq!(lifecycle.deadline(), Some(at(2000)));
     }
 }
 
 #[test]
 fn repeats_stop_request_received_during_setup() {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 0);
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
     assert_eq!(
-        action_strings(&lifecycle.configure(&config_with(None), 1)),
+        action_strings(&lifecycle.configure(&config_with(None), at(1))),
         ["stop app/web.0"]
     );
-    lifecycle.record_stop_request("app/web.0", 1000, 1);
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Started(4), 2);
+    lifecycle.record_stop_request("app/web.0", ms(1000), at(1));
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Started(4), at(2));
     assert_eq!(
         action_strings(&actions),
         ["stop app/web.0"],
         "the container has to hear it too"
     );
     assert_eq!(lifecycle.deadline(), None, "its time begins when it does");
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), 3);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(3));
     assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
 }
 
@@ -552,7 +569,7 @@ fn ignores_events_for_unknown_containers() {
             ContainerStateEvent::Exited(NORMAL),
             ContainerStateEvent::Restarted(FAILURE),
         ] {
-            assert!(lifecycle.handle(name, event, 5).is_empty(), "{name}");
+            assert!(lifecycle.handle(name, event, at(5)).is_empty(), "{name}");
         }
     }
     assert_eq!(lifecycle.alive().count(), 1);
@@ -562,9 +579,9 @@ fn ignores_events_for_unknown_containers() {
 fn removed_and_exited_instances_release_their_sockets() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
     assert_eq!(lifecycle.socket_users().count(), 2);
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), 5);
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(5));
     assert_eq!(lifecycle.socket_users().count(), 1);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 6);
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(6));
     assert_eq!(
         lifecycle.socket_users().count(),
         0,
@@ -576,45 +593,41 @@ fn removed_and_exited_instances_release_their_sockets() {
 fn preview_lists_reload_actions() {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     for (index, json) in [(0, "a"), (1, "b"), (7, "a")] {
-        assert!(lifecycle.adopt(discovered_container(index, json), 1));
+        assert!(lifecycle.adopt(discovered_container(index, json), at(1)));
     }
-    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 3)))), 2);
+    lifecycle.update_desired_state(&config_with(Some(ConfigReadResult::Good(entry("a", 3)))), at(2));
     let verdicts: Vec<_> = lifecycle.preview().into_iter().collect();
     let expected = [
         ("0", ContainerReloadAction::Keep),
         ("1", ContainerReloadAction::Replace),
-        ("2", ContainerReloadAction::Replace),
+        ("2", ContainerReloadAction::Start),
         ("7", ContainerReloadAction::Stop),
     ];
-    // Instance 2 is already being started at this point, so its action is not checked.
-    assert_eq!(verdicts.len(), 4);
-    for (index, verdict) in [expected[0], expected[1], expected[3]] {
-        assert!(
-            verdicts.contains(&(format!("app/web.{index}"), verdict)),
-            "{verdicts:?}"
-        );
-    }
+    assert_eq!(
+        verdicts,
+        expected.map(|(index, action)| (format!("app/web.{index}"), action))
+    );
 }
 
 #[test]
 fn failed_starts_are_delayed_even_without_restart_timeout() {
     let mut eager = entry("a", 1);
-    eager.instances[0].restart_timeout = 0;
+    eager.instances[0].restart_timeout = Duration::ZERO;
     for counted in [true, false] {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
-        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(eager.clone()))), 0);
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, 0);
+        lifecycle.configure(&config_with(Some(ConfigReadResult::Good(eager.clone()))), at(0));
+        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, at(0));
         assert_eq!(action_strings(&actions), ["clean app/web.0"]);
-        assert_eq!(lifecycle.deadline(), Some(1000));
+        assert_eq!(lifecycle.deadline(), Some(at(1000)));
     }
     let mut lifecycle = running_lifecycle(eager.clone());
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, 1);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, at(1));
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0"],
         "its container was there, its process was not"
     );
-    assert_eq!(lifecycle.deadline(), Some(1000));
+    assert_eq!(lifecycle.deadline(), Some(at(1000)));
     let ContainerCounters {
         running: left,
         failures,
@@ -622,7 +635,7 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
     } = lifecycle.counters.total;
     assert_eq!((left, failures), (0, 1));
     let mut lifecycle = running_lifecycle(eager);
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 1);
+    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(1));
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 a"],
@@ -634,27 +647,27 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
 fn reload_retries_a_failing_container_without_its_backoff() {
     let mut failing = entry("a", 1);
     failing.instances[0].backoff = Some(RestartBackoffPolicy {
-        max: 600_000,
+        max: Duration::from_secs(600),
         jitter: 0,
     });
     let mut lifecycle = running_lifecycle(failing.clone());
     let reload = config_with(Some(ConfigReadResult::Good(failing)));
     for now in [0, 2000, 6000] {
-        lifecycle.tick(now);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), now);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), now);
+        lifecycle.tick(at(now));
+        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(now));
+        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(now));
     }
-    assert_eq!(lifecycle.deadline(), Some(14_000));
+    assert_eq!(lifecycle.deadline(), Some(at(14_000)));
     assert_eq!(
-        lifecycle.clone().configure(&reload, 7000),
+        lifecycle.clone().configure(&reload, at(7000)),
         [],
         "restart-timeout still applies"
     );
     assert!(matches!(
-        lifecycle.configure(&reload, 9000)[..],
+        lifecycle.configure(&reload, at(9000))[..],
         [ContainerSupervisorAction::Start(_)]
     ));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), 9000);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), 9000);
-    assert_eq!(lifecycle.deadline(), Some(25_000));
+    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(9000));
+    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(9000));
+    assert_eq!(lifecycle.deadline(), Some(at(25_000)));
 }

@@ -31,7 +31,8 @@ use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildWaitOptions};
-use crate::sys::{crash, memory, monotonic};
+use crate::sys::time::MonotonicTime;
+use crate::sys::{crash, memory};
 
 /// The state of the `lithos_tree` event loop.
 #[derive(Debug)]
@@ -109,7 +110,7 @@ impl NodeContainerSupervisor {
 
     /// Runs the timer-driven tasks and publishes the metrics. Called after every loop iteration.
     fn run_periodic_tasks(&mut self) {
-        let now = monotonic::millis();
+        let now = MonotonicTime::now();
         if self.config_loader.deadline().is_some_and(|until| until <= now) {
             let read = self
                 .config_loader
@@ -119,7 +120,7 @@ impl NodeContainerSupervisor {
         for (name, event) in self.containers.poll_adopted_readiness(now, &self.journal) {
             self.dispatch_events(&name, vec![event]);
         }
-        let actions = self.lifecycle.tick(monotonic::millis());
+        let actions = self.lifecycle.tick(MonotonicTime::now());
         self.execute_actions(actions);
         self.log_start_failures();
         self.logs
@@ -207,10 +208,10 @@ impl NodeContainerSupervisor {
             self.containers.deadline(),
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {
-            let left = at.saturating_sub(monotonic::millis());
+            let left = at.duration_since(MonotonicTime::now());
             // The state machine counts whole milliseconds. Add one so that the loop never wakes just before
             // the deadline.
-            Instant::now().checked_add(Duration::from_millis(left + 1))
+            Instant::now().checked_add(left + Duration::from_millis(1))
         });
         let at_once = self.has_unreaped_children.then(Instant::now);
         due.into_iter().chain(self.logs.deadline()).chain(at_once).min()
@@ -223,7 +224,7 @@ impl NodeContainerSupervisor {
             if init::is_shutdown_signal(*signal) {
                 self.shutdown_signal = *signal;
                 self.journal.info("Stopping all containers");
-                let actions = self.lifecycle.terminate(monotonic::millis());
+                let actions = self.lifecycle.terminate(MonotonicTime::now());
                 self.execute_actions(actions);
             }
         }
@@ -297,7 +298,7 @@ impl NodeContainerSupervisor {
                 self.lifecycle
                     .record_image(name, origin.and_then(|origin| origin.image));
             }
-            let actions = self.lifecycle.handle(name, event, monotonic::millis());
+            let actions = self.lifecycle.handle(name, event, MonotonicTime::now());
             self.execute_actions(actions);
         }
     }
@@ -313,7 +314,7 @@ impl NodeContainerSupervisor {
     fn execute_actions(&mut self, actions: Vec<ContainerSupervisorAction>) {
         let mut queue = VecDeque::from(actions);
         while let Some(action) = queue.pop_front() {
-            let now = monotonic::millis();
+            let now = MonotonicTime::now();
             match action {
                 ContainerSupervisorAction::Start(instance) => {
                     let others = match instance.ports.is_empty() {
@@ -373,7 +374,7 @@ impl NodeContainerSupervisor {
         let (rules, e) = last_good::merge_rotation_rules(runtime, read.rotation_rules, &read.readings);
         e.iter().for_each(|e| self.journal.warn(e));
         self.logs.configure(rules, &self.master_file.master);
-        let actions = self.lifecycle.configure(&read.readings, monotonic::millis());
+        let actions = self.lifecycle.configure(&read.readings, MonotonicTime::now());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
             self.journal.error(&format!(
                 "cannot save the last good configuration: {e}; the new configuration is active, \
@@ -427,7 +428,7 @@ impl NodeContainerSupervisor {
                 let reason = format!("cannot reload, nothing was changed: {e}");
                 self.journal.error(&reason);
                 return self.write_reload_report(&ConfigReloadReport {
-                    started_at: monotonic::millis(),
+                    started_at: MonotonicTime::now(),
                     problems: BTreeMap::from([(String::new(), vec![reason])]),
                 });
             }
@@ -491,7 +492,7 @@ impl NodeContainerSupervisor {
         let published = self.publisher.publish(
             &self.lifecycle.counters,
             self.lifecycle.instance_statuses(),
-            monotonic::millis(),
+            MonotonicTime::now(),
         );
         if let Err(e) = published {
             self.journal.error(&e);

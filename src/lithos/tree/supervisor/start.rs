@@ -27,9 +27,10 @@ use crate::lithos::tree::takeover;
 use crate::lithos::tree::takeover::handover::{self, SupervisorHandoverState};
 use crate::lithos::{init, log};
 use crate::sys::cgroup::{CgroupManager, CgroupOptions};
+use crate::sys::crash;
 use crate::sys::poll::SignalReceiver;
 use crate::sys::process::{self, close_from};
-use crate::sys::{crash, monotonic};
+use crate::sys::time::MonotonicTime;
 
 /// The signals that the event loop handles.
 const HANDLED_SIGNALS: [i32; 8] = [
@@ -116,7 +117,9 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
     let records = ContainerRecordStore::new(&loaded.master.runtime_dir);
     raise_descriptor_limit();
     let mut supervisor = NodeContainerSupervisor {
-        lifecycle: ContainerSupervisionStateMachine::new(u64::from(std::process::id()) ^ monotonic::millis()),
+        lifecycle: ContainerSupervisionStateMachine::new(
+            u64::from(std::process::id()) ^ MonotonicTime::now().as_millis(),
+        ),
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
         logs: LogMaintenanceScheduler::default(),
@@ -346,7 +349,7 @@ impl NodeContainerSupervisor {
          configuration files again";
         self.apply_config(Some((
             LoadedNodeConfig::broken(reason.into()),
-            monotonic::millis(),
+            MonotonicTime::now(),
         )));
     }
 }

@@ -319,7 +319,7 @@ mod tests {
             start_time,
             boot_id: proc::boot_id(),
             cgroup: String::new(),
-            started_at: 3,
+            started_at: crate::sys::time::MonotonicTime::from_millis(3),
             throttle: RestartThrottleState { rapid_exits: 4 },
             origin: None,
             claims: None,
@@ -391,11 +391,11 @@ mod tests {
                 found.adopted[0].container.rapid_exits,
                 found.adopted[0].container.started
             ),
-            (4, Some(3))
+            (4, Some(crate::sys::time::MonotonicTime::from_millis(3)))
         );
         let exit = t.0.join("knots/app/web.0.exit");
         let living = |ready| RunningContainerState {
-            kill_timeout: 5000,
+            kill_timeout: Duration::from_secs(5),
             stops_until: None,
             logs: None,
             earlier_oom_kills: None,

@@ -14,7 +14,7 @@ use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
 use super::lifecycle::ContainerSupervisionStateMachine;
 use crate::daemon::journal::DaemonLogger;
-use crate::sys::monotonic;
+use crate::sys::time::MonotonicTime;
 
 /// Restores the saved last good configuration into `lifecycle`.
 pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path, journal: &DaemonLogger) {
@@ -73,7 +73,7 @@ fn adopt_one(
         container.container.pid,
         container.container.ready,
     );
-    if !lifecycle.adopt(container.container, monotonic::millis()) {
+    if !lifecycle.adopt(container.container, MonotonicTime::now()) {
         journal.error(&format!(
             "Stray container {name:?} (pid: {pid}): another container with this name is already supervised; \
              stop this one with kill"

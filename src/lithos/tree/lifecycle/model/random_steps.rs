@@ -37,7 +37,7 @@ impl ContainerSupervisorSimulation {
 
     fn step(&mut self) {
         let operation = self.random_below(12);
-        self.log.push(format!("{} operation {operation}", self.now));
+        self.log.push(format!("{:?} operation {operation}", self.now));
         match operation {
             0..=3 => self.change_config(),
             4 | 5 => self.reload(),
@@ -50,7 +50,7 @@ impl ContainerSupervisorSimulation {
                 }
             }
             _ => {
-                let by = self.random_below(5000);
+                let by = ms(self.random_below(5000));
                 self.advance(by);
             }
         }
@@ -84,7 +84,7 @@ fn random_interleavings_converge_to_the_model() {
             world.start_tree();
         }
         world.reload();
-        world.advance(600_000);
+        world.advance(Duration::from_secs(600));
         assert_eq!(
             world.running_containers(),
             world.expected_containers(),
