@@ -105,3 +105,10 @@ refused() {
     [ "$status" -eq 0 ]
     [[ "$output" == *--namespace* ]]
 }
+
+@test "standard input above 1 MiB is rejected instead of truncated" {
+    head -c 1048577 /dev/zero | tr '\0' x > large
+    refused 'larger than 1 MiB' encrypt -k key.pub < large
+    head -c 1048576 large | lithos_crypt encrypt -k key.pub > encrypted
+    [ "$(wc -c < encrypted)" -gt 1048576 ]
+}

@@ -20,6 +20,9 @@ use crate::secrets::{
 use crate::sys::fs::{open_parent, replace};
 use crate::sys::path::ConfinedRootDir;
 
+/// An encrypted secret is part of a configuration file, and those have the same limit.
+const MAX_INPUT_BYTES: u64 = 1 << 20;
+
 /// Runs `lithos_crypt` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
@@ -168,13 +171,18 @@ fn read_input(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Zeroizing<String>,
     if let Some(data) = parsed.last(LithosCryptFlag::Data) {
         return Ok(Zeroizing::new(data.to_string()));
     }
-    let mut text = Zeroizing::new(String::new());
-    let read = io::stdin().lock().take(1 << 20).read_to_string(&mut text);
-    read.map_err(|e| format!("cannot read from standard input: {e}"))?;
-    if text.ends_with('\n') {
-        text.pop();
+    let mut bytes = Zeroizing::new(Vec::new());
+    let mut input = io::stdin().lock().take(MAX_INPUT_BYTES + 1);
+    input
+        .read_to_end(&mut bytes)
+        .map_err(|e| format!("cannot read from standard input: {e}"))?;
+    if bytes.len() as u64 > MAX_INPUT_BYTES {
+        return Err("standard input is larger than 1 MiB; store a larger secret in a volume".to_string());
     }
-    Ok(text)
+    let text = std::str::from_utf8(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).map_err(|_| {
+        "standard input is not valid UTF-8; encode binary data first, for example with base64"
+    })?;
+    Ok(Zeroizing::new(text.to_string()))
 }
 
 /// Writes a secret to stdout. Unlike for ordinary messages, every write failure is an error.
