@@ -375,3 +375,19 @@ SH
     stop
     [ "$code" -eq 3 ]
 }
+
+@test "SIGTERM at the moment when a standalone container is released stops the container" {
+    script early <<< '[ -z "$1" ] || exec sleep 30'
+    traced() {
+        local argument=$1; shift
+        strace -o "$L/trace" -e trace=write "$@" lithos_knot --name app/cmd.early.1 --master "$L/master.yaml" \
+            --config "$(instance early)" -- "$argument" < /dev/null > "$L/out" 2>&1 3>&-
+    }
+    # The first run creates the directories and the second finds the write that releases the container.
+    traced ''
+    traced ''
+    release=$(grep '^write' "$L/trace" | grep -n '"x", 1' | cut -d: -f1)
+    traced sleep -e "inject=write:signal=TERM:when=$release"
+    run ! pgrep -f "^lithos_knot .*$L/"
+    [ ! -e "$L/run/state/app/cmd.early.1" ]
+}

@@ -37,7 +37,7 @@ use crate::lithos::knot::supervision::init::ContainerInitProcess;
 use crate::lithos::knot::supervision::logger::ContainerLogger;
 use crate::lithos::knot::supervision::oom::OomKillMonitor;
 use crate::lithos::knot::supervision::record::ExitRecordWriter;
-use crate::lithos::knot::supervision::standalone::wait_for;
+use crate::lithos::knot::supervision::standalone;
 use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::reopen::LogFileReceiver;
 use crate::lithos::log::umask;
@@ -516,16 +516,17 @@ impl ContainerLauncher {
         let is_standalone = channel.is_none();
         let cgroup = scope.filter(|_| is_standalone);
         let result = self.configure_child(child.pid, cgroup).and_then(|claim| {
+            let signals = is_standalone.then(standalone::receive_signals).transpose()?;
             let released = nix::unistd::write(&release_pipe, b"x").map_err(|e| {
                 format!(
                     "cannot resume the container's init process after setup: {e}; it was probably \
                      killed, so check the kernel log for the OOM killer"
                 )
             });
-            released.map(|_| claim)
+            released.map(|_| (claim, signals))
         });
-        let claim = match result {
-            Ok(claim) => claim,
+        let (claim, signals) = match result {
+            Ok(released) => released,
             Err(e) => {
                 // Report the error first, because the caller stops waiting for messages once the container
                 // has exited.
@@ -541,8 +542,8 @@ impl ContainerLauncher {
         };
         drop(release_pipe);
         let (name, report) = (&self.spec.name, &self.report);
-        if is_standalone {
-            return wait_for(child, |signals| {
+        if let Some(signals) = signals {
+            return standalone::wait_for(child, &signals, |signals| {
                 bridged::announce_address(claim, Some(signals), name, report)
             });
         }

@@ -6,14 +6,22 @@ use crate::lithos::knot::message::exit;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildProcess, ChildWaitOptions};
 
+/// Starts receiving the signals that `wait_for` handles. Call this before the container is released, or an
+/// early SIGTERM would terminate this process and leave the container running.
+pub fn receive_signals() -> Result<SignalReceiver, String> {
+    SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
+        .map_err(|e| format!("cannot receive signals: {e}; check the limit on open files"))
+}
+
 /// Forwards signals to `child` until it exits, and returns its exit code.
 ///
 /// `before_wait` runs first. It must return as soon as its descriptor becomes readable, which indicates a
 /// pending signal.
-pub fn wait_for(child: &ChildProcess, before_wait: impl FnOnce(BorrowedFd<'_>)) -> u8 {
-    let Ok(signals) = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD]) else {
-        return exit::SETUP;
-    };
+pub fn wait_for(
+    child: &ChildProcess,
+    signals: &SignalReceiver,
+    before_wait: impl FnOnce(BorrowedFd<'_>),
+) -> u8 {
     before_wait(signals.fd());
     loop {
         let options = ChildWaitOptions {
