@@ -88,6 +88,15 @@ fn to_json_line(value: &impl serde::Serialize) -> Vec<u8> {
     bytes
 }
 
+/// Returns the length of the incomplete UTF-8 character at the end of `bytes`, or 0 if there is none.
+fn incomplete_character_len(bytes: &[u8]) -> usize {
+    let is_incomplete = |len: &usize| {
+        let tail = &bytes[bytes.len().saturating_sub(*len)..];
+        std::str::from_utf8(tail).is_err_and(|e| e.valid_up_to() == 0 && e.error_len().is_none())
+    };
+    (1..=3).find(is_incomplete).unwrap_or(0)
+}
+
 /// Splits one output stream of a process into lines.
 #[derive(Debug)]
 pub struct OutputLineSplitter {
@@ -131,8 +140,9 @@ impl OutputLineSplitter {
         while self.pending.len() + text.len() > MAX_LINE_BYTES {
             let (head, tail) = text.split_at(MAX_LINE_BYTES - self.pending.len());
             self.pending.extend_from_slice(head);
-            out.extend(formatter.line(time, self.stream, &self.pending, true));
-            self.pending.clear();
+            let end = MAX_LINE_BYTES - incomplete_character_len(&self.pending);
+            out.extend(formatter.line(time, self.stream, &self.pending[..end], true));
+            self.pending.drain(..end);
             text = tail;
         }
         self.pending.extend_from_slice(text);
@@ -190,6 +200,23 @@ mod tests {
             formatter.marker("T", "x"),
             b"{\"time\":\"T\",\"name\":\"app/web.0\",\"event\":\"x\"}\n"
         );
+    }
+
+    #[test]
+    fn splits_overlong_lines_between_characters() {
+        let formatter = new_formatter(OutputLogFormat::Plain);
+        for (padding, chunk_size) in (0..4).flat_map(|padding| [(padding, 1), (padding, 5000)]) {
+            let line = "x".repeat(padding) + &"\u{1f600}".repeat(MAX_LINE_BYTES / 2);
+            let mut lines = OutputLineSplitter::new("stdout");
+            let chunks = line.as_bytes().chunks(chunk_size);
+            let mut out: Vec<u8> = chunks
+                .flat_map(|chunk| lines.push(chunk, &formatter, "T"))
+                .collect();
+            out.extend(lines.flush(&formatter, "T"));
+            let out = String::from_utf8(out).unwrap();
+            assert!(out.lines().all(|part| part.len() <= MAX_LINE_BYTES));
+            assert_eq!(out.replace('\n', ""), line);
+        }
     }
 
     #[test]
