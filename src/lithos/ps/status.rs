@@ -5,7 +5,7 @@
 //! Only supervisors run by root or the current user are inspected, because any user can name a program
 //! `lithos_tree`. Unreadable data is omitted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -61,13 +61,8 @@ impl LithosSupervisorStatus {
             .and_then(|master| tree::preview_reload(&master, &BTreeMap::new()).ok());
         let (mut verdicts, rest) = preview.map(|p| (p.actions, (p.edited, p.blocked_by))).unzip();
         let (edited, waits) = rest.unwrap_or_default();
-        for knot in &tree.knots {
-            // A reload would seem to start this container although it is running. Either it started during
-            // the scan, or it is still being set up and has no record yet.
-            let verdict = verdicts.as_mut().and_then(|all| all.get_mut(&knot.full_name()));
-            if let Some(verdict) = verdict.filter(|verdict| **verdict == ContainerReloadAction::Start) {
-                *verdict = ContainerReloadAction::Keep;
-            }
+        if let Some(actions) = &mut verdicts {
+            align_with_scan(actions, &tree.knots);
         }
         let metrics = read_metrics(&process).unwrap_or_default();
         LithosSupervisorStatus {
@@ -174,6 +169,23 @@ impl LithosSupervisorStatus {
     }
 }
 
+/// Corrects the reload actions, which are based on the container records, to match the earlier scan of `/proc`.
+/// Every configured instance is then listed exactly once, as running or as missing.
+fn align_with_scan(actions: &mut BTreeMap<String, ContainerReloadAction>, scanned: &[RunningContainer]) {
+    let scanned: BTreeSet<String> = scanned.iter().map(RunningContainer::full_name).collect();
+    for (name, action) in actions {
+        *action = match (*action, scanned.contains(name)) {
+            // The container is still being set up and has no record yet.
+            (ContainerReloadAction::Start, true) => ContainerReloadAction::Keep,
+            // The container started after the scan.
+            (ContainerReloadAction::Keep | ContainerReloadAction::Replace, false) => {
+                ContainerReloadAction::Start
+            }
+            (action, _) => action,
+        };
+    }
+}
+
 fn entry_name(knot: &RunningContainer) -> String {
     format!("{}/{}", knot.name.0, knot.name.1)
 }
@@ -237,4 +249,23 @@ fn crash_loops(values: &BTreeMap<String, MetricValue>) -> BTreeMap<String, Strin
         ))
     };
     values.iter().filter_map(crash).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instance_that_starts_after_the_scan_is_listed() {
+        let scanned = ["1", "2"].map(|index| RunningContainer {
+            pid: 7,
+            name: ("shop".into(), "web".into(), index.into()),
+            instance: String::new(),
+            main_processes: Vec::new(),
+        });
+        let mut status = LithosSupervisorStatus::sample();
+        align_with_scan(status.reload_actions.as_mut().unwrap(), &scanned);
+        assert_eq!(status.missing_instances().unwrap(), ["blog/php.0", "shop/web.0"]);
+        assert_eq!(status.drift(&scanned[1]), Some(ContainerConfigDrift::Outdated));
+    }
 }

@@ -1,6 +1,7 @@
 //! The default output of `lithos_ps`: a tree of sandboxes, processes and instances with resource totals.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
@@ -9,7 +10,7 @@ use super::status::LithosSupervisorStatus;
 use crate::cli::units;
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
-const RECENT_START_SECS: u64 = 30;
+const RECENT_START: Duration = Duration::from_secs(30);
 
 /// Applies bold ECMA-48 terminal colours to text if colour is enabled.
 #[derive(Clone, Copy)]
@@ -180,7 +181,7 @@ fn write_instance(text: &mut String, view: PsRenderContext<'_>, knot: &RunningCo
         [head] => {
             let seconds = now.saturating_sub(head.start) / CLOCK_TICKS_PER_SECOND;
             let up = units::seconds(seconds);
-            let up = if seconds < RECENT_START_SECS {
+            let up = if seconds < RECENT_START.as_secs() {
                 colors.red(&up)
             } else {
                 colors.blue(&up)
