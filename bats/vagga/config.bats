@@ -377,7 +377,8 @@ containers:
     - !Install [a]
 YAML
     run vagga _check
-    contains "$output" 'vagga.yaml:4:7: Validation Error: !Debian needs a value: Installs a minimal Debian base system of the given release.'
+    contains "$output" 'vagga.yaml:4:7: Validation Error: !Debian needs a value; write it after the tag'
+    contains "$output" $'^\n    note: !Debian: Installs a minimal Debian base system of the given release.'
     printf 'commands:\n  a: !Command\n    environ:\n      PASSWORD:   # not here\n\n      LANG: C\n    container: c\n    run: x\n' > vagga.yaml
     run vagga _check
     contains "$output" 'vagga.yaml:4:7: Validation Error: expected a single value, such as a string or a number'

@@ -132,6 +132,21 @@ impl<'a> SchemaValidator<'a> {
         self.report(ConfigErrorStage::Validation, location, text.into())
     }
 
+    /// Reports an invalid value like `invalid_at`, with `note` on a line of its own.
+    fn invalid_with_note(
+        &mut self,
+        location: ConfigSourceLocation,
+        text: String,
+        note: Option<String>,
+    ) -> ValidatedConfigValue {
+        let index = self.problems.len();
+        let value = self.invalid_at(location, text);
+        if let Some(problem) = self.problems.get_mut(index) {
+            problem.note = note;
+        }
+        value
+    }
+
     fn decode_error(&mut self, pos: &Pos, text: String) -> ValidatedConfigValue {
         let path = self.path_text();
         self.report(ConfigErrorStage::Decode(path), self.sources.location(pos), text)
@@ -436,6 +451,9 @@ impl<'a> SchemaValidator<'a> {
     /// Reports a missing required key. The message has two lines, and the second line gives the path of the
     /// enclosing mapping instead of a source excerpt.
     fn report_missing_key(&mut self, key: &ConfigKeySchema, location: ConfigSourceLocation) {
+        if self.problems.len() >= MAX_PROBLEMS {
+            return;
+        }
         let location = self.sources.skip_whitespace(location);
         let lines = [
             (
@@ -464,6 +482,7 @@ impl<'a> SchemaValidator<'a> {
     ) {
         let location = self.key_location(name, map, item);
         let mut text = format!("unknown key {name:?}");
+        let mut note = None;
         let keys: Vec<String> = structure.iter().map(|k| k.name.replace('_', "-")).collect();
         if let Some(key) = duplicate_of {
             let other = key.name.replace('_', "-");
@@ -472,9 +491,10 @@ impl<'a> SchemaValidator<'a> {
             text.push_str(&format!("; {hint}"));
         } else if let Some(suggestion) = closest(name, keys.iter().map(String::as_str)) {
             let doc = structure.find(suggestion).map_or("", |k| k.doc);
-            text.push_str(&format!(" (did you mean {suggestion:?}?) {suggestion}: {doc}"));
+            text.push_str(&format!(" (did you mean {suggestion:?}?)"));
+            note = Some(format!("{suggestion}: {doc}"));
         }
-        self.invalid_at(location, text);
+        self.invalid_with_note(location, text, note);
     }
 
     fn tagged(
@@ -495,6 +515,7 @@ impl<'a> SchemaValidator<'a> {
         };
         let Some(variant) = variants.iter().find(|v| v.tag == tag) else {
             let mut text = format!("unknown tag !{tag}");
+            let mut note = None;
             if let Some(hint) = compose_hints::for_tag(tag, variants) {
                 text.push_str(&format!("; {hint}"));
             } else if let Some(suggestion) = closest(tag, variants.iter().map(|v| v.tag)) {
@@ -502,10 +523,11 @@ impl<'a> SchemaValidator<'a> {
                     .iter()
                     .find(|v| v.tag == suggestion)
                     .map_or("", |v| v.doc);
-                text.push_str(&format!(" (did you mean !{suggestion}?) !{suggestion}: {doc}"));
+                text.push_str(&format!(" (did you mean !{suggestion}?)"));
+                note = Some(format!("!{suggestion}: {doc}"));
             }
             let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
-            return self.invalid_at(location, text);
+            return self.invalid_with_note(location, text, note);
         };
         if matches!(
             (&ast, &variant.kind),
@@ -516,7 +538,8 @@ impl<'a> SchemaValidator<'a> {
         ) {
             // The parser locates an empty value at the next token, so point at the tag instead.
             let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
-            return self.invalid_at(location, format!("!{tag} needs a value: {}", variant.doc));
+            let text = format!("!{tag} needs a value; write it after the tag");
+            return self.invalid_with_note(location, text, Some(format!("!{tag}: {}", variant.doc)));
         }
         let value = self.check(ast, &variant.kind);
         match variant.kind {

@@ -339,8 +339,16 @@ impl YamlDocumentLoader {
         self.nodes.set(nodes);
         let depth = depth + guarded.depth;
         if nodes > MAX_TOTAL_NODES || depth > MAX_TOTAL_DEPTH {
-            let text = "the file and its includes together are too large or too deeply nested; the limits \
-                 are 300000 YAML nodes and 100 levels, so use fewer includes or aliases";
+            let text = match nodes > MAX_TOTAL_NODES {
+                true => format!(
+                    "the file and its includes together have more than {MAX_TOTAL_NODES} YAML nodes; use \
+                     fewer includes or aliases"
+                ),
+                false => format!(
+                    "the file and its includes together are nested deeper than {MAX_TOTAL_DEPTH} levels; use \
+                     fewer nested includes"
+                ),
+            };
             self.report(ConfigDiagnostic::new(
                 ConfigErrorStage::Preprocess,
                 at((1, 1)),

@@ -41,6 +41,8 @@ pub struct ConfigDiagnostic {
     pub location: ConfigSourceLocation,
     /// The single-line message.
     pub text: String,
+    /// Background information, such as the description of a key. It is shown on its own line at the end.
+    pub note: Option<String>,
     /// Whether to show the source line and a caret below the message.
     pub excerpt: bool,
     /// Name of the file, if the problem is that the file could not be read. An unreadable file is not in the
@@ -59,6 +61,7 @@ impl ConfigDiagnostic {
             stage,
             location,
             text: text.into(),
+            note: None,
             excerpt: true,
             unreadable_file: None,
         }
@@ -74,6 +77,7 @@ impl ConfigDiagnostic {
             stage: ConfigErrorStage::Reading,
             location,
             text: format!("cannot read the file: {reason}"),
+            note: None,
             excerpt: false,
             unreadable_file: Some(name.into()),
         }
@@ -195,6 +199,9 @@ impl fmt::Display for ConfigDiagnosticList {
             }
             if p.excerpt {
                 self.write_excerpt(f, p.location)?;
+            }
+            if let Some(note) = &p.note {
+                write!(f, "\n    note: {note}")?;
             }
         }
         Ok(())

@@ -157,8 +157,23 @@ fn missing_key_is_reported_in_last_two_lines() {
 fn errors_show_source_location() {
     let text = "commands:\n  test: !Command\n    contianer: c\n    container: c\n    run: x\n";
     let expected = "vagga.yaml:3:5: Validation Error: unknown key \"contianer\" (did you mean \
-                    \"container\"?) container: Container to run in. It is built first if necessary.\n        contianer: c\n        ^\n";
+                    \"container\"?)\n        contianer: c\n        ^\n    \
+                    note: container: Container to run in. It is built first if necessary.\n";
     assert_eq!(load_error(text), expected);
+}
+
+#[test]
+fn missing_keys_count_towards_the_error_limit() {
+    let commands: String = (0..300)
+        .map(|n| format!("  c{n}: !Command {{container: c}}\n"))
+        .collect();
+    let errors = load_error(&format!("commands:\n{commands}"));
+    // Each missing key takes two of the 100 diagnostics.
+    assert_eq!(
+        errors.matches("required key run is missing").count(),
+        50,
+        "{errors}"
+    );
 }
 
 #[test]

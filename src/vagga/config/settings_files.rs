@@ -84,6 +84,7 @@ fn explain_forbidden_keys(mut problems: ConfigDiagnosticList) -> ConfigDiagnosti
             let dashed = problem.text.replace('_', "-");
             let text = format!("unknown key {key:?}");
             if dashed.starts_with(&text) {
+                problem.note = None;
                 problem.text = format!(
                     "{key:?} is not allowed in project settings, because it affects the host outside the \
                      project; set it in ~/.vagga.yaml"
