@@ -78,7 +78,10 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<RefuseSyscallsArgs, Str
     }
     options.command = args.collect();
     if options.command.is_empty() {
-        return Err("usage: refuse-syscalls [--only NAME,NAME...] [--errno N] COMMAND [ARG...]".to_string());
+        return Err(
+            "usage: refuse-syscalls [--only NAME,NAME...] [--errno N] [--no-netfilter] COMMAND [ARG...]"
+                .into(),
+        );
     }
     Ok(options)
 }

@@ -140,6 +140,9 @@ fn hint_for(error: &io::Error) -> Option<String> {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             Some("free some disk space; `vagga _clean --unused --tmp` removes unused images".into())
         }
+        _ if error.raw_os_error() == Some(libc::EMFILE) => {
+            Some("raise the open file limit (`ulimit -n`)".into())
+        }
         _ => None,
     }
 }
@@ -148,17 +151,38 @@ fn hint_for(error: &io::Error) -> Option<String> {
 pub trait IoErrorContextExt<T> {
     /// Converts an error to the form `cannot VERB "PATH": reason`.
     fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError>;
+
+    /// Converts an error that concerns no particular path to the form `cannot ACTION: reason`.
+    fn with_action(self, action: &str) -> Result<T, VaggaError>;
 }
 
 impl<T> IoErrorContextExt<T> for io::Result<T> {
     fn with_path(self, verb: &str, path: impl AsRef<Path>) -> Result<T, VaggaError> {
         self.map_err(|e| VaggaError::io(verb, path, &e))
     }
+
+    fn with_action(self, action: &str) -> Result<T, VaggaError> {
+        self.map_err(|e| VaggaError::from(e).with_context(format!("cannot {action}")))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn message_names_action_and_reason() {
+        let error = Err::<(), _>(io::Error::from_raw_os_error(libc::EMFILE)).with_action("create a pipe");
+        let report = error.unwrap_err().report();
+        assert!(
+            report.starts_with("cannot create a pipe: Too many open files"),
+            "{report}"
+        );
+        assert!(
+            report.ends_with("\nhint: raise the open file limit (`ulimit -n`)"),
+            "{report}"
+        );
+    }
 
     #[test]
     fn message_names_verb_path_and_reason() {

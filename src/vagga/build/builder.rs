@@ -131,8 +131,12 @@ impl<'a> ImageBuilder<'a> {
             seccomp::fake_ownership().map_err(|e| {
                 VaggaError::new(format!(
                     "cannot install the seccomp filter: {e}; vagga needs it to emulate file \
-                     ownership without subordinate IDs, so run `vagga _doctor` to set those up"
+                     ownership, because you have no subordinate IDs"
                 ))
+                .with_hint(
+                    "use a kernel with CONFIG_SECCOMP_FILTER, or add your user to /etc/subuid and \
+                     /etc/subgid",
+                )
             })?;
         }
         Ok(b)

@@ -21,6 +21,8 @@ pub const DEBUG_ENVIRON_VAR: &str = "VAGGA_DEBUG_CMDENV";
 pub struct InContainerBuildCommand {
     /// The program and its arguments. A program name without a slash is looked up in the build's `PATH`.
     pub argv: Vec<OsString>,
+    /// The command line to show in messages, if `argv` contains one of vagga's internal scripts.
+    pub displayed_argv: Option<Vec<OsString>>,
     /// Working directory inside the container. Defaults to `/work`.
     pub work_dir: PathBuf,
     /// Environment variables added to the builder's environment.
@@ -53,6 +55,7 @@ impl InContainerBuildCommand {
     {
         InContainerBuildCommand {
             argv: argv.into_iter().map(Into::into).collect(),
+            displayed_argv: None,
             work_dir: "/work".into(),
             environ: BTreeMap::new(),
             user_id: 0,
@@ -75,7 +78,7 @@ impl InContainerBuildCommand {
     pub fn display(&self) -> String {
         const MAX_CHARS: usize = 300;
         let mut text = String::new();
-        for word in &self.argv {
+        for word in self.displayed_argv.as_ref().unwrap_or(&self.argv) {
             let word = word.to_string_lossy();
             let word = redact_url_credentials(&word);
             let needs_no_quotes = !word.is_empty()
@@ -246,6 +249,13 @@ mod tests {
         assert_eq!(describe_exit(1), "exited with code 1");
         assert_eq!(describe_exit(137), "exited with code 137 (killed by signal 9)");
         assert_eq!(describe_exit(255), "exited with code 255");
+    }
+
+    #[test]
+    fn internal_scripts_are_not_displayed() {
+        let mut command = InContainerBuildCommand::new(["python3", "-c", "import pip"]);
+        command.displayed_argv = Some(["python3", "-m", "pip"].map(OsString::from).to_vec());
+        assert_eq!(command.display(), "python3 -m pip");
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::sys::poll;
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::host_integration;
 use crate::vagga::ids::{lock_mounts, privileges, CommandCredentials, ContainerIdMaps};
 use crate::vagga::masking::{self, MaskedProjectDirs};
@@ -81,14 +81,17 @@ impl BuildCommandLauncher<'_> {
         capture: bool,
         progress: &mut BuildProgressReporter,
     ) -> Result<BuildCommandOutput, VaggaError> {
-        let (errors, error_end) = process::pipe()?;
+        let (errors, error_end) = process::pipe().with_action("create a pipe for the build command")?;
         let pipe_if = |enabled: bool| match enabled {
             true => process::pipe().map(|(r, w)| (Some(r), Some(w))),
             false => Ok((None, None)),
         };
-        let (output, output_end) = pipe_if(capture)?;
-        let (log_pipe, log_pipe_end) = pipe_if(!progress.is_verbose())?;
-        match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)? {
+        let (output, output_end) = pipe_if(capture).with_action("create a pipe for the build command")?;
+        let (log_pipe, log_pipe_end) =
+            pipe_if(!progress.is_verbose()).with_action("create a pipe for the build command")?;
+        match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)
+            .with_action("start the build command in new mount and PID namespaces")?
+        {
             ForkOutcome::Child => {
                 let streams = BuildCommandOutputStreams {
                     output: output_end.as_ref().map(AsFd::as_fd),
@@ -100,10 +103,14 @@ impl BuildCommandLauncher<'_> {
             }
             ForkOutcome::Parent(child) => {
                 drop((error_end, output_end, log_pipe_end));
-                let output = read_output_pipes(output, log_pipe, progress)?;
+                let output = read_output_pipes(output, log_pipe, progress)
+                    .with_action("read the output of the build command")?;
                 let mut reason = Vec::new();
-                File::from(errors).read_to_end(&mut reason)?;
-                let wait_result = process::wait(Some(child.pid), ChildWaitOptions::default())?;
+                File::from(errors)
+                    .read_to_end(&mut reason)
+                    .with_action("read the output of the build command")?;
+                let wait_result = process::wait(Some(child.pid), ChildWaitOptions::default())
+                    .with_action("wait for the build command")?;
                 if !reason.is_empty() {
                     return Err(VaggaError::new(String::from_utf8_lossy(&reason).into_owned()));
                 }

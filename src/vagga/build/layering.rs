@@ -45,7 +45,9 @@ impl ImageBuilder<'_> {
         };
         let state = snapshot::take(self);
         let untouched = match &self.stack {
-            Some(stack) => stack.is_untouched()?,
+            Some(stack) => stack
+                .is_untouched()
+                .with_action("inspect the current build layer")?,
             None => return Ok(()),
         };
         if untouched {
@@ -160,7 +162,10 @@ impl ImageBuilder<'_> {
     /// possible.
     pub(super) fn rebase_on_image(&mut self, image: &ContainerImage) -> Result<bool, VaggaError> {
         match &self.stack {
-            Some(stack) if stack.cacheable && self.mounted.is_empty() && stack.is_bare()? => {}
+            Some(stack)
+                if stack.cacheable
+                    && self.mounted.is_empty()
+                    && stack.is_bare().with_action("inspect the current build layer")? => {}
             _ => return Ok(false),
         }
         let ids = self.ids;
@@ -249,7 +254,8 @@ impl ImageBuilder<'_> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
         let Some(mut stack) = self.stack.take() else {
-            return Ok(reproducibility::clamp_after(&self.root, epoch, preserved)?);
+            return reproducibility::clamp_after(&self.root, epoch, preserved)
+                .with_path("set the timestamps in", self.root.path());
         };
         stack.newest_preserved_time = preserved;
         self.unmount_root(&stack)?;

@@ -14,9 +14,12 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 /// A child process creates the namespace and waits until the parent has opened its `/proc/PID/ns/net`. The
 /// builder cannot do this itself, because it could not return to the host's network.
 pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
-    let (pid_reader, mut pid_writer) = process::pipe().map(|(r, w)| (File::from(r), File::from(w)))?;
-    let (release_reader, release_writer) = process::pipe()?;
-    match process::fork(NamespaceFlags::NET)? {
+    const ACTION: &str = "create an isolated network";
+    let (pid_reader, mut pid_writer) = process::pipe()
+        .map(|(r, w)| (File::from(r), File::from(w)))
+        .with_action(ACTION)?;
+    let (release_reader, release_writer) = process::pipe().with_action(ACTION)?;
+    match process::fork(NamespaceFlags::NET).with_action(ACTION)? {
         ForkOutcome::Child => {
             drop(release_writer);
             let up = loopback::up();
@@ -35,7 +38,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
             drop((pid_writer, release_reader));
             let mut id = String::new();
             let mut pid_reader = pid_reader;
-            pid_reader.read_to_string(&mut id)?;
+            pid_reader.read_to_string(&mut id).with_action(ACTION)?;
             let opened = match id.parse::<u32>() {
                 Ok(_) => {
                     let path = format!("/proc/{id}/ns/net");
@@ -47,7 +50,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
                 ))),
             };
             drop(release_writer);
-            process::wait(Some(child.pid), ChildWaitOptions::default())?;
+            process::wait(Some(child.pid), ChildWaitOptions::default()).with_action(ACTION)?;
             opened
         }
     }

@@ -24,7 +24,7 @@ use super::builder::ImageBuilder;
 use super::distro::{BaseDistroFeature, SavedDistroPackageState};
 use super::mounts::BuildTimeMount;
 use super::snapshot;
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::layers::BuildLayerCacheKey;
 
 /// The changes to the builder's state, other than files, that result from installing a layer of toolchain
@@ -130,7 +130,11 @@ fn layer_key(
     let (Some(stack), Some(system)) = (&b.stack, distribution_snapshot(b)) else {
         return Ok(None);
     };
-    if !stack.cacheable || !stack.is_untouched()? {
+    if !stack.cacheable
+        || !stack
+            .is_untouched()
+            .with_action("inspect the current build layer")?
+    {
         return Ok(None);
     }
     let system_json = serde_json::to_vec(&system).unwrap_or_default();

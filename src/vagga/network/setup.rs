@@ -137,11 +137,9 @@ impl ServiceGroupNamespaces {
 fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGroupNamespaces, VaggaError> {
     let next = || -> Result<std::vec::IntoIter<OwnedFd>, VaggaError> {
         match from.receive().map_err(setup_failure)? {
-            Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(VaggaError::new(format!(
-                "cannot create the network for the services: {}",
-                String::from_utf8_lossy(text.get(1..).unwrap_or_default())
-            ))
-            .with_hint("run `vagga _doctor` to check this host's network support")),
+            Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(helper_failure(
+                &String::from_utf8_lossy(text.get(1..).unwrap_or_default()),
+            )),
             Some((_, fds)) => Ok(fds.into_iter()),
             None => Err(helper_exited()),
         }
@@ -174,13 +172,23 @@ fn take_three_fds(
 }
 
 fn helper_exited() -> VaggaError {
-    setup_failure(io::Error::other("the helper process exited unexpectedly"))
+    helper_failure("the helper process exited unexpectedly")
+}
+
+/// Describes a failure of the helper process that configures the network.
+fn helper_failure(reason: &str) -> VaggaError {
+    let failure = VaggaError::new(format!("cannot create the network for the services: {reason}"));
+    // The error for a missing kernel feature already includes this advice.
+    match reason.contains("vagga _doctor") {
+        true => failure,
+        false => failure.with_hint("run `vagga _doctor` to check this host's network support"),
+    }
 }
 
 fn setup_failure(e: io::Error) -> VaggaError {
     VaggaError::new(format!(
-        "cannot create the network for the services: {e}; run `vagga _doctor` to check this host's \
-         network support"
+        "cannot create the network for the services: {e}; check the process and open file limits \
+         (`ulimit -a`)"
     ))
 }
 

@@ -89,7 +89,7 @@ impl RunningServiceGroups {
         match candidates[..] {
             [only] => Ok(only),
             [] => Err(self.unknown_name_error(name)),
-            [first, ..] => {
+            _ => {
                 let processes = candidates
                     .iter()
                     .map(|t| format!("{:?} (process {})", t.group.name(), t.group.record.process));
@@ -98,10 +98,8 @@ impl RunningServiceGroups {
                     "{name:?} is ambiguous: it is running in {}",
                     processes.join(" and ")
                 ));
-                Err(failure.with_hint(format!(
-                    "include the group name, for example {}/{name}",
-                    first.group.name()
-                )))
+                let names: Vec<_> = candidates.iter().map(|t| (t.group.name(), t.child)).collect();
+                Err(failure.with_hint(ambiguous_name_hint(&names)))
             }
         }
     }
@@ -118,6 +116,20 @@ impl RunningServiceGroups {
             Some(suggestion) => format!("Did you mean {suggestion:?}?"),
             None => "run `vagga _ps` to list the running commands and services".into(),
         })
+    }
+}
+
+/// Returns the hint for a name that matches all `candidates`, which are pairs of a group name and an optional
+/// service name. An example is only given if it selects exactly one service.
+fn ambiguous_name_hint(candidates: &[(&str, Option<&str>)]) -> String {
+    let is_unique = |group: &str| candidates.iter().filter(|(other, _)| *other == group).count() == 1;
+    let example = candidates
+        .iter()
+        .filter(|(group, _)| is_unique(group))
+        .find_map(|(group, service)| service.map(|service| format!("{group}/{service}")));
+    match example {
+        Some(example) => format!("to select a service, include its group name, for example {example}"),
+        None => "stop all but one of these processes, with Ctrl+C in their terminals or with `kill`".into(),
     }
 }
 
@@ -192,5 +204,18 @@ impl ServiceControlTarget<'_> {
     pub fn state(&self) -> Result<Option<ServiceStatusResponse>, VaggaError> {
         let mut children = self.group.service_statuses()?.into_iter();
         Ok(children.find(|child| self.group.record.single || Some(child.name.as_str()) == self.child))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hint_for_an_ambiguous_name_selects_one_service() {
+        let hint = ambiguous_name_hint(&[("db", None), ("web", Some("db"))]);
+        assert!(hint.ends_with("for example web/db"), "{hint}");
+        let hint = ambiguous_name_hint(&[("web", Some("db")), ("web", Some("db"))]);
+        assert!(hint.starts_with("stop all but one"), "{hint}");
     }
 }

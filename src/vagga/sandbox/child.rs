@@ -54,7 +54,8 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
                 let notified = File::from(go).write_all(b"g");
                 notified.map_err(|e| {
                     failed(
-                        "vagga's worker process exited before it could start (run `vagga _doctor`)",
+                        "vagga's worker process exited before it could start (if no error is shown above, \
+                         check the kernel log for the OOM killer)",
                         e,
                     )
                 })?;

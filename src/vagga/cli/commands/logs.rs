@@ -12,6 +12,7 @@ use crate::cli::output::print_colored;
 use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::sys::poll;
 use crate::vagga::cli::table::RUNNING;
+use crate::vagga::failure::IoErrorContextExt;
 use crate::vagga::run::running_groups::{RunningServiceGroups, ServiceControlTarget};
 use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::{self, ServiceGroupControlRequest};
@@ -70,7 +71,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     let mut printer = ServiceLogPrinter::new(&sources);
     while !sources.is_empty() {
         let fds: Vec<_> = sources.iter().map(|source| source.connection.as_fd()).collect();
-        let ready = poll::wait(&fds, None)?;
+        let ready = poll::wait(&fds, None).with_action("wait for the output of the services")?;
         let mut pending = Vec::new();
         for (source, is_ready) in sources.into_iter().zip(ready) {
             if !is_ready {

@@ -66,8 +66,7 @@ fn try_run(
 ) -> Result<u8, VaggaError> {
     detach_from_launcher(process, &channel, terminal).map_err(|e| {
         setup_failure(format!(
-            "cannot start the container: {e}; check the process and open file limits (`ulimit -a`), or \
-         run `vagga _doctor`"
+            "cannot start the container: {e}; check the process and open file limits (`ulimit -a`)"
         ))
     })?;
     match channel.receive_from_launcher() {
@@ -323,8 +322,7 @@ fn exit_with_failure(failure: &VaggaError) -> ! {
 
 fn start_error(e: io::Error) -> VaggaError {
     setup_failure(format!(
-        "cannot start the command: {e}; check the process and open file limits (`ulimit -a`), or \
-         run `vagga _doctor`"
+        "cannot start the command: {e}; check the process and open file limits (`ulimit -a`)"
     ))
 }
 

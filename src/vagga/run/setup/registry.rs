@@ -19,7 +19,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use crate::sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::network::gateway::check_owner;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
 use crate::vagga::storage::ProjectStorage;
@@ -82,10 +82,10 @@ impl ServiceGroupRegistry {
     }
 
     /// Returns all running groups and commands.
-    pub fn list(&self) -> io::Result<Vec<RegisteredServiceGroup>> {
+    pub fn list(&self) -> Result<Vec<RegisteredServiceGroup>, VaggaError> {
         let mut all = Vec::new();
-        for entry in fs::read_dir(&self.dir)? {
-            let path = entry?.path();
+        for entry in fs::read_dir(&self.dir).with_path("list", &self.dir)? {
+            let path = entry.with_path("list", &self.dir)?.path();
             if path.extension().is_some_and(|e| e == "json") {
                 let found = read_or_remove_stale(&path).inspect_err(|e| {
                     log::warn!(

@@ -68,7 +68,7 @@ pub fn start(
                 _ => {
                     return Err(VaggaError::new(
                         "cannot start the container in the isolated or service group network; see the \
-                     error above, and run `vagga _doctor`",
+                     error above",
                     ))
                 }
             }

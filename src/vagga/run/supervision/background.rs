@@ -20,7 +20,7 @@ use crate::sys::process::{
 };
 use crate::sys::{descriptors, tty};
 use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig};
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::network::namespaces::NetworkNamespaces;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
@@ -361,7 +361,7 @@ impl<'a> PrerequisiteServices<'a> {
     ) -> Result<PrerequisiteServices<'a>, VaggaError> {
         let mut first: Option<(&BackgroundServiceGroupHandle, Option<u64>)> = None;
         for &group in services {
-            let network = network_id(group)?;
+            let network = network_id(group).with_action("inspect the network of a running service group")?;
             match first {
                 Some((other, same)) if same != network => {
                     return Err(VaggaError::new(format!(

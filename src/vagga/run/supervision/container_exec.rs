@@ -23,7 +23,7 @@ use crate::sys::process::{
 };
 use crate::sys::{at, capability, descriptors, pidfd};
 use crate::vagga::config::CommandScriptOrArgv;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::privileges;
 use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::terminal_name;
@@ -230,15 +230,20 @@ fn spawn(target: &ExecTargetProcess, program: &ProgramInvocation, mut pid_writer
 
 /// Adopts the working directory, IDs and restrictions of the target process before the exec.
 fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
-    process::set_process_group(0, 0)?;
-    nix::unistd::fchdir(target.work_dir.as_fd()).map_err(io::Error::from)?;
+    process::set_process_group(0, 0).with_action("create a process group")?;
+    nix::unistd::fchdir(target.work_dir.as_fd())
+        .map_err(io::Error::from)
+        .with_action("enter the service's working directory")?;
     // Read the status inside the user namespace, so that it shows the container's IDs.
-    let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)?;
+    let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)
+        .with_action("read the status of the service's process")?;
     let mut text = Vec::new();
-    File::from(status).read_to_end(&mut text)?;
+    File::from(status)
+        .read_to_end(&mut text)
+        .with_action("read the status of the service's process")?;
     let ids = |name| find_field(&text, name).into_iter().flat_map(parse_numbers);
     let id = |name| ids(name).next().and_then(|id| u32::try_from(id).ok());
-    let missing = || io::Error::from(io::ErrorKind::NotFound);
+    let missing = || VaggaError::new("the status of the service's process has no user or group ID");
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
@@ -246,7 +251,7 @@ fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
     // of the target are host groups that this process already has.
     let keep_groups = uid == 0 && groups.is_empty();
     if target.forbid_mounts {
-        capability::forbid_mounting()?;
+        capability::forbid_mounting().with_action("drop the capability to mount")?;
     }
     if uid != 0 {
         privileges::share_streams();

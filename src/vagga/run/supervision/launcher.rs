@@ -158,7 +158,8 @@ impl CommandLauncher {
         let started = process.maps.write(child.pid).and_then(|()| {
             ours.message(LauncherToInitMessage::Begin).map_err(|e| {
                 fail(
-                    "cannot start the container: its first process exited early (run `vagga _doctor`)",
+                    "cannot start the container: its first process exited early (if no error is shown \
+                     above, check the kernel log for the OOM killer)",
                     &e,
                 )
             })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::vagga::config::command::ServiceRestartPolicy;
 use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
@@ -54,7 +54,9 @@ pub fn run(
     };
     let shared = joined.or(own.as_ref());
     if let (Some(control_socket), Some(namespaces)) = (&mut control_socket, shared) {
-        control_socket.set_network(namespaces)?;
+        control_socket
+            .set_network(namespaces)
+            .with_action("share the network of the services")?;
     }
     let (service_namespaces, _network_guard) = match &network {
         Some(network) => {

@@ -265,17 +265,17 @@ fn find_pip(
     let probe_output = b.capture_output(&InContainerBuildCommand::new(["/bin/sh", "-c", script.as_str()]))?;
     if !probe_output.is_empty() {
         let argv = [pip.interpreter.as_str(), "-c", FIND_BUNDLED_PIP_SCRIPT];
-        let wheel = b
-            .capture_output(&InContainerBuildCommand::new(argv))
-            .map_err(|e| {
-                VaggaError::new(format!(
-                    "pip is not available for {}, and the search for a bundled copy failed: {e}",
-                    pip.interpreter
-                ))
-                .with_hint(
-                    "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
-                )
-            })?;
+        let mut search = InContainerBuildCommand::new(argv);
+        search.displayed_argv = Some(vec![pip.interpreter.as_str().into()]);
+        let wheel = b.capture_output(&search).map_err(|e| {
+            VaggaError::new(format!(
+                "pip is not available for {}, and the search for a bundled copy failed: {e}",
+                pip.interpreter
+            ))
+            .with_hint(
+                "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
+            )
+        })?;
         pip.wheel = Some(String::from_utf8_lossy(&wheel).trim().to_string());
     }
     b.state.pips.push(pip.clone());
@@ -312,15 +312,24 @@ pub(super) fn run(
     install_args: &[String],
     may_build: bool,
 ) -> Result<bool, VaggaError> {
-    let mut argv = vec![pip.interpreter.clone()];
-    match may_build {
-        true => argv.extend(["-m", "pip"].map(String::from)),
-        false => argv.extend(["-c", PIP_WITHOUT_BUILDS_SCRIPT].map(String::from)),
+    let install_command = |flag: &str, program: &str| {
+        let start = [
+            pip.interpreter.as_str(),
+            flag,
+            program,
+            "install",
+            "--ignore-installed",
+        ];
+        let arguments = options.iter().chain(install_args).map(String::as_str);
+        InContainerBuildCommand::new(start.into_iter().chain(arguments))
+    };
+    let mut command = install_command("-m", "pip");
+    if !may_build {
+        command = InContainerBuildCommand {
+            displayed_argv: Some(command.argv),
+            ..install_command("-c", PIP_WITHOUT_BUILDS_SCRIPT)
+        };
     }
-    argv.extend(["install", "--ignore-installed"].map(String::from));
-    argv.extend_from_slice(options);
-    argv.extend_from_slice(install_args);
-    let mut command = InContainerBuildCommand::new(argv);
     command.environ.extend(environ(b, pip));
     match may_build {
         true => b.run(&command).map(|()| true),

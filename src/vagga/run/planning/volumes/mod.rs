@@ -420,10 +420,14 @@ fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountO
             Err(_) => {}
         }
     }
+    // Only the first component names the volume. The rest is a path inside the volume.
+    let volume = name
+        .iter()
+        .next()
+        .map_or("NAME".into(), |first| first.to_string_lossy());
     Err(
         setup_error(format!("mount source {path:?}: no such external volume")).with_hint(format!(
-            "set `external-volumes: {{ {}: /some/directory }}` in ~/.vagga.yaml",
-            name.display()
+            "set `external-volumes: {{ {volume}: /some/directory }}` in ~/.vagga.yaml"
         )),
     )
 }

@@ -110,7 +110,7 @@ pub fn export(
         }
         None => Err(ArchiveError::new("git produced no output")),
     };
-    let status = running.wait()?;
+    let status = running.wait().with_action("wait for `git archive`")?;
     unpacked.map_err(|e| unpack::to_failure(&e).with_context(program.url()))?;
     match status.success() {
         true => Ok(()),
