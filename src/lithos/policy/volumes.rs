@@ -18,7 +18,8 @@ pub struct VolumeHostPath {
 }
 
 /// Resolves `virtual_path` to a host path, using the longest matching prefix in `maps`. If several maps
-/// contain that prefix, the first map wins.
+/// contain that prefix, the first map wins. A writable volume passes only `writable-paths`, and a read-only
+/// volume passes `readonly-paths` too.
 ///
 /// Fails if the path is relative, contains `..` or matches no prefix.
 pub fn host_path(
@@ -39,10 +40,12 @@ pub fn host_path(
         base: base.clone(),
         relative: rest.to_path_buf(),
     });
+    let keys = match maps {
+        [_] => "`writable-paths`",
+        _ => "`readonly-paths` or `writable-paths`",
+    };
     found.ok_or_else(|| {
-        format!(
-            "{virtual_path:?} is not mapped by the sandbox; add it to `readonly-paths` or `writable-paths`"
-        )
+        format!("{virtual_path:?} is not mapped by the sandbox; add it to {keys} in the sandbox file")
     })
 }
 
@@ -167,7 +170,12 @@ fn check_owner(
     };
     let (uids, gids) = id_maps(sandbox, container);
     let is_mapped = to_host_id(uids, user).is_some() && to_host_id(gids, group).is_some();
-    (!is_mapped).then(|| format!("user {user} or group {group} is not in uid-map or gid-map"))
+    (!is_mapped).then(|| {
+        format!(
+            "user {user} or group {group} is not in uid-map or gid-map; set the volume's `user` and \
+             `group` to mapped IDs"
+        )
+    })
 }
 
 fn has_parent_dir_component(path: &Path) -> bool {

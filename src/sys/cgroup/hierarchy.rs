@@ -69,7 +69,8 @@ fn validate_selection(
 ) -> io::Result<(Vec<CgroupHierarchy>, Vec<String>)> {
     if hierarchies.is_empty() {
         return Err(invalid_input(
-            "cgroup-name is set, but no cgroup file system is mounted; mount cgroup2 on /sys/fs/cgroup"
+            "no cgroup file system is mounted; mount cgroup2 on /sys/fs/cgroup, or set `cgroup-name: null` in \
+             the master file to run without cgroups"
                 .into(),
         ));
     }
@@ -343,7 +344,7 @@ impl CgroupHierarchy {
         self.write(group, "cgroup.subtree_control", value).map_err(|e| {
             let text = format!(
                 "{e}: this cgroup contains other processes; start lithos_tree in its own cgroup (a systemd \
-                 unit with Delegate=yes)"
+                 unit with Delegate=yes), or set `cgroup-name: null` in the master file to run without cgroups"
             );
             io::Error::new(e.kind(), text)
         })

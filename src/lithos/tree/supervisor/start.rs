@@ -257,6 +257,15 @@ fn set_up_cgroups(
             ));
             Ok(None)
         }
+        // These errors come with their own, more specific advice.
+        Err(e)
+            if matches!(
+                e.kind(),
+                std::io::ErrorKind::InvalidInput | std::io::ErrorKind::ResourceBusy
+            ) =>
+        {
+            Err(format!("cannot set up cgroups: {e}"))
+        }
         Err(e) => Err(format!(
             "cannot set up cgroups: {e} (to run without cgroups, set cgroup-name: null in the master file)"
         )),
