@@ -65,6 +65,11 @@ macro_rules! tell {
     ($($words:tt)*) => { $crate::cli::output::print_stderr(&(format!($($words)*) + "\n")) };
 }
 
+/// Returns the error message for a failed write to stdout.
+pub fn stdout_error(error: io::Error) -> String {
+    format!("cannot write to stdout: {error}")
+}
+
 fn write_stdout(bytes: &[u8]) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {

@@ -55,7 +55,9 @@ impl DaemonApiClient {
     ///
     /// Fails if no file descriptor is available.
     pub fn new(key: Option<ClusterSecretKey>, post_timeout_ms: u64) -> Result<DaemonApiClient, String> {
-        let poller = EpollPoller::new().map_err(|e| e.to_string())?;
+        let poller = EpollPoller::new().map_err(|e| {
+            format!("cannot create an epoll instance: {e}; check the open file limit (`ulimit -n`)")
+        })?;
         Ok(DaemonApiClient {
             client: HttpClient::new(&poller, 1),
             poller,
@@ -92,7 +94,7 @@ impl DaemonApiClient {
             }
             self.poller
                 .wait(&mut events, self.client.deadline())
-                .map_err(|e| e.to_string())?;
+                .map_err(|e| format!("cannot wait for a response: {e}"))?;
             self.client.process_events(&events);
         }
     }

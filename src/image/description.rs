@@ -62,7 +62,7 @@ pub struct ImageDescriptionWriter {
     index: ImageIndexWriter,
     attributes: String,
     entries: usize,
-    exceeded_limit: Option<&'static str>,
+    exceeded_limit: Option<String>,
 }
 
 impl Default for ImageDescriptionWriter {
@@ -99,7 +99,9 @@ impl ImageDescriptionWriter {
         attributes: &ImageEntryAttributes,
     ) {
         if size > MAX_FILE_BYTES {
-            self.exceeded_limit = Some("a file is larger than 1 TiB");
+            self.exceeded_limit = Some(format!(
+                "the file {path:?} is larger than 1 TiB; remove or split it"
+            ));
         }
         let exec = attributes.mode & 0o100 != 0;
         self.index.file(file_name(path), exec, size, blocks);
@@ -124,7 +126,10 @@ impl ImageDescriptionWriter {
     ) {
         self.entries += 1;
         if path.as_os_str().len() > MAX_PATH_BYTES {
-            self.exceeded_limit = Some("a path is longer than 4095 bytes");
+            let start: String = path.to_string_lossy().chars().take(100).collect();
+            self.exceeded_limit = Some(format!(
+                "the path that starts with {start:?} is longer than 4095 bytes; shorten or remove it"
+            ));
         }
         let content = content.map_or("-".to_string(), ToHex::to_hex);
         // Writing to a `String` cannot fail.
@@ -148,13 +153,15 @@ impl ImageDescriptionWriter {
         };
         if self.entries > MAX_ENTRIES {
             description.exceeded_limit = Some(
-                "the image has more than 1,000,000 entries; remove files, or use a squashfs or erofs image",
+                "the image has more than 1,000,000 entries; remove files, or use a squashfs or erofs image"
+                    .into(),
             );
         }
         if description.index.len() + description.attributes.len() > MAX_DESCRIPTION_BYTES {
             description.exceeded_limit = Some(
                 "the image's file index is larger than 32 MiB; remove files, or use a squashfs or \
-                 erofs image",
+                 erofs image"
+                    .into(),
             );
         }
         description
@@ -174,7 +181,7 @@ pub struct ImageIndexAndAttributes {
     pub attributes: String,
     /// If the image exceeds a limit of the description format, a message that names that limit. Readers
     /// reject such a description, but the image ID is still valid.
-    pub exceeded_limit: Option<&'static str>,
+    pub exceeded_limit: Option<String>,
 }
 
 impl ImageIndexAndAttributes {
@@ -255,8 +262,8 @@ mod tests {
         writer.dir(Path::new(""), &attributes(0o755));
         writer.file(Path::new("x"), MAX_FILE_BYTES + 1, &[], &[], &attributes(0o644));
         assert_eq!(
-            writer.finish().exceeded_limit,
-            Some("a file is larger than 1 TiB")
+            writer.finish().exceeded_limit.as_deref(),
+            Some("the file \"x\" is larger than 1 TiB; remove or split it")
         );
     }
 }

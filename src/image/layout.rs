@@ -110,15 +110,20 @@ impl ImageBlockLayout {
         };
         let mut seen = HashMap::new();
         let mut invalid_attribute_line = None;
+        // A line number alone does not help a user who only has the files.
+        let mut rejected_path = None;
         let (_, block_size, ..) = index::parse_with(index, &mut |path, node| {
             let line = lines
                 .next()
                 .ok_or("the entry has no line in the attributes section")?;
             let path = path.strip_prefix("/").map_err(|_| "not an absolute path")?;
             let parsed_attributes = parse_attribute_line(line).inspect_err(|_| {
+                rejected_path = Some(path.to_path_buf());
                 invalid_attribute_line = Some(layout.entries.len() + 2);
             })?;
-            layout.add(path, node, parsed_attributes, &mut seen)
+            layout
+                .add(path, node, parsed_attributes, &mut seen)
+                .inspect_err(|_| rejected_path = Some(path.to_path_buf()))
         })
         .map_err(|reason| match invalid_attribute_line {
             Some(line) => format!(
@@ -126,6 +131,10 @@ impl ImageBlockLayout {
                 reason.split_once(": ").map_or(&*reason, |(_, reason)| reason)
             ),
             None => format!("index: {reason}"),
+        })
+        .map_err(|reason| match rejected_path {
+            Some(path) => format!("{reason} (at {:?})", Path::new("/").join(path)),
+            None => reason,
         })?;
         layout.block_size = block_size;
         let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(SINGLE_FILE_ENTRY_NAME) && matches!(only.kind, ImageEntryKind::File { .. }));

@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::cli::output::print;
+use crate::cli::output::{print, stdout_error};
 use crate::cli::subcommand::MulticallSubcommand;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::daemon::executable;
@@ -125,7 +125,7 @@ fn link_all() -> Result<(), String> {
         .collect();
     names.sort_unstable();
     link(&executable::current_path()?, &names)?;
-    print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string())
+    print(&format!("{}\n", names.join("\n"))).map_err(stdout_error)
 }
 
 /// Creates hard links to `executable` in its directory, replacing older versions even if they are running.

@@ -13,9 +13,10 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
     text.parse().or_else(|_| ip()).ok()
 }
 
-/// Appends a troubleshooting hint to a "connection refused" error.
+/// Appends a troubleshooting hint to a "connection refused" error, unless advice already follows the reason.
 pub fn add_connection_hint(error: String) -> String {
-    match error.contains("Connection refused") {
+    let after_reason = error.rsplit_once("Connection refused").map(|(_, rest)| rest);
+    match after_reason.is_some_and(|rest| !rest.contains([';', '\n'])) {
         true => error + "; check that verwalter is running at that address",
         false => error,
     }
@@ -24,6 +25,15 @@ pub fn add_connection_hint(error: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connection_error_gets_only_one_hint() {
+        let refused = "10.1.0.2:22682: Connection refused (os error 111)";
+        let expected = format!("{refused}; check that verwalter is running at that address");
+        assert_eq!(add_connection_hint(refused.into()), expected);
+        let explained = format!("{refused}; check that cantal is running there");
+        assert_eq!(add_connection_hint(explained.clone()), explained);
+    }
 
     #[test]
     fn address_without_port_uses_default_port() {

@@ -151,12 +151,20 @@ impl OneOffCommand {
         state::create_base_dirs(&self.master)?;
         self.clean_up_stale_commands();
         let signals = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGCHLD])
-            .map_err(|e| e.to_string())?;
+            .map_err(|e| {
+                format!("cannot set up signal handling: {e}; check the open file limit (`ulimit -n`)")
+            })?;
         let result = self.start().and_then(|channel| wait_for_exit(&channel, &signals));
         let was_oom_killed = matches!(result, Ok(OneOffCommandResult::Unknown))
             && self.leftovers().oom_kills(&self.name.to_string()) > 0;
         self.clean_up();
-        match result.map_err(|e| e.to_string())? {
+        let result = result.map_err(|e| {
+            format!(
+                "cannot run {}: {e}; check the process and open file limits (`ulimit -a`)",
+                self.name
+            )
+        });
+        match result? {
             OneOffCommandResult::Exited(outcome) => Ok(exit_code(&outcome)),
             OneOffCommandResult::Failed(reason) => {
                 print_stderr(&format!("Fatal error: {reason}\n"));

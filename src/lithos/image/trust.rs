@@ -59,7 +59,10 @@ pub fn verify(
     let signed = signed_by_one_of(keys, &signature)?;
     let actual_digest = match verification {
         ImageVerificationMode::SignatureOnly => digest_cache::cached_digest(runtime, image),
-        ImageVerificationMode::Full => Some(digest_cache::digest(runtime, image).map_err(|e| e.to_string())?),
+        ImageVerificationMode::Full => Some(
+            digest_cache::digest(runtime, image)
+                .map_err(|e| format!("cannot be read to verify its signature: {e}"))?,
+        ),
     };
     match actual_digest {
         Some(digest) if digest != signed => Err(DIGEST_MISMATCH.into()),

@@ -27,7 +27,7 @@ pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> 
         text.drain(..end);
     }
     loop {
-        output::print(&sanitize(&text)).map_err(|e| e.to_string())?;
+        output::print(&sanitize(&text)).map_err(output::stdout_error)?;
         if !follow {
             return Ok(0);
         }

@@ -20,7 +20,7 @@ use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
 use self::show::NodeStatusResponses;
 use super::remote;
 use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
-use crate::cli::output::{print, print_stderr};
+use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
 use crate::cluster::{auth, ClusterSecretKey, KEY_FILE};
@@ -237,7 +237,7 @@ fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) ->
         true => format!("{value:#}\n"),
         false => text(value),
     };
-    print(&shown).map_err(|e| e.to_string())?;
+    print(&shown).map_err(stdout_error)?;
     Ok(0)
 }
 
@@ -321,7 +321,7 @@ fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) 
     } else {
         ""
     };
-    print(&format!("{notes}{}{nothing}", format_changes(&differences))).map_err(|e| e.to_string())?;
+    print(&format!("{notes}{}{nothing}", format_changes(&differences))).map_err(stdout_error)?;
     Ok(if differences.is_empty() {
         0
     } else {
@@ -333,7 +333,7 @@ fn list_backups(client: &mut VerwalterClient) -> Result<i32, String> {
     let names = client.get("/v1/backups")?;
     let names = names.as_array().into_iter().flatten().filter_map(Value::as_str);
     let text: String = names.map(|name| format!("{name}\n")).collect();
-    print(&text).map_err(|e| e.to_string())?;
+    print(&text).map_err(stdout_error)?;
     Ok(0)
 }
 
@@ -407,6 +407,6 @@ fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> R
     let key = load_cluster_key(parsed)?.ok_or(MISSING_KEY_MESSAGE)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let page = auth::login_url(&key, client.address, now.as_secs());
-    print(&format!("{page}\n")).map_err(|e| e.to_string())?;
+    print(&format!("{page}\n")).map_err(stdout_error)?;
     Ok(0)
 }

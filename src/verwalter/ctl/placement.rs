@@ -7,7 +7,7 @@ use serde_json::{json, Map, Value};
 
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{submit_action, VerwalterClient};
-use crate::cli::output::print;
+use crate::cli::output::{print, stdout_error};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 use crate::verwalter::schedule::rollout::RoleRolloutState;
@@ -240,7 +240,7 @@ pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
 }
 
 fn print_line(text: &str) -> Result<(), String> {
-    print(&format!("{text}\n")).map_err(|e| e.to_string())
+    print(&format!("{text}\n")).map_err(stdout_error)
 }
 
 #[cfg(test)]

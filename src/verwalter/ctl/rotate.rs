@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 
 use super::flags::VerwalterCtlOption;
 use super::{key_file, VerwalterClient};
-use crate::cli::output::print;
+use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::cluster::{generate_next_key, KEY_FILE};
 
@@ -33,7 +33,8 @@ pub fn run(
     let local = shell_safe_node(&client.get("/v1/status")?)?;
     let peers = client.get("/v1/peers")?;
     let (lost, others) = partition_peers(peers.as_array().map_or(&[], Vec::as_slice), lost)?;
-    let file = std::path::absolute(key_file(parsed)).map_err(|e| e.to_string())?;
+    let file = std::path::absolute(key_file(parsed))
+        .map_err(|e| format!("cannot resolve the path of the cluster key: {e}; pass an absolute path"))?;
     let is_plain_path = file.to_str().is_some_and(|path| is_shell_safe(path, "/-_.+@"));
     if !is_plain_path {
         return Err(format!(
@@ -43,7 +44,7 @@ pub fn run(
         ));
     }
     generate_next_key(&file)?;
-    print(&rotation_script(&file, &local.host, &others, &lost)).map_err(|e| e.to_string())?;
+    print(&rotation_script(&file, &local.host, &others, &lost)).map_err(stdout_error)?;
     Ok(0)
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::deploy::resolve_addresses;
 use super::flags::{VerwalterCtlOption, TOOL};
-use crate::cli::output::print;
+use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{error_message, DaemonApiClient};
 use crate::cluster::subnet::{is_public, IpSubnet};
@@ -383,5 +383,5 @@ fn local_daemon_address() -> SocketAddr {
 }
 
 fn print_line(line: &str) -> Result<(), String> {
-    print(&format!("{line}\n")).map_err(|e| e.to_string())
+    print(&format!("{line}\n")).map_err(stdout_error)
 }

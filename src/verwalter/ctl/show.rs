@@ -35,6 +35,12 @@ pub fn status_text(status: &Value) -> String {
     for (title, key) in [("Error", "errors"), ("Warning", "warnings")] {
         for (subject, reason) in status[key].as_object().into_iter().flatten() {
             let reason = reason.as_str().map_or("none".into(), single_line);
+            // The first column already names the subject.
+            let repeated_subject = format!("the {} ", subject.replace('-', " "));
+            let reason = reason
+                .strip_prefix(&repeated_subject)
+                .unwrap_or(&reason)
+                .to_string();
             lines.push([format!("{title}: {}", sanitize_for_terminal(subject)), reason]);
         }
     }
@@ -299,6 +305,15 @@ fn array_items(value: &Value) -> impl Iterator<Item = &Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn status_row_does_not_repeat_its_subject() {
+        let text = status_text(&json!({"errors": {"scheduler": "the scheduler timed out after 4 s"}}));
+        assert!(
+            text.ends_with("Error: scheduler  timed out after 4 s\n"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn roles_table_includes_problems() {

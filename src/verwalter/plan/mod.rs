@@ -13,7 +13,7 @@ use super::scheduler::standalone::{self, StandaloneScheduler};
 use super::scheduler::worker::unread::UNREAD_FIELD;
 use super::scheduler::SchedulerResourceLimits;
 use super::{remote, roles};
-use crate::cli::output::{print, print_stderr};
+use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cluster::api_client::DaemonApiClient;
 use crate::cluster::ClusterSecretKey;
 
@@ -55,7 +55,7 @@ pub fn main() -> i32 {
             ),
             false => format_changes(&role_changes) + &summary(&role_changes),
         };
-        print(&output).map_err(|e| e.to_string())?;
+        print(&output).map_err(stdout_error)?;
         Ok(if role_changes.is_empty() { 0 } else { EXIT_CHANGES })
     })
 }

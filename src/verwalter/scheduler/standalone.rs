@@ -115,9 +115,9 @@ impl StandaloneScheduler {
     pub fn run(&mut self, state: &str) -> Result<SchedulerRunReport, String> {
         self.process
             .send(SchedulerWorkerMessageKind::Run, state)
-            .map_err(|e| e.to_string())?;
+            .map_err(|e| format!("cannot send the input to the scheduler process: {e}"))?;
         serde_json::from_str(&self.wait_for_message(SchedulerWorkerMessageKind::Result)?)
-            .map_err(|e| e.to_string())
+            .map_err(|e| format!("the scheduler process sent an invalid result: {e}"))
     }
 
     /// Waits for the next message of the given `kind` and returns its payload.
@@ -141,7 +141,7 @@ impl StandaloneScheduler {
                     ));
                 }
                 None => (self.poller.wait(&mut EpollEventBuffer::new(), Some(deadline)))
-                    .map_err(|e| e.to_string())?,
+                    .map_err(|e| format!("cannot wait for the scheduler process: {e}"))?,
             }
         }
     }

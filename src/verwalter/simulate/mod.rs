@@ -25,7 +25,7 @@ use super::schedule::diff::{diff_schedules, format_changes};
 use super::scheduler::standalone::StandaloneScheduler;
 use super::scheduler::worker::SchedulerRunReport;
 use super::scheduler::SchedulerResourceLimits;
-use crate::cli::output::{print, print_stderr, replace_line};
+use crate::cli::output::{print, print_stderr, replace_line, stdout_error};
 
 /// The output format of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub fn main() -> i32 {
         let failure = result.err();
         if output == SimulatorOutputFormat::Json {
             let value = json!({ "ok": failure.is_none(), "lines": simulation.lines, "failure": failure.as_ref().map(SimulationFailure::json) });
-            print(&format!("{value:#}\n")).map_err(|e| e.to_string())?;
+            print(&format!("{value:#}\n")).map_err(stdout_error)?;
         } else if let Some(failure) = &failure {
             print_stderr(&format!("{file}:{}", failure.text()));
         }
@@ -236,7 +236,7 @@ impl SimulationScriptRunner<'_> {
         let Err(failing) = result else {
             let step = SimulatorStatement::Random(*params);
             if self.output == SimulatorOutputFormat::Text {
-                print(&format!("{line}: {step}\n")).map_err(|e| e.to_string())?;
+                print(&format!("{line}: {step}\n")).map_err(stdout_error)?;
             }
             self.lines.push(json!({ "line": line, "text": step.to_string() }));
             return Ok(());
@@ -287,7 +287,7 @@ impl SimulationScriptRunner<'_> {
                     "{line}: {step}\n{}{problems}{quorum_error}",
                     format_changes(&changes)
                 ))
-                .map_err(|e| e.to_string())
+                .map_err(stdout_error)
             }
             SimulatorOutputFormat::Json => {
                 self.lines

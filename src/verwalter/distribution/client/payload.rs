@@ -53,13 +53,8 @@ impl DeployPayload {
         if let Some(reason) = described.exceeded_limit {
             return Err(fail(&reason));
         }
-        let mut layout =
-            ImageBlockLayout::parse(&(described.index + &described.attributes)).map_err(|e| {
-                fail(&format!(
-                "these files cannot be deployed because the file list generated from them is invalid ({e}); \
-                 remove or change the files that break this rule"
-            ))
-            })?;
+        let mut layout = ImageBlockLayout::parse(&(described.index + &described.attributes))
+            .map_err(|e| fail(&format!("cannot be deployed: {e}; remove or change that file")))?;
         if is_configuration && layout.size() > MAX_CONFIGURATION_BYTES {
             return Err(fail(
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
