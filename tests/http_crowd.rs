@@ -9,14 +9,15 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sys::resource::{getrlimit, setrlimit, Resource};
 use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
 use orchestration::http::{
     HttpClient, HttpLimits, HttpMethod, HttpResponse, HttpServer, HttpServerEvent, OutgoingHttpRequest,
 };
-use orchestration::sys::monotonic;
 use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
+use orchestration::sys::time::MonotonicTime;
 
 struct HttpTestHarness {
     poller: EpollPoller,
@@ -44,12 +45,12 @@ impl HttpTestHarness {
         }
     }
 
-    /// Runs one event loop iteration, waiting at most `timeout_ms`, and responds to every request.
-    fn run_once(&mut self, timeout_ms: u64) {
+    /// Runs one event loop iteration, waiting at most `timeout`, and responds to every request.
+    fn run_once(&mut self, timeout: Duration) {
         let deadlines = [
             self.server.deadline(),
             self.client.deadline(),
-            Some(monotonic::millis() + timeout_ms),
+            Some(MonotonicTime::now() + timeout),
         ];
         self.poller
             .wait(&mut self.events, deadlines.into_iter().flatten().min())
@@ -68,7 +69,7 @@ impl HttpTestHarness {
         self.client
             .send(OutgoingHttpRequest::new(HttpMethod::Get, self.address, "/x"));
         loop {
-            self.run_once(5000);
+            self.run_once(Duration::from_secs(5));
             if let Some((_, response)) = self.client.next_result() {
                 assert_eq!(response.unwrap().body, b"/x");
                 return;
@@ -107,16 +108,16 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
             client.write_all(b"\r\n").unwrap();
         }
         clients.push(client);
-        harness.run_once(0);
+        harness.run_once(Duration::from_millis(0));
     }
     while harness.server.connection_count() < 1000 {
-        harness.run_once(1000);
+        harness.run_once(Duration::from_secs(1));
     }
     let mut head = [0; 15];
     for client in clients.iter_mut().skip(2).step_by(3) {
         client.set_nonblocking(true).unwrap();
         while client.read(&mut head).is_err() {
-            harness.run_once(1000);
+            harness.run_once(Duration::from_secs(1));
         }
         assert_eq!(&head, b"HTTP/1.1 200 OK");
     }
@@ -125,9 +126,9 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
     // server is idle, so its event loop must not wake up before the timeout.
     harness.round_trip();
     assert_eq!(harness.server.connection_count(), 1000);
-    let before = monotonic::millis();
-    harness.run_once(100);
-    assert!(harness.events.is_empty() && monotonic::millis() >= before + 100);
+    let before = MonotonicTime::now();
+    harness.run_once(Duration::from_millis(100));
+    assert!(harness.events.is_empty() && MonotonicTime::now() >= before + Duration::from_millis(100));
 
     // Lower the limit so that the next descriptor allocation fails.
     let late = unconnected_socket();
@@ -141,7 +142,7 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
     late.set_nonblocking(true).unwrap();
     let mut iterations = 0;
     while late.read(&mut head).is_err() {
-        harness.run_once(1000);
+        harness.run_once(Duration::from_secs(1));
         iterations += 1;
         assert!(iterations < 50, "it waits rather than trying again and again");
     }

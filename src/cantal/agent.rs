@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::time::Duration;
 
 use super::access::ProcessListAccess;
 use super::alerts::AlertManager;
@@ -30,6 +31,7 @@ use crate::daemon::signals::SignalPipe;
 use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use crate::http::{self, HttpLimits, HttpServer};
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::time::MonotonicTime;
 use crate::sys::{hostnames, memory, monotonic, random};
 
 /// Poller token of the gossip UDP socket.
@@ -50,9 +52,9 @@ const MAX_HISTORY_BYTES: usize = 256 << 20;
 /// Memory limit for the samples that are retained for one day.
 const MAX_DAY_HISTORY_BYTES: usize = 24 << 20;
 /// Minimum deviation of the wall clock from its expected value that is logged as a clock jump.
-const CLOCK_JUMP_THRESHOLD_MS: u64 = 5000;
+const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(5);
 /// Interval between checks for changes to this node's IP addresses and cluster keys.
-const REFRESH_INTERVAL_MS: u64 = 10_000;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of scans after which the agent has finished starting up. The agent then returns the code pages and
 /// memory that only startup needed to the kernel.
 const WARMUP_SCANS: u64 = 5;
@@ -75,8 +77,8 @@ pub struct MonitoringAgent {
     log: LogRateLimiter,
     /// Start time of the most recent scan.
     last_scan: ClockReading,
-    next_scan: u64,
-    next_refresh: u64,
+    next_scan: MonotonicTime,
+    next_refresh: MonotonicTime,
 }
 
 impl MonitoringAgent {
@@ -129,12 +131,12 @@ impl MonitoringAgent {
                 scan: MetricScanner::new(Path::new("/"), raise_fd_limit() / 3)
                     .map_err(|e| format!("cannot read /proc: {e}"))?,
                 history: MetricHistory::new(history::MetricHistoryLimits {
-                    max_age_ms: options.history,
+                    max_age: options.history,
                     max_series: MAX_SERIES,
                     max_bytes: MAX_HISTORY_BYTES,
                     max_day_bytes: MAX_DAY_HISTORY_BYTES,
                 }),
-                scan_duration: 0,
+                scan_duration: Duration::ZERO,
                 storage: None,
                 alerts: AlertManager::default(),
                 events: Default::default(),
@@ -152,7 +154,7 @@ impl MonitoringAgent {
             log: LogRateLimiter::default(),
             last_scan: now,
             next_scan: now.monotonic,
-            next_refresh: now.monotonic + REFRESH_INTERVAL_MS,
+            next_refresh: now.monotonic + REFRESH_INTERVAL,
             options,
         };
         agent.reload();
@@ -243,7 +245,7 @@ impl MonitoringAgent {
                 Some(self.next_refresh),
                 self.state.gossip.as_ref().map(GossipProtocolState::deadline),
                 self.server.deadline(),
-                (!self.queued_requests.is_empty()).then_some(0),
+                (!self.queued_requests.is_empty()).then_some(MonotonicTime::ZERO),
                 self.state.carbon.deadline(),
                 self.fan_out.deadline(),
                 self.state
@@ -278,7 +280,7 @@ impl MonitoringAgent {
                 self.receive_packets(now);
             }
             if now.monotonic >= self.next_refresh {
-                self.next_refresh = now.monotonic + REFRESH_INTERVAL_MS;
+                self.next_refresh = now.monotonic + REFRESH_INTERVAL;
                 self.refresh_addresses_and_keys();
             }
             self.tick_gossip(now);
@@ -436,10 +438,11 @@ impl MonitoringAgent {
     fn scan(&mut self) {
         let now = self.clock.read();
         let expected = self.last_scan.to_wall_time(now.monotonic);
-        if now.wall.abs_diff(expected) >= CLOCK_JUMP_THRESHOLD_MS {
+        let jump = now.wall.max(expected).duration_since(now.wall.min(expected));
+        if jump >= CLOCK_JUMP_THRESHOLD {
             let (direction, jump) = (
                 if now.wall > expected { "forward" } else { "back" },
-                units::seconds(now.wall.abs_diff(expected) / 1000),
+                units::seconds(jump.as_secs()),
             );
             let text =
                 format!("the system clock jumped {direction} by {jump}; the timestamps of all stored samples were shifted to match");
@@ -463,7 +466,7 @@ impl MonitoringAgent {
             self.warn_rate_limited(subject, &line);
         }
         let after = self.clock.read();
-        self.state.scan_duration = after.monotonic - now.monotonic;
+        self.state.scan_duration = after.monotonic.duration_since(now.monotonic);
         self.state.record_agent_metrics(after);
         self.report_status_changes(after);
         for (access, subscriptions) in &mut self.subscriptions {
@@ -545,7 +548,7 @@ impl MonitoringAgent {
     }
 
     fn warn_rate_limited(&mut self, subject: &'static str, text: &str) {
-        if let Some(line) = self.log.filter_message(subject, text, monotonic::millis()) {
+        if let Some(line) = self.log.filter_message(subject, text, MonotonicTime::now()) {
             self.journal.warn(&line);
         }
     }

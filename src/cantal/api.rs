@@ -25,6 +25,7 @@ use super::state::MonitoringAgentState;
 use super::storage::HistorySaveStats;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{protect, HttpRequest, HttpResponse};
+use crate::sys::time::{millis, UnixTime};
 
 /// Maximum number of query rules in one request.
 const MAX_RULES: usize = 100;
@@ -64,14 +65,15 @@ struct AgentStatusResponse<'a> {
     num_peers: usize,
     num_stale: usize,
     processes: usize,
-    scan_duration: u64,
+    #[serde(rename = "scan_duration")]
+    scan_duration_ms: u64,
     self_report: &'a Json,
     series: usize,
     series_refused: u64,
-    startup_time: u64,
+    startup_time: UnixTime,
     storage: Option<HistorySaveStats>,
     threads_report: &'a Json,
-    time: u64,
+    time: UnixTime,
     version: &'a str,
 }
 
@@ -192,7 +194,7 @@ impl MonitoringAgentState {
         struct AlertJson<'a> {
             #[serde(flatten)]
             alert: &'a MonitoringAlert,
-            since: u64,
+            since: UnixTime,
         }
         let to_json = |alert| AlertJson {
             alert,
@@ -237,7 +239,7 @@ impl MonitoringAgentState {
             num_peers,
             num_stale,
             processes: self.scan.processes().len(),
-            scan_duration: self.scan_duration,
+            scan_duration_ms: millis(self.scan_duration),
             self_report: &usage.process,
             series: self.history.count(),
             series_refused: self.history.rejected_count() + rejected,
@@ -282,7 +284,7 @@ impl MonitoringAgentState {
             metrics: Vec<LatestSeriesValue>,
             states: Vec<LatestStateMetricValue>,
         }
-        let times: Vec<u64> = self
+        let times: Vec<UnixTime> = self
             .history
             .times()
             .map(|at| now.signed_to_wall_time(at))
@@ -307,8 +309,8 @@ impl MonitoringAgentState {
             host: &self.names[0],
             kernel: self.scan.kernel_release(),
             boot_time: self.scan.boot_time(),
-            time: now.wall as f64 / 1000.0,
-            scan_duration: self.scan_duration as f64 / 1000.0,
+            time: now.wall.as_millis() as f64 / 1000.0,
+            scan_duration: millis(self.scan_duration) as f64 / 1000.0,
             agent_process: self
                 .scan
                 .processes()
@@ -359,7 +361,7 @@ impl MonitoringAgentState {
         struct PeerListResponse<'a> {
             peers: Vec<GossipPeerView<'a>>,
             pending: Vec<PendingPeerJson>,
-            startup_time: u64,
+            startup_time: UnixTime,
             /// True if the agent has a cluster key. `None` if the agent is not in a cluster, in which case no
             /// node can be added.
             has_cluster_key: Option<bool>,
@@ -382,6 +384,7 @@ impl MonitoringAgentState {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::time::Duration;
 
     use super::*;
     use crate::cantal::carbon::CarbonExporter;
@@ -392,24 +395,25 @@ mod tests {
     use crate::http::HttpMethod;
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::poller::EpollPoller;
+    use crate::sys::time::MonotonicTime;
 
     const NOW: ClockReading = ClockReading {
-        wall: 1_900_000_000_000,
-        monotonic: 5000,
+        wall: UnixTime::from_millis(1_900_000_000_000),
+        monotonic: MonotonicTime::from_millis(5000),
     };
 
     fn test_state() -> MonitoringAgentState {
         MonitoringAgentState {
             names: ["alpha", "alpha.example"].map(String::from),
             allowed_host_names: vec!["alpha".into()],
-            started: 1000,
+            started: MonotonicTime::from_millis(1000),
             gossip: None,
             keys: Default::default(),
             challenges: crate::cluster::AuthChallengeIssuer::new().unwrap(),
             carbon: CarbonExporter::new(None, "alpha", &EpollPoller::new().unwrap(), 100),
             scan: MetricScanner::new(Path::new("/"), 1000).unwrap(),
             history: MetricHistory::new(LIMITS),
-            scan_duration: 0,
+            scan_duration: Duration::ZERO,
             storage: None,
             alerts: Default::default(),
             events: Default::default(),

@@ -18,6 +18,7 @@ use minicbor::Encoder;
 use super::query::{
     LatestSeriesValue, LatestStateMetricValue, MetricQueryResult, MetricSampleValue, QueryResultSeries,
 };
+use crate::sys::time::UnixTime;
 
 type CborVecEncoder<'a> = Encoder<&'a mut Vec<u8>>;
 type CborEncodeResult = Result<(), Error<Infallible>>;
@@ -37,11 +38,11 @@ pub fn encode_metrics(tips: &[LatestSeriesValue], states: &[LatestStateMetricVal
             .str("metrics")?
             .array((tips.len() + states.len()) as u64)?;
         for tip in tips {
-            e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time)?;
+            e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time.as_millis())?;
             encode_number(e, tip.value)?;
         }
         states.iter().try_for_each(|tip| {
-            e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time)?;
+            e.array(3)?.bytes(tip.key.as_bytes())?.u64(tip.time.as_millis())?;
             encode_state(e, tip)
         })
     })
@@ -88,7 +89,9 @@ fn encode_query_result(e: &mut CborVecEncoder<'_>, result: &MetricQueryResult) -
             for tip in tips {
                 e.array(3)?.bytes(tip.key.as_bytes())?;
                 encode_number(e, tip.value)?;
-                e.array(2)?.u64(tip.time)?.u64(tip.since.unwrap_or(tip.time))?;
+                e.array(2)?
+                    .u64(tip.time.as_millis())?
+                    .u64(tip.since.unwrap_or(tip.time).as_millis())?;
             }
         }
         MetricQueryResult::States { states } => {
@@ -96,7 +99,7 @@ fn encode_query_result(e: &mut CborVecEncoder<'_>, result: &MetricQueryResult) -
             for tip in states {
                 e.array(3)?.bytes(tip.key.as_bytes())?;
                 encode_state(e, tip)?;
-                e.array(2)?.u64(tip.time)?.u64(tip.time)?;
+                e.array(2)?.u64(tip.time.as_millis())?.u64(tip.time.as_millis())?;
             }
         }
     }
@@ -104,7 +107,11 @@ fn encode_query_result(e: &mut CborVecEncoder<'_>, result: &MetricQueryResult) -
 }
 
 /// Encodes the key, samples and timestamps of `series`. `times` is truncated to the number of samples.
-fn encode_series(e: &mut CborVecEncoder<'_>, series: &QueryResultSeries, times: &[u64]) -> CborEncodeResult {
+fn encode_series(
+    e: &mut CborVecEncoder<'_>,
+    series: &QueryResultSeries,
+    times: &[UnixTime],
+) -> CborEncodeResult {
     e.bytes(series.key.as_bytes())?.array(2)?;
     let present = || series.values.iter().flatten();
     let all_have_tag = |kind: u8| present().all(|value| type_tag(*value) == kind);
@@ -120,7 +127,9 @@ fn encode_series(e: &mut CborVecEncoder<'_>, series: &QueryResultSeries, times: 
     }
     let times = times.get(..series.values.len()).unwrap_or(times);
     e.array(times.len() as u64)?;
-    times.iter().try_for_each(|time| e.u64(*time).map(drop))
+    times
+        .iter()
+        .try_for_each(|time| e.u64(time.as_millis()).map(drop))
 }
 
 fn type_tag(number: MetricSampleValue) -> u8 {
@@ -150,7 +159,11 @@ fn encode_number(e: &mut CborVecEncoder<'_>, value: MetricSampleValue) -> CborEn
 }
 
 fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestStateMetricValue) -> CborEncodeResult {
-    e.array(2)?.u8(0)?.array(2)?.u64(tip.since)?.str(&tip.text)?;
+    e.array(2)?
+        .u8(0)?
+        .array(2)?
+        .u64(tip.since.as_millis())?
+        .str(&tip.text)?;
     Ok(())
 }
 
@@ -164,11 +177,11 @@ mod tests {
         let tip = LatestSeriesValue {
             key: TimeSeriesKey::new(&[("metric", "cpu.user")]),
             value: MetricSampleValue::Counter(137),
-            time: 1_700_000_004_000,
+            time: UnixTime::from_millis(1_700_000_004_000),
             since: None,
         };
         let empty = MetricQueryResult::Series {
-            times: vec![1],
+            times: vec![UnixTime::from_millis(1)],
             series: vec![],
             is_sum: true,
         };
@@ -190,7 +203,7 @@ mod tests {
     #[test]
     fn empty_results_have_two_encodings() {
         let empty = |is_sum| MetricQueryResult::Series {
-            times: vec![1],
+            times: vec![UnixTime::from_millis(1)],
             series: vec![],
             is_sum,
         };
@@ -217,7 +230,7 @@ mod tests {
         };
         let result = |values, is_sum| {
             let result = MetricQueryResult::Series {
-                times: vec![9, 8, 7],
+                times: [9, 8, 7].map(UnixTime::from_millis).into(),
                 series: vec![series(values)],
                 is_sum,
             };

@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use serde_derive::Serialize;
 
 use super::gossip::PeerStatusChange;
+use crate::sys::time::UnixTime;
 
 const MAX_EVENTS: usize = 1000;
 
 /// An event log entry for a change in the status of a node or an alert.
 #[derive(Debug, Clone, Serialize)]
 pub struct MonitoringEvent {
-    /// Time of the event, in milliseconds since the Unix epoch.
-    pub time: u64,
+    pub time: UnixTime,
     /// Name of the affected node or alert rule.
     pub subject: String,
     /// True if the event starts a problem, such as an outage or a firing alert.
@@ -24,7 +24,7 @@ pub struct MonitoringEvent {
 
 impl MonitoringEvent {
     /// Creates the event for a change in the status of the node `name`.
-    pub fn node_status(time: u64, name: &str, change: PeerStatusChange) -> MonitoringEvent {
+    pub fn node_status(time: UnixTime, name: &str, change: PeerStatusChange) -> MonitoringEvent {
         let text = match change {
             PeerStatusChange::Up => "is up",
             PeerStatusChange::Unreachable => "is unreachable",

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{json, Value as Json};
 
@@ -12,30 +13,35 @@ use crate::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 /// Default and maximum time to wait for the response of a node.
-const NODE_TIMEOUT_MS: u64 = 3000;
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of the response of a single node.
 const MAX_NODE_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_TOTAL_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_CONCURRENT_QUERIES: usize = 20;
 
-/// Returns the per-node timeout in milliseconds from the `wait` parameter of a URL query string. The error is
+/// Returns the per-node timeout from the `wait` parameter (in milliseconds) of a URL query string. The error is
 /// a 400 response.
-fn parse_timeout(query: &str) -> Result<u64, HttpResponse> {
+fn parse_timeout(query: &str) -> Result<Duration, HttpResponse> {
     let Some(wait) = query.split('&').find_map(|pair| pair.strip_prefix("wait=")) else {
-        return Ok(NODE_TIMEOUT_MS);
+        return Ok(NODE_TIMEOUT);
     };
     let invalid = || {
         HttpResponse::error(
             400,
-            &format!("the `wait` parameter must be a number of milliseconds from 1 to {NODE_TIMEOUT_MS}"),
+            &format!(
+                "the `wait` parameter must be a number of milliseconds from 1 to {}",
+                NODE_TIMEOUT.as_millis()
+            ),
         )
     };
     let wait = wait
         .parse()
         .ok()
-        .filter(|wait| (1..=NODE_TIMEOUT_MS).contains(wait));
+        .map(Duration::from_millis)
+        .filter(|wait| !wait.is_zero() && *wait <= NODE_TIMEOUT);
     wait.ok_or_else(invalid)
 }
 
@@ -123,7 +129,7 @@ impl QueryFanOut {
             let call = call
                 .body("application/json", body)
                 .max_response_bytes(MAX_NODE_RESPONSE_BYTES)
-                .timeout_ms(wait);
+                .timeout(wait);
             (self.client.send(call), node)
         };
         let waiting = nodes.into_iter().map(send_to_node).collect();
@@ -138,13 +144,13 @@ impl QueryFanOut {
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let is_done = self
             .queries
             .iter()
             .any(|pending_query| pending_query.waiting.is_empty());
         if is_done {
-            Some(0)
+            Some(MonotonicTime::ZERO)
         } else {
             self.client.deadline()
         }

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::gossip::MAX_NAME_BYTES;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
@@ -123,10 +124,10 @@ pub struct CantalAgentOptions {
     pub names: Vec<String>,
     /// The URL path prefix that a reverse proxy leaves in requests. May be empty.
     pub proxy_path: String,
-    /// Interval between scans, in milliseconds.
-    pub interval: u64,
-    /// Retention time of the metric history, in milliseconds.
-    pub history: u64,
+    /// Interval between scans.
+    pub interval: Duration,
+    /// Retention time of the metric history.
+    pub history: Duration,
     /// The directory in which the metric history is saved.
     pub storage: Option<PathBuf>,
     /// The directory that holds the alert rules and carbon configuration files.
@@ -207,10 +208,14 @@ impl CantalAgentOptions {
             proxy_path: last(CantalAgentFlag::ProxyPath)
                 .map_or(Ok(String::new()), |text| parse_path_prefix(&text))
                 .map_err(|e| format!("--proxy-path {e}"))?,
-            interval: number(CantalAgentFlag::Interval, "--interval", 2000, 100, 3_600_000)?,
-            history: history.map_or(3_600_000, |time| {
-                u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-            }),
+            interval: Duration::from_millis(number(
+                CantalAgentFlag::Interval,
+                "--interval",
+                2000,
+                100,
+                3_600_000,
+            )?),
+            history: history.unwrap_or(Duration::from_secs(3600)),
             storage: last(CantalAgentFlag::Storage).map(PathBuf::from),
             config: last(CantalAgentFlag::Config).map_or_else(|| "/etc/cantal".into(), PathBuf::from),
             machine_id: id.map_err(|e: String| format!("--override-machine-id: {e}"))?,
@@ -259,15 +264,15 @@ mod tests {
         let plain = parse_options("").unwrap();
         assert_eq!(
             (plain.address.to_string(), plain.interval),
-            ("127.0.0.1:22682".into(), 2000)
+            ("127.0.0.1:22682".into(), Duration::from_secs(2))
         );
-        assert_eq!((plain.history, plain.cluster), (3_600_000, None));
+        assert_eq!((plain.history, plain.cluster), (Duration::from_secs(3600), None));
         let all = "--host ::1 -p 80 -n c --node-name a.b -i 500 --keep-history 2h --bind-localhost --override-machine-id \
                    0f1e2d3c4b5a69788796a5b4c3d2e1f0";
         let all = parse_options(all).unwrap();
         assert_eq!(
             (all.address.to_string(), all.history),
-            ("[::1]:80".into(), 7_200_000)
+            ("[::1]:80".into(), Duration::from_secs(7200))
         );
         assert!(all.bind_localhost && all.machine_id.is_some());
         for (line, part) in [

@@ -3,6 +3,8 @@
 //!
 //! The tests in this module replay the inputs saved in `fuzz/corpus`.
 
+use std::time::Duration;
+
 use minicbor::Decoder;
 use serde_json::Value as Json;
 
@@ -15,13 +17,14 @@ use crate::cluster::ClockReading;
 use crate::config::YamlDocument;
 use crate::metrics::meta;
 use crate::metrics::values::{decode, MetricValue};
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 const NOW: ClockReading = ClockReading {
-    wall: 1_900_000_000_000,
-    monotonic: 1_000_000,
+    wall: UnixTime::from_millis(1_900_000_000_000),
+    monotonic: MonotonicTime::from_millis(1_000_000),
 };
 const LIMITS: MetricHistoryLimits = MetricHistoryLimits {
-    max_age_ms: 100_000,
+    max_age: Duration::from_secs(100),
     max_series: 100,
     max_bytes: 100_000,
     max_day_bytes: 10_000,
@@ -44,7 +47,7 @@ pub fn metric_files(bytes: &[u8]) {
 pub fn query(bytes: &[u8]) {
     let mut history = MetricHistory::new(LIMITS);
     for scan in 0..20 {
-        history.begin_scan(900_000 + scan * 2000);
+        history.begin_scan(MonotonicTime::from_millis(900_000 + scan * 2000));
         history.record(
             &[("metric", "count"), ("pid", "1")],
             MetricValue::Counter(scan * 7 % 50),
@@ -83,7 +86,9 @@ pub fn snapshot(bytes: &[u8]) {
         return;
     };
     for scan in 0..70 {
-        history.begin_scan(NOW.monotonic + scan * 2000);
+        history.begin_scan(MonotonicTime::from_millis(
+            NOW.monotonic.as_millis() + scan * 2000,
+        ));
         history.record(&[("metric", "count")], MetricValue::Counter(scan));
     }
     history.series().for_each(|view| drop(view.samples(1000)));

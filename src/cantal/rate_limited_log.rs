@@ -1,22 +1,29 @@
 //! Limits log messages to one per minute and subject, so that a misbehaving client cannot fill the disk.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::sys::time::MonotonicTime;
 
 /// Minimum time between two log messages with the same subject.
-const MIN_INTERVAL_MS: u64 = 60_000;
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Rate limiter for log messages. For each subject, it stores the time of the last message and the number of
 /// messages suppressed since.
 #[derive(Debug, Default)]
-pub struct LogRateLimiter(BTreeMap<&'static str, (u64, u64)>);
+pub struct LogRateLimiter(BTreeMap<&'static str, (MonotonicTime, u64)>);
 
 impl LogRateLimiter {
-    /// Returns the line to log, or `None` if the message is suppressed. `now` is in milliseconds of the
-    /// monotonic clock.
-    pub fn filter_message(&mut self, subject: &'static str, text: &str, now: u64) -> Option<String> {
+    /// Returns the line to log, or `None` if the message is suppressed.
+    pub fn filter_message(
+        &mut self,
+        subject: &'static str,
+        text: &str,
+        now: MonotonicTime,
+    ) -> Option<String> {
         let entry = self.0.get_mut(subject);
         if let Some((last, suppressed)) = entry {
-            if now.saturating_sub(*last) < MIN_INTERVAL_MS {
+            if now.duration_since(*last) < MIN_INTERVAL {
                 *suppressed += 1;
                 return None;
             }
@@ -38,12 +45,13 @@ mod tests {
 
     #[test]
     fn logs_one_message_per_minute_and_subject() {
+        let at = MonotonicTime::from_millis;
         let mut log = LogRateLimiter::default();
-        assert_eq!(log.filter_message("a", "one", 5).unwrap(), "one");
-        assert_eq!(log.filter_message("a", "two", 6), None);
-        assert_eq!(log.filter_message("b", "other", 6).unwrap(), "other");
-        let later = log.filter_message("a", "three", 60_005).unwrap();
+        assert_eq!(log.filter_message("a", "one", at(5)).unwrap(), "one");
+        assert_eq!(log.filter_message("a", "two", at(6)), None);
+        assert_eq!(log.filter_message("b", "other", at(6)).unwrap(), "other");
+        let later = log.filter_message("a", "three", at(60_005)).unwrap();
         assert_eq!(later, "three (1 more messages about a were suppressed)");
-        assert_eq!(log.filter_message("a", "four", 120_005).unwrap(), "four");
+        assert_eq!(log.filter_message("a", "four", at(120_005)).unwrap(), "four");
     }
 }

@@ -1,6 +1,7 @@
 //! The in-memory state of the cantal agent, from which API requests are served.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use super::alerts::built_in::AlertCheckInputs;
 use super::alerts::AlertManager;
@@ -13,6 +14,7 @@ use super::storage::MonitoringAgentStorage;
 use crate::cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
 use crate::daemon::usage::ResourceUsageMonitor;
 use crate::metrics::values::MetricValue;
+use crate::sys::time::MonotonicTime;
 
 /// The state of the cantal agent: metrics, history, alerts and cluster membership.
 pub struct MonitoringAgentState {
@@ -20,8 +22,8 @@ pub struct MonitoringAgentState {
     pub names: [String; 2],
     /// All host names under which browsers may access this agent.
     pub allowed_host_names: Vec<String>,
-    /// Start time of the agent, in milliseconds of the monotonic clock.
-    pub started: u64,
+    /// Start time of the agent.
+    pub started: MonotonicTime,
     /// Cluster membership, or `None` if the agent is not in a cluster.
     pub gossip: Option<GossipProtocolState>,
     /// Shared secret keys of the cluster.
@@ -34,8 +36,8 @@ pub struct MonitoringAgentState {
     pub scan: MetricScanner,
     /// Time series of the collected metrics.
     pub history: MetricHistory,
-    /// Duration of the last scan, in milliseconds.
-    pub scan_duration: u64,
+    /// Duration of the last scan.
+    pub scan_duration: Duration,
     /// On-disk storage for the history, if enabled.
     pub storage: Option<MonitoringAgentStorage>,
     pub alerts: AlertManager,
@@ -99,7 +101,7 @@ impl MonitoringAgentState {
             .record(&[("group", "cantal"), ("metric", "alerts")], count);
         let worst = match firing().min_by_key(|alert| (Reverse(alert.severity), alert.since)) {
             Some(alert) => MetricValue::State(
-                now.to_wall_time(alert.since),
+                now.to_wall_time(alert.since).as_millis(),
                 format!("{}: {}", alert.severity.as_str(), alert.headline()),
             ),
             None => MetricValue::State(0, String::new()),
@@ -114,7 +116,7 @@ impl MonitoringAgentState {
             .as_ref()
             .map_or((0, 0), |gossip| gossip.peer_counts(now));
         let metrics = [
-            ("scan_duration", self.scan_duration as usize),
+            ("scan_duration", self.scan_duration.as_millis() as usize),
             ("series", self.history.count()),
             (
                 "history_bytes",

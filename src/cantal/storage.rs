@@ -6,6 +6,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_derive::Serialize;
 
@@ -15,12 +16,13 @@ use crate::cluster::ClockReading;
 use crate::daemon::worker::{write_json_line, ForkedWorkerProcess};
 use crate::sys::fs::replace;
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::time::{millis, MonotonicTime, UnixTime};
 
 /// Time between two saves of the history.
-const SAVE_INTERVAL_MS: u64 = 300_000;
+const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// Time between two checks for changed peers. It is short because, after a cluster-wide power loss, the saved
 /// file is the only record of the peers.
-const PEER_CHECK_INTERVAL_MS: u64 = 5000;
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const HISTORY_FILE: &str = "history";
 /// Name of the file that stores the peer addresses. cantal 0.6 uses the same name.
 const PEERS_FILE: &str = "peers.json";
@@ -30,14 +32,14 @@ const ALERTS_FILE: &str = "alerts.json";
 /// order, as in the rest of that response.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct HistorySaveStats {
-    /// Duration of the save, in milliseconds.
-    duration: u64,
+    #[serde(rename = "duration")]
+    duration_ms: u64,
     /// File size in bytes.
     size: u64,
-    /// Completion time, in milliseconds since the Unix epoch.
-    time: u64,
+    /// Completion time.
+    time: UnixTime,
     /// Start time of the save. The file contains all samples up to this time.
-    timestamp: u64,
+    timestamp: UnixTime,
 }
 
 /// Saves the peer list and the history, each only if given. Returns the size of the history file, or an error
@@ -78,8 +80,8 @@ fn history_save_error(file: &Path, reason: &dyn std::fmt::Display) -> String {
 pub struct MonitoringAgentStorage {
     file: PathBuf,
     token: u64,
-    next_save_at: u64,
-    next_peer_check_at: u64,
+    next_save_at: MonotonicTime,
+    next_peer_check_at: MonotonicTime,
     /// Peers loaded at startup. They are retained for a while, because unreachable peers may still come back.
     loaded_peers: SavedGossipPeers,
     /// Whether any peer has responded since startup.
@@ -92,7 +94,7 @@ pub struct MonitoringAgentStorage {
     alerts_change: u64,
     /// Whether the alerts have changed since they were last saved.
     alerts_dirty: bool,
-    writer: Option<(ForkedWorkerProcess, u64)>,
+    writer: Option<(ForkedWorkerProcess, MonotonicTime)>,
     /// The last successful history save, for `/status`.
     pub last_save: Option<HistorySaveStats>,
 }
@@ -123,8 +125,8 @@ impl MonitoringAgentStorage {
         let mut storage = MonitoringAgentStorage {
             file,
             token,
-            next_save_at: now.monotonic + SAVE_INTERVAL_MS,
-            next_peer_check_at: now.monotonic + PEER_CHECK_INTERVAL_MS,
+            next_save_at: now.monotonic + SAVE_INTERVAL,
+            next_peer_check_at: now.monotonic + PEER_CHECK_INTERVAL,
             loaded_peers,
             has_seen_peer: false,
             peers: SavedGossipPeers::default(),
@@ -196,7 +198,7 @@ impl MonitoringAgentStorage {
     }
 
     /// Returns the time at which `tick` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.writer
             .is_none()
             .then_some(self.next_save_at.min(self.next_peer_check_at))
@@ -228,7 +230,7 @@ impl MonitoringAgentStorage {
                     self.last_save = Some(HistorySaveStats {
                         time,
                         timestamp,
-                        duration: now.monotonic - started_at,
+                        duration_ms: millis(now.monotonic.duration_since(started_at)),
                         size,
                     });
                     return None;
@@ -246,10 +248,10 @@ impl MonitoringAgentStorage {
         if self.deadline().is_none_or(|at| now.monotonic < at) {
             return None;
         }
-        self.next_peer_check_at = now.monotonic + PEER_CHECK_INTERVAL_MS;
+        self.next_peer_check_at = now.monotonic + PEER_CHECK_INTERVAL;
         let history = (now.monotonic >= self.next_save_at).then_some(history);
         if history.is_some() {
-            self.next_save_at = now.monotonic + SAVE_INTERVAL_MS;
+            self.next_save_at = now.monotonic + SAVE_INTERVAL;
             self.loaded_peers.ip_addresses.clear();
         }
         let peers = self.merge_with_loaded_peers(peers());
@@ -312,31 +314,31 @@ mod tests {
             MetricHistory::new(LIMITS),
         );
         let now = || ClockReading {
-            wall: 1_900_000_000_000 + monotonic::millis(),
-            monotonic: monotonic::millis(),
+            wall: UnixTime::from_millis(1_900_000_000_000 + monotonic::millis()),
+            monotonic: MonotonicTime::now(),
         };
         let (mut storage, warning) = MonitoringAgentStorage::open(&dir.0.join("new"), 7, &mut history, now());
         assert_eq!(
             (warning, storage.loaded_peers()),
             (None, &SavedGossipPeers::default())
         );
-        history.begin_scan(monotonic::millis());
+        history.begin_scan(MonotonicTime::now());
         history.record(&[("metric", "x")], MetricValue::Counter(5));
         let peers = || SavedGossipPeers {
             ip_addresses: vec!["10.1.0.2:22682".parse().unwrap()],
             pinned_to_private: [format!("{:032x}", 2).parse().unwrap()].into(),
         };
-        storage.next_save_at = 0;
+        storage.next_save_at = MonotonicTime::ZERO;
         loop {
             assert_eq!(storage.tick(&poller, &events, &history, peers, now()), None);
             if storage.last_save.is_some() {
                 break;
             }
             poller
-                .wait(&mut events, Some(monotonic::millis() + 5000))
+                .wait(&mut events, Some(MonotonicTime::now() + Duration::from_secs(5)))
                 .unwrap();
         }
-        assert!(storage.deadline() > Some(monotonic::millis()));
+        assert!(storage.deadline() > Some(MonotonicTime::now()));
         let mut reloaded = MetricHistory::new(LIMITS);
         let (reopened, _) = MonitoringAgentStorage::open(&dir.0.join("new"), 7, &mut reloaded, now());
         assert_eq!(reopened.loaded_peers(), &peers());
@@ -372,11 +374,11 @@ mod tests {
                 ..SavedGossipPeers::default()
             };
             for _ in 0..seconds {
-                self.now.monotonic += 1000;
+                self.now.monotonic += Duration::from_secs(1);
                 storage.tick(&self.poller, &events, &self.history, saved, self.now);
                 while storage.writer.is_some() {
                     self.poller
-                        .wait(&mut events, Some(monotonic::millis() + 5000))
+                        .wait(&mut events, Some(MonotonicTime::now() + Duration::from_secs(5)))
                         .unwrap();
                     let warning = storage.tick(&self.poller, &events, &self.history, saved, self.now);
                     assert_eq!(warning, None);
@@ -394,8 +396,8 @@ mod tests {
             poller: EpollPoller::new().unwrap(),
             history: MetricHistory::new(LIMITS),
             now: ClockReading {
-                wall: 1_900_000_000_000,
-                monotonic: 1000,
+                wall: UnixTime::from_millis(1_900_000_000_000),
+                monotonic: MonotonicTime::from_millis(1000),
             },
         };
         let [a, b, c] = [2, 3, 4].map(|n| SocketAddr::from(([10, 1, 0, n], 22682)));

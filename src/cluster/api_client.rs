@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
@@ -13,12 +13,13 @@ use super::auth::{self, SignedRequestParts};
 use super::ClusterSecretKey;
 use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::UnixTime;
 
 /// Lifetime of a request signature that contains an expiry time instead of a server challenge. The lifetime
 /// is long enough to allow for clock skew.
-const SIGNATURE_LIFETIME_SECS: u64 = 60;
+const SIGNATURE_LIFETIME: Duration = Duration::from_secs(60);
 /// Idle timeout for GET requests, which a daemon can serve without lengthy work.
-const GET_IDLE_TIMEOUT_MS: u64 = 5000;
+const GET_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// Adds an `Authorization` header to a GET request for `path`, if there is a key.
@@ -46,15 +47,15 @@ pub struct DaemonApiClient {
     poller: EpollPoller,
     client: HttpClient,
     key: Option<ClusterSecretKey>,
-    post_timeout_ms: u64,
+    post_timeout: Duration,
 }
 
 impl DaemonApiClient {
-    /// Creates a client. `key` signs requests that change state or read secrets. `post_timeout_ms` is the
+    /// Creates a client. `key` signs requests that change state or read secrets. `post_timeout` is the
     /// idle timeout of POST requests.
     ///
     /// Fails if no file descriptor is available.
-    pub fn new(key: Option<ClusterSecretKey>, post_timeout_ms: u64) -> Result<DaemonApiClient, String> {
+    pub fn new(key: Option<ClusterSecretKey>, post_timeout: Duration) -> Result<DaemonApiClient, String> {
         let poller = EpollPoller::new().map_err(|e| {
             format!("cannot create an epoll instance: {e}; check the open file limit (`ulimit -n`)")
         })?;
@@ -62,7 +63,7 @@ impl DaemonApiClient {
             client: HttpClient::new(&poller, 1),
             poller,
             key,
-            post_timeout_ms,
+            post_timeout,
         })
     }
 
@@ -118,7 +119,7 @@ impl DaemonApiClient {
     pub fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, String> {
         let body = body.to_string().into_bytes();
         let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &percent_encode_path(path))
-            .idle_timeout_ms(self.post_timeout_ms)
+            .idle_timeout(self.post_timeout)
             .max_response_bytes(MAX_RESPONSE_BYTES);
         let mut response = self.send_and_wait(call.clone().body("application/json", body.clone()))?;
         if let (401, Some(key)) = (response.status, &self.key) {
@@ -148,14 +149,13 @@ impl DaemonApiClient {
 
 /// Returns the expiry of a request that is signed now, as Unix time in seconds.
 fn signature_expiry() -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (now.as_secs() + SIGNATURE_LIFETIME_SECS).to_string()
+    (UnixTime::now() + SIGNATURE_LIFETIME).as_secs().to_string()
 }
 
 /// Builds an unsigned GET request for `path`, which must not be percent-encoded.
 pub fn get_request(address: SocketAddr, path: &str) -> OutgoingHttpRequest {
     OutgoingHttpRequest::new(HttpMethod::Get, address, &percent_encode_path(path))
-        .idle_timeout_ms(GET_IDLE_TIMEOUT_MS)
+        .idle_timeout(GET_IDLE_TIMEOUT)
         .max_response_bytes(MAX_RESPONSE_BYTES)
 }
 
@@ -241,8 +241,11 @@ mod tests {
             }
             heads
         });
-        let mut remote =
-            DaemonApiClient::new(Some(ClusterSecretKey::new(b"correct horse battery")), 5000).unwrap();
+        let mut remote = DaemonApiClient::new(
+            Some(ClusterSecretKey::new(b"correct horse battery")),
+            Duration::from_secs(5),
+        )
+        .unwrap();
         assert_eq!(remote.post(address, "/v1/action", &5.into()), Ok(7.into()));
         let heads = daemon.join().unwrap();
         assert!(!heads[0].contains("Authorization"));

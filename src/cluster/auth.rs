@@ -12,11 +12,13 @@
 //! only pages served from the same port can read it.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rustc_serialize::hex::ToHex;
 
 use super::{AuthChallengeIssuer, ClockReading, ClusterSecretKey, MAC_LEN};
 use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::time::UnixTime;
 
 /// The purpose string that is included in the MAC of HTTP requests and logins. Packets and schedule fetches
 /// use different purpose strings, so a MAC for one use is not valid for another.
@@ -30,7 +32,7 @@ const LOGIN_HEADER: &str = "Cluster-Login";
 pub const SCHEDULE_HEADER: &str = "Cluster-Schedule";
 
 /// Lifetime of a web UI login token.
-const SESSION_LIFETIME_SECS: u64 = 12 * 3600;
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// The parts of an HTTP request that its signature covers.
 #[derive(Debug, Clone, Copy)]
@@ -89,17 +91,16 @@ pub fn is_authorized_schedule_fetch(keys: &[ClusterSecretKey], request: &HttpReq
 }
 
 /// Returns the URL that logs a browser in to the web UI. `/live.js` stores the token from the URL fragment.
-/// `now` is Unix time in seconds.
-pub fn login_url(key: &ClusterSecretKey, address: SocketAddr, now: u64) -> String {
+pub fn login_url(key: &ClusterSecretKey, address: SocketAddr, now: UnixTime) -> String {
     format!(
         "http://{address}/#pass={}",
-        login_token(key, now + SESSION_LIFETIME_SECS)
+        login_token(key, now + SESSION_LIFETIME)
     )
 }
 
-/// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`, a Unix time in seconds.
-fn login_token(key: &ClusterSecretKey, expiry: u64) -> String {
-    let expiry = expiry.to_string();
+/// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`.
+fn login_token(key: &ClusterSecretKey, expiry: UnixTime) -> String {
+    let expiry = expiry.as_secs().to_string();
     format!(
         "{expiry}.{}",
         key.compute_mac(HTTP_MAC_PURPOSE, expiry.as_bytes()).to_hex()
@@ -176,7 +177,7 @@ fn verify_signature<'a>(
 }
 
 fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
-    match expiry.parse::<u64>().is_ok_and(|expiry| expiry >= now.wall / 1000) {
+    match expiry.parse::<u64>().is_ok_and(|expiry| expiry >= now.wall.as_secs()) {
         true => Ok(()),
         false => Err(
             "the login or request has expired; log in again, and check that the clocks of the client and the node are synchronized",
@@ -207,6 +208,7 @@ fn decode_mac(text: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::time::MonotonicTime;
 
     const REQUEST_PARTS: SignedRequestParts<'_> = SignedRequestParts {
         method: "POST",
@@ -225,10 +227,9 @@ mod tests {
     }
 
     fn at_second(wall: u64) -> ClockReading {
-        let monotonic_ms = crate::sys::monotonic::millis();
         ClockReading {
-            wall: wall * 1000,
-            monotonic: monotonic_ms,
+            wall: UnixTime::from_secs(wall),
+            monotonic: MonotonicTime::now(),
         }
     }
 
@@ -259,7 +260,7 @@ mod tests {
             !is_allowed(&keys, &token.replace("100.", "200."), b"5", 100),
             "a longer life"
         );
-        let login = format!("Cluster {}", login_token(&key, 100));
+        let login = format!("Cluster {}", login_token(&key, UnixTime::from_secs(100)));
         assert!(!is_allowed(&keys, &login, b"5", 100), "a login");
     }
 
@@ -318,7 +319,7 @@ mod tests {
             )
             .is_ok()
         };
-        let login = login_token(&key, 100);
+        let login = login_token(&key, UnixTime::from_secs(100));
         assert!(is_allowed(&login, 100) && !is_allowed(&login, 101));
         for invalid in ["", "100.", "100.é", "999.00", "."] {
             assert!(!is_allowed(invalid, 0), "{invalid}");
@@ -340,6 +341,6 @@ mod tests {
         };
         let token = schedule_token(&key, "5e1f");
         assert!(is_allowed(&token, "5e1f") && !is_allowed(&token, "5e20"));
-        assert!(!is_allowed(&login_token(&key, 100), "5e1f") && !is_allowed("", ""));
+        assert!(!is_allowed(&login_token(&key, UnixTime::from_secs(100)), "5e1f") && !is_allowed("", ""));
     }
 }

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
 
 use rustc_serialize::hex::ToHex;
 
 use super::ClockReading;
-use crate::sys::{monotonic, random};
+use crate::sys::random;
+use crate::sys::time::MonotonicTime;
 
-const CHALLENGE_LIFETIME_MS: u64 = 60_000;
+const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum number of used challenges to remember. Only clients that have the cluster key can add entries.
 const MAX_USED_CHALLENGES: usize = 10_000;
 
@@ -32,7 +34,7 @@ pub struct AuthChallengeIssuer {
 impl AuthChallengeIssuer {
     /// Creates a challenge issuer with a new nonce. Fails if the system cannot provide random bytes.
     pub fn new() -> io::Result<AuthChallengeIssuer> {
-        let last = monotonic::millis();
+        let last = MonotonicTime::now().as_millis();
         Ok(AuthChallengeIssuer {
             process_nonce: random::bytes::<8>()?.to_hex(),
             last_issued: last,
@@ -43,7 +45,7 @@ impl AuthChallengeIssuer {
 
     /// Returns a new, unique challenge.
     pub fn issue(&mut self, now: ClockReading) -> String {
-        self.last_issued = now.monotonic.max(self.last_issued + 1);
+        self.last_issued = now.monotonic.as_millis().max(self.last_issued + 1);
         format!("{}-{}", self.last_issued, self.process_nonce)
     }
 
@@ -55,7 +57,8 @@ impl AuthChallengeIssuer {
         let (number, process) = challenge.split_once('-').unwrap_or_default();
         let number: u64 = number.parse().unwrap_or_default();
         let is_ours = process == self.process_nonce && number <= self.last_issued;
-        if !is_ours || number <= self.expired_up_to || number + CHALLENGE_LIFETIME_MS < now.monotonic {
+        let expires_at = MonotonicTime::from_millis(number) + CHALLENGE_LIFETIME;
+        if !is_ours || number <= self.expired_up_to || expires_at < now.monotonic {
             return Err("the signed request has expired or was meant for another node; send it again");
         }
         if !self.used.insert(number) {
@@ -71,6 +74,7 @@ impl AuthChallengeIssuer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::time::UnixTime;
 
     #[test]
     fn challenge_is_single_use_expires_and_is_bound_to_its_process() {
@@ -78,8 +82,8 @@ mod tests {
         let mut other = AuthChallengeIssuer::new().unwrap();
         let start = local.last_issued;
         let at = |later| ClockReading {
-            wall: 0,
-            monotonic: start + later,
+            wall: UnixTime::ZERO,
+            monotonic: MonotonicTime::from_millis(start + later),
         };
         let [one, two] = [local.issue(at(1)), local.issue(at(1))];
         assert_ne!(one, two);
@@ -103,8 +107,8 @@ mod tests {
     fn evicted_challenge_cannot_be_replayed() {
         let mut local = AuthChallengeIssuer::new().unwrap();
         let now = ClockReading {
-            wall: 0,
-            monotonic: local.last_issued,
+            wall: UnixTime::ZERO,
+            monotonic: MonotonicTime::from_millis(local.last_issued),
         };
         let first = local.issue(now);
         assert_eq!(local.redeem(&first, now), Ok(()));

@@ -3,6 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use nix::sched::{sched_getaffinity, CpuSet};
 use nix::unistd::Pid;
@@ -13,10 +14,11 @@ use crate::sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcPidStatFields,
     ProcfsReader,
 };
+use crate::sys::time::UnixTime;
 
 /// Minimum time between samples. Rates over a shorter period are unreliable, so the previous report is
 /// reused.
-const MIN_SAMPLE_INTERVAL_MS: u64 = 1000;
+const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Measures the resource usage of this process. Each report contains the rates since the previous report, or
 /// since the start of the process for the first report.
@@ -40,13 +42,13 @@ pub struct ResourceUsageReport {
 /// The values of the resource counters at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct ResourceUsageSample {
-    /// The time of the sample, in milliseconds since boot. `start` is the start time of the process in the
+    /// The time of the sample, in milliseconds since boot. `start_ms` is the start time of the process in the
     /// same unit.
-    uptime: u64,
-    start: u64,
+    uptime_ms: u64,
+    start_ms: u64,
     /// User and system CPU time of the process, and CPU time of its exited children, in milliseconds.
-    process_cpu: [u64; 2],
-    children_cpu: u64,
+    process_cpu_ms: [u64; 2],
+    children_cpu_ms: u64,
     /// Busy and total time summed over all CPUs. Both values have the same unit.
     system_cpu: [u64; 2],
     /// The counters from `/proc/self/io`, in the order of `IO_FIELDS`.
@@ -73,13 +75,12 @@ const MEMORY_FIELDS: [(&str, &str); 5] = [
 ];
 
 impl ResourceUsageMonitor {
-    /// Returns the resource usage since the previous report. `time` is the current time in milliseconds since
-    /// the Unix epoch.
-    pub fn report(&self, time: u64) -> Rc<ResourceUsageReport> {
+    /// Returns the resource usage since the previous report.
+    pub fn report(&self, time: UnixTime) -> Rc<ResourceUsageReport> {
         let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
-            let before = report.process["timestamp"].as_u64().unwrap_or_default();
-            if time.abs_diff(before) < MIN_SAMPLE_INTERVAL_MS {
+            let before = UnixTime::from_millis(report.process["timestamp"].as_u64().unwrap_or_default());
+            if time.max(before).duration_since(time.min(before)) < MIN_SAMPLE_INTERVAL {
                 return report.clone();
             }
         }
@@ -92,7 +93,7 @@ impl ResourceUsageMonitor {
         let before = match &*last {
             Some((before, _)) => *before,
             None => ResourceUsageSample {
-                uptime: sample.start,
+                uptime_ms: sample.start_ms,
                 ..ResourceUsageSample::default()
             },
         };
@@ -113,18 +114,18 @@ fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUs
     let mut sample = ResourceUsageSample {
         // Avoid `/proc/uptime`. Under lxcfs it may hang, and it has a different origin than process start
         // times.
-        uptime: monotonic::boot_time_millis(),
+        uptime_ms: monotonic::boot_time_millis(),
         ..ResourceUsageSample::default()
     };
     let stat = ProcPidStatFields::parse(proc.read_all("self/stat").ok()?)?;
     let millis = |count: u64| count.saturating_mul(1000) / ticks;
-    sample.start = millis(stat.start_ticks);
-    sample.process_cpu = stat.cpu_ticks.map(millis);
-    sample.children_cpu = millis(stat.child_cpu_ticks.iter().sum());
+    sample.start_ms = millis(stat.start_ticks);
+    sample.process_cpu_ms = stat.cpu_ticks.map(millis);
+    sample.children_cpu_ms = millis(stat.child_cpu_ticks.iter().sum());
     let emulated = emulated_proc_files
         .get_or_init(|| ProcFuseMounts::new(proc.read_all("self/mountinfo").unwrap_or_default()));
     let system_cpu = match emulated.contains("/proc/stat") {
-        true => cgroup_cpu_times(sample.uptime),
+        true => cgroup_cpu_times(sample.uptime_ms),
         false => host_cpu_times(&mut proc),
     };
     sample.system_cpu = system_cpu.unwrap_or_default();
@@ -154,8 +155,8 @@ fn host_cpu_times(proc: &mut ProcfsReader) -> Option<[u64; 2]> {
 }
 
 /// Returns the busy and total CPU time from the container's cgroup. This is used in containers in which
-/// reading `/proc/stat` may hang. `uptime` is in milliseconds.
-fn cgroup_cpu_times(uptime: u64) -> Option<[u64; 2]> {
+/// reading `/proc/stat` may hang.
+fn cgroup_cpu_times(uptime_ms: u64) -> Option<[u64; 2]> {
     let read = |name| std::fs::read(Path::new("/sys/fs/cgroup").join(name)).ok();
     let micros: u64 = match read("cpu.stat") {
         Some(text) => parse_number(find_field(&text, "usage_usec")?)?,
@@ -163,31 +164,32 @@ fn cgroup_cpu_times(uptime: u64) -> Option<[u64; 2]> {
     };
     let allowed = sched_getaffinity(Pid::from_raw(0)).ok()?;
     let cpus = (0..CpuSet::count()).filter(|n| allowed.is_set(*n) == Ok(true));
-    Some([micros / 1000, uptime.saturating_mul(cpus.count() as u64)])
+    Some([micros / 1000, uptime_ms.saturating_mul(cpus.count() as u64)])
 }
 
 fn build_report(
     before: &ResourceUsageSample,
     after: &ResourceUsageSample,
     memory: Value,
-    time: u64,
+    time: UnixTime,
 ) -> ResourceUsageReport {
-    let duration = after.uptime.saturating_sub(before.uptime).max(1);
+    let duration = after.uptime_ms.saturating_sub(before.uptime_ms).max(1);
     let percent = |part: u64, whole: u64| (part as f64 * 1000.0 / whole.max(1) as f64).round() / 10.0;
     let [user, system] =
-        [0, 1].map(|index: usize| after.process_cpu[index].saturating_sub(before.process_cpu[index]));
-    let children = after.children_cpu.saturating_sub(before.children_cpu);
+        [0, 1].map(|index: usize| after.process_cpu_ms[index].saturating_sub(before.process_cpu_ms[index]));
+    let children = after.children_cpu_ms.saturating_sub(before.children_cpu_ms);
     let [busy, total] =
         [0, 1].map(|index: usize| after.system_cpu[index].saturating_sub(before.system_cpu[index]));
     let mut process = memory;
     // The kernel does not track peak swap usage.
     process["memory_swap_peak"] = process["memory_swap"].clone();
-    process["timestamp"] = time.into();
+    process["timestamp"] = time.as_millis().into();
     process["duration"] = duration.into();
     process["start_time"] = time
-        .saturating_sub(after.uptime.saturating_sub(after.start))
+        .as_millis()
+        .saturating_sub(after.uptime_ms.saturating_sub(after.start_ms))
         .into();
-    process["system_uptime"] = after.uptime.into();
+    process["system_uptime"] = after.uptime_ms.into();
     process["global_cpu_usage"] = percent(busy, total).into();
     process["process_cpu_usage"] = percent(user + system, duration).into();
     process["gross_cpu_usage"] = percent(user + system + children, duration).into();
@@ -214,22 +216,27 @@ mod tests {
     #[test]
     fn computes_rates_since_previous_sample() {
         let before = ResourceUsageSample {
-            uptime: 10_000,
-            start: 4000,
-            process_cpu: [100, 100],
-            children_cpu: 0,
+            uptime_ms: 10_000,
+            start_ms: 4000,
+            process_cpu_ms: [100, 100],
+            children_cpu_ms: 0,
             system_cpu: [50, 100],
             io: [0, 0, 0, 1000, 0, 0, 0],
         };
         let after = ResourceUsageSample {
-            uptime: 12_000,
-            process_cpu: [140, 110],
-            children_cpu: 50,
+            uptime_ms: 12_000,
+            process_cpu_ms: [140, 110],
+            children_cpu_ms: 50,
             system_cpu: [100, 500],
             io: [0, 4096, 0, 5000, 0, 0, 0],
             ..before
         };
-        let report = build_report(&before, &after, json!({"memory_swap": 7}), 1_900_000_000_000);
+        let report = build_report(
+            &before,
+            &after,
+            json!({"memory_swap": 7}),
+            UnixTime::from_millis(1_900_000_000_000),
+        );
         assert_eq!(
             report.threads,
             json!({"main": {"cpu_usage": 2.5, "user_cpu": 2.0, "system_cpu": 0.5}})
@@ -250,14 +257,14 @@ mod tests {
     #[test]
     fn reports_memory_usage_and_reuses_recent_report() {
         let usage = ResourceUsageMonitor::default();
-        let first = usage.report(1_900_000_000_000);
+        let first = usage.report(UnixTime::from_millis(1_900_000_000_000));
         assert!(
             first.process["memory_rss"].as_u64().unwrap() > 1 << 20,
             "{first:?}"
         );
         assert!(first.process["memory_rss_peak"].as_u64() >= first.process["memory_rss"].as_u64());
         assert_eq!(
-            usage.report(1_900_000_000_500),
+            usage.report(UnixTime::from_millis(1_900_000_000_500)),
             first,
             "it is too soon for another"
         );

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::http::{HttpLimits, HttpServer, HttpServerEvent};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 /// A resolver that returns fixed data about a three-node cluster.
 pub struct FakeClusterResolver;
@@ -378,7 +379,7 @@ fn skips_updates_for_slow_client() {
     let mut read = 0;
     while server.has_pending_output(id) {
         read += client.read(&mut buffer).unwrap();
-        poller.wait(&mut events, Some(0)).unwrap();
+        poller.wait(&mut events, Some(MonotonicTime::ZERO)).unwrap();
         server.process_events(&events);
     }
     assert!((200_000..30_000_000).contains(&read), "{read}");

@@ -3,12 +3,14 @@
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
 use super::server::is_retryable;
 use super::HttpMethod;
+use crate::sys::connect;
 use crate::sys::poller::{self, EpollInterest, EpollPoller};
-use crate::sys::{connect, monotonic};
+use crate::sys::time::MonotonicTime;
 
 const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Maximum number of bytes read from one connection per poll iteration.
@@ -29,7 +31,7 @@ pub struct OutgoingHttpRequest {
     request: Vec<u8>,
     body: Vec<u8>,
     max_response_bytes: usize,
-    timeout_ms: u64,
+    timeout: Duration,
     /// If true, the timeout restarts whenever response data arrives.
     is_idle_timeout: bool,
 }
@@ -45,7 +47,7 @@ impl OutgoingHttpRequest {
             request: format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n").into_bytes(),
             body: Vec::new(),
             max_response_bytes: 10 << 20,
-            timeout_ms: 3000,
+            timeout: Duration::from_secs(3),
             is_idle_timeout: false,
         }
     }
@@ -74,16 +76,16 @@ impl OutgoingHttpRequest {
     }
 
     /// Sets the maximum time from `HttpClient::send` until the response is complete.
-    pub fn timeout_ms(self, timeout_ms: u64) -> OutgoingHttpRequest {
-        OutgoingHttpRequest { timeout_ms, ..self }
+    pub fn timeout(self, timeout: Duration) -> OutgoingHttpRequest {
+        OutgoingHttpRequest { timeout, ..self }
     }
 
     /// Sets the maximum time without data from the server, instead of a total timeout. Use this for large or
     /// slow responses.
-    pub fn idle_timeout_ms(self, timeout_ms: u64) -> OutgoingHttpRequest {
+    pub fn idle_timeout(self, timeout: Duration) -> OutgoingHttpRequest {
         let is_idle_timeout = true;
         OutgoingHttpRequest {
-            timeout_ms,
+            timeout,
             is_idle_timeout,
             ..self
         }
@@ -95,7 +97,7 @@ struct InFlightHttpRequest {
     call: OutgoingHttpRequest,
     written: usize,
     parser: HttpResponseParser,
-    deadline: u64,
+    deadline: MonotonicTime,
     /// True if the request is sent on a connection that an earlier request left open. The server may have
     /// just closed such a connection.
     reuses_connection: bool,
@@ -148,7 +150,7 @@ impl HttpClient {
             id,
             written: 0,
             parser: HttpResponseParser::new(call.method == HttpMethod::Head, call.max_response_bytes),
-            deadline: monotonic::millis() + call.timeout_ms,
+            deadline: MonotonicTime::now() + call.timeout,
             reuses_connection: false,
             response_started: false,
             call,
@@ -159,9 +161,9 @@ impl HttpClient {
 
     /// Returns the time at which `process_events` must be called even without I/O events, or `None` if no
     /// request is pending.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         // If a result is already available, the poller must not block.
-        let waiting = self.results.front().map(|_| 0);
+        let waiting = self.results.front().map(|_| MonotonicTime::ZERO);
         let pending_requests = self
             .connections
             .iter()
@@ -186,13 +188,13 @@ impl HttpClient {
                 self.advance(connection, event.readable);
             }
         }
-        let now = monotonic::millis();
+        let now = MonotonicTime::now();
         let is_expired = |connection: &mut HttpClientConnection| {
             connection.pending.as_ref().is_some_and(|q| q.deadline <= now)
         };
         while let Some(index) = self.connections.iter_mut().position(is_expired) {
             if let Some(pending) = self.connections.swap_remove(index).pending {
-                let reason = format!("no response within {} ms", pending.call.timeout_ms);
+                let reason = format!("no response within {} ms", pending.call.timeout.as_millis());
                 self.fail(&pending, &io::Error::new(io::ErrorKind::TimedOut, reason));
             }
         }
@@ -317,7 +319,7 @@ impl InFlightHttpRequest {
             Ok(count) => {
                 self.response_started = true;
                 if self.call.is_idle_timeout {
-                    self.deadline = monotonic::millis() + self.call.timeout_ms;
+                    self.deadline = MonotonicTime::now() + self.call.timeout;
                 }
                 let bytes = buffer.get(..count).unwrap_or_default();
                 self.parser.receive(bytes).map_err(invalid_data)

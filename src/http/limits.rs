@@ -1,5 +1,7 @@
 //! Size limits and timeouts of the HTTP server.
 
+use std::time::Duration;
+
 /// Size limits and timeouts for HTTP connections. The defaults suit the daemons. Override a single limit with
 /// `HttpLimits { max_body_bytes: 1 << 20, ..HttpLimits::default() }`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,17 +21,17 @@ pub struct HttpLimits {
     pub max_buffered_response_bytes: usize,
     /// Timeout for receiving a request head. It applies twice: from accepting the connection to the first
     /// byte, and from the first byte to the end of the head.
-    pub head_timeout_ms: u64,
+    pub head_timeout: Duration,
     /// Timeout from the end of the request head to the end of the body.
-    pub body_timeout_ms: u64,
+    pub body_timeout: Duration,
     /// Timeout for the application to respond. When it expires, the client gets status 503.
-    pub response_timeout_ms: u64,
+    pub response_timeout: Duration,
     /// Timeout for the client to read the next 64 KiB of a response.
-    pub write_timeout_ms: u64,
+    pub write_timeout: Duration,
     /// Maximum idle time between two requests.
-    pub idle_timeout_ms: u64,
+    pub idle_timeout: Duration,
     /// A WebSocket is pinged after this much time without input, and closed after three times as long.
-    pub ping_interval_ms: u64,
+    pub ping_interval: Duration,
 }
 
 impl Default for HttpLimits {
@@ -40,12 +42,12 @@ impl Default for HttpLimits {
             max_body_bytes: 64 << 10,
             max_websocket_queue_bytes: 1 << 20,
             max_buffered_response_bytes: 256 << 20,
-            head_timeout_ms: 10_000,
-            body_timeout_ms: 15_000,
-            response_timeout_ms: 120_000,
-            write_timeout_ms: 30_000,
-            idle_timeout_ms: 600_000,
-            ping_interval_ms: 10_000,
+            head_timeout: Duration::from_secs(10),
+            body_timeout: Duration::from_secs(15),
+            response_timeout: Duration::from_secs(120),
+            write_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(600),
+            ping_interval: Duration::from_secs(10),
         }
     }
 }

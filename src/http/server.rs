@@ -3,12 +3,14 @@
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
 
 use super::connection::{HttpConnectionIoInterest, HttpServerConnection, HttpServerEvent};
 use super::websocket::WebSocketMessage;
 use super::{HttpLimits, HttpResponse};
 use crate::sys::poller::{self, EpollInterest, EpollPoller};
-use crate::sys::{listen, listeners, monotonic, stream};
+use crate::sys::time::MonotonicTime;
+use crate::sys::{listen, listeners, stream};
 
 /// Maximum number of connections accepted per poll iteration. The rest wait for the next iteration.
 const MAX_ACCEPTS_PER_POLL: usize = 64;
@@ -19,7 +21,7 @@ const MAX_WRITES_PER_POLL: usize = 8;
 const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Delay before accepting connections again after reaching the connection limit or running out of file
 /// descriptors.
-const ACCEPT_BACKOFF_MS: u64 = 100;
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Size above which a response counts as large. While too much output is buffered, large responses are
 /// replaced with a 503 error, and smaller responses are still sent.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
@@ -48,13 +50,13 @@ pub struct HttpServer {
     slots: Vec<Option<HttpConnectionSlot>>,
     /// The deadline of the connection in each slot. Deadlines are stored separately from the slots, because
     /// every poll iteration scans all deadlines.
-    deadlines: Vec<u64>,
+    deadlines: Vec<MonotonicTime>,
     free_slots: Vec<usize>,
     generation: u64,
     events: VecDeque<(HttpConnectionId, HttpServerEvent)>,
     buffer: Vec<u8>,
     /// The time until which no new connections are accepted.
-    accept_paused_until: Option<u64>,
+    accept_paused_until: Option<MonotonicTime>,
     /// The path prefix, such as `/cantal`, that a reverse proxy does not strip from the requests it forwards.
     /// May be empty.
     path_prefix: String,
@@ -126,20 +128,20 @@ impl HttpServer {
 
     /// Returns the time at which `process_events` must be called even without I/O events, or `None` if there
     /// is no deadline.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         // Sending a response can make the next pipelined request available as an event. The poller must not
         // block while such an event is queued.
         if !self.events.is_empty() {
-            return Some(0);
+            return Some(MonotonicTime::ZERO);
         }
         let deadlines = self.deadlines.iter().chain(&self.accept_paused_until);
-        deadlines.min().copied().filter(|at| *at != u64::MAX)
+        deadlines.min().copied().filter(|at| *at != MonotonicTime::MAX)
     }
 
     /// Handles the poller's events and any expired timeouts. Afterwards, call `next_event` until it returns
     /// `None`.
     pub fn process_events(&mut self, events: &poller::EpollEventBuffer) {
-        let now = monotonic::millis();
+        let now = MonotonicTime::now();
         let token_prefix = self.token_prefix;
         for event in events
             .iter()
@@ -269,10 +271,10 @@ impl HttpServer {
     fn with_connection(
         &mut self,
         id: HttpConnectionId,
-        action: impl FnOnce(&mut HttpServerConnection, u64) -> bool,
+        action: impl FnOnce(&mut HttpServerConnection, MonotonicTime) -> bool,
     ) -> bool {
         let index = (id.0 & ((1 << TOKEN_GENERATION_SHIFT) - 1)) as usize;
-        let now = monotonic::millis();
+        let now = MonotonicTime::now();
         let Some(Some(slot)) = self
             .slots
             .get_mut(index)
@@ -285,7 +287,7 @@ impl HttpServer {
         result
     }
 
-    fn accept(&mut self, index: usize, now: u64) {
+    fn accept(&mut self, index: usize, now: MonotonicTime) {
         for accepted in 0..MAX_ACCEPTS_PER_POLL {
             if self.connection_count() >= self.limits.max_connections {
                 // The connection limit is reached. Evict an idle connection only for the first accept,
@@ -315,10 +317,10 @@ impl HttpServer {
         }
     }
 
-    fn add_connection(&mut self, stream: TcpStream, now: u64) {
+    fn add_connection(&mut self, stream: TcpStream, now: MonotonicTime) {
         let index = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            self.deadlines.push(u64::MAX);
+            self.deadlines.push(MonotonicTime::MAX);
             self.slots.len() - 1
         });
         self.generation += 1;
@@ -334,14 +336,14 @@ impl HttpServer {
                 connection,
                 interest: EpollInterest::Read,
             });
-            self.deadlines[index] = now + self.limits.head_timeout_ms;
+            self.deadlines[index] = now + self.limits.head_timeout;
         } else {
             self.free_slots.push(index);
         }
     }
 
     /// Closes the connection that has been idle the longest. Returns `false` if no connection is idle.
-    fn evict_idle_connection(&mut self, now: u64) -> bool {
+    fn evict_idle_connection(&mut self, now: MonotonicTime) -> bool {
         let since =
             |slot: &Option<HttpConnectionSlot>| slot.as_ref().and_then(|slot| slot.connection.idle_since());
         let slots = self.slots.iter().enumerate();
@@ -358,8 +360,8 @@ impl HttpServer {
 
     /// Stops accepting connections for a short time. Otherwise the poller would keep reporting the pending
     /// connections in a busy loop.
-    fn pause_accepting(&mut self, now: u64) {
-        self.accept_paused_until = Some(now + ACCEPT_BACKOFF_MS);
+    fn pause_accepting(&mut self, now: MonotonicTime) {
+        self.accept_paused_until = Some(now + ACCEPT_BACKOFF);
         self.set_listener_interest(EpollInterest::Nothing);
     }
 
@@ -372,7 +374,7 @@ impl HttpServer {
         }
     }
 
-    fn handle_io_event(&mut self, index: usize, event: poller::EpollReadinessEvent, now: u64) {
+    fn handle_io_event(&mut self, index: usize, event: poller::EpollReadinessEvent, now: MonotonicTime) {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
         };
@@ -408,7 +410,7 @@ impl HttpServer {
 
     /// Performs all work on a connection that is possible without blocking, then updates its poll interest
     /// and deadline.
-    fn drive_connection(&mut self, index: usize, now: u64) {
+    fn drive_connection(&mut self, index: usize, now: MonotonicTime) {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
         };
@@ -437,7 +439,7 @@ impl HttpServer {
             }
             HttpConnectionIoInterest::Close => {
                 self.slots[index] = None;
-                self.deadlines[index] = u64::MAX;
+                self.deadlines[index] = MonotonicTime::MAX;
                 self.free_slots.push(index);
                 return;
             }
@@ -456,7 +458,7 @@ impl HttpConnectionSlot {
 
     /// Writes as much of the next output segment as the socket accepts. Returns `false` if the write would
     /// block or there is no output.
-    fn write(&mut self, now: u64) -> io::Result<bool> {
+    fn write(&mut self, now: MonotonicTime) -> io::Result<bool> {
         let Some(segment) = self.connection.output() else {
             return Ok(false);
         };

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use super::*;
-use crate::sys::monotonic;
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 /// An HTTP server and an HTTP client that share one poller.
 struct HttpTestHarness {
@@ -31,12 +31,12 @@ impl HttpTestHarness {
         }
     }
 
-    /// Runs one iteration of the event loop, blocking for at most `timeout_ms`.
-    fn poll_once(&mut self, timeout_ms: u64) {
+    /// Runs one iteration of the event loop, blocking for at most `timeout`.
+    fn poll_once(&mut self, timeout: Duration) {
         let deadlines = [
             self.server.deadline(),
             self.client.deadline(),
-            Some(monotonic::millis() + timeout_ms),
+            Some(MonotonicTime::now() + timeout),
         ];
         let deadline = deadlines.into_iter().flatten().min();
         self.poller.wait(&mut self.events, deadline).unwrap();
@@ -50,7 +50,7 @@ impl HttpTestHarness {
             if let Some(event) = self.server.next_event() {
                 return event;
             }
-            self.poll_once(5000);
+            self.poll_once(Duration::from_secs(5));
         }
         panic!("nothing happens");
     }
@@ -68,7 +68,7 @@ impl HttpTestHarness {
             if let Some((_, response)) = self.client.next_result() {
                 return response;
             }
-            self.poll_once(5000);
+            self.poll_once(Duration::from_secs(5));
         }
         panic!("nothing happens");
     }
@@ -159,7 +159,7 @@ fn limits_memory_of_unread_responses() {
         assert_eq!(status(&mut client), "200");
         stalled_clients.clear();
         while harness.server.connection_count() > 1 {
-            harness.poll_once(1000);
+            harness.poll_once(Duration::from_secs(1));
         }
     }
 }
@@ -167,9 +167,9 @@ fn limits_memory_of_unread_responses() {
 #[test]
 fn client_reports_timeout_and_refused_connection() {
     let mut harness = HttpTestHarness::new(HttpLimits::default());
-    harness
-        .client
-        .send(OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/").timeout_ms(30));
+    harness.client.send(
+        OutgoingHttpRequest::new(HttpMethod::Get, harness.address, "/").timeout(Duration::from_millis(30)),
+    );
     let (id, _) = harness.wait_for_request();
     let error = harness.wait_for_response().unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
@@ -193,8 +193,8 @@ fn client_reports_timeout_and_refused_connection() {
 fn idle_timeout_allows_slow_response() {
     let mut harness = HttpTestHarness::new(HttpLimits::default());
     let slow = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let outgoing =
-        OutgoingHttpRequest::new(HttpMethod::Get, slow.local_addr().unwrap(), "/").idle_timeout_ms(2500);
+    let outgoing = OutgoingHttpRequest::new(HttpMethod::Get, slow.local_addr().unwrap(), "/")
+        .idle_timeout(Duration::from_millis(2500));
     let server = std::thread::spawn(move || {
         let (mut stream, _) = slow.accept().unwrap();
         for piece in ["HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n", "a", "b", "c"] {
@@ -238,17 +238,17 @@ fn deferred_response_does_not_cause_busy_loop() {
     // More input from the client, or even EOF, must cause at most one wakeup.
     client.write_all(b"GET /next HTTP/1.1\r\n\r\n").unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
-    harness.poll_once(1000);
-    let before = monotonic::millis();
-    harness.poll_once(50);
-    assert!(harness.events.is_empty() && monotonic::millis() >= before + 50);
+    harness.poll_once(Duration::from_secs(1));
+    let before = MonotonicTime::now();
+    harness.poll_once(Duration::from_millis(50));
+    assert!(harness.events.is_empty() && MonotonicTime::now() >= before + Duration::from_millis(50));
     assert!(harness.server.respond(id, HttpResponse::text(200, "first")));
     let (id, request) = harness.wait_for_request();
     assert_eq!(request.path, "/next");
     harness.server.respond(id, HttpResponse::text(200, "second"));
     let mut text = String::new();
     while harness.server.connection_count() > 0 {
-        harness.poll_once(1000);
+        harness.poll_once(Duration::from_secs(1));
     }
     client.read_to_string(&mut text).unwrap();
     assert!(text.contains("first") && text.ends_with("second"), "{text}");
@@ -261,12 +261,12 @@ fn closes_connection_reset_before_response() {
     (&client).write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let (id, _) = harness.wait_for_request();
     (&client).write_all(b"x").unwrap();
-    harness.poll_once(1000);
+    harness.poll_once(Duration::from_secs(1));
     // Closing the socket with an unread byte in its receive buffer sends a TCP reset.
     drop(client);
     harness.server.respond(id, HttpResponse::text(200, "x"));
     while harness.server.connection_count() > 0 {
-        harness.poll_once(1000);
+        harness.poll_once(Duration::from_secs(1));
     }
     assert!(!harness.server.respond(id, HttpResponse::new(200)));
 }
@@ -300,9 +300,9 @@ fn evicts_oldest_idle_connection_at_limit() {
     }
     let mut late = harness.connect();
     late.write_all(b"GET /late HTTP/1.1\r\n\r\n").unwrap();
-    let (until, mut iterations) = (monotonic::millis() + 250, 0);
-    while monotonic::millis() < until {
-        harness.poll_once(250);
+    let (until, mut iterations) = (MonotonicTime::now() + Duration::from_millis(250), 0);
+    while MonotonicTime::now() < until {
+        harness.poll_once(Duration::from_millis(250));
         iterations += 1;
     }
     assert!(
@@ -391,7 +391,7 @@ fn run_external_client(harness: &mut HttpTestHarness, program: &str, arguments: 
     };
     let cached = CachedHttpBody::new("text/plain", "abc".repeat(999).into_bytes()).with_gzip();
     while child.try_wait().unwrap().is_none() {
-        harness.poll_once(10);
+        harness.poll_once(Duration::from_millis(10));
         while let Some((id, event)) = harness.server.next_event() {
             match event {
                 HttpServerEvent::Request(request) if request.wants_websocket() => {

@@ -12,6 +12,7 @@
 //! change the timestamp.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -83,13 +84,13 @@ pub struct InstanceStateMetric {
 }
 
 impl InstanceStateMetric {
-    /// Returns whether the instance is in a crash loop. `age` is the number of seconds since its last start
+    /// Returns whether the instance is in a crash loop. `age` is the time since its last start
     /// or exit.
-    pub fn is_crash_looping(&self, age: u64) -> bool {
+    pub fn is_crash_looping(&self, age: Duration) -> bool {
         let exits_repeatedly =
             self.restarts > 1 && (1..=CRASH_LOOP_WINDOW_SECS).contains(&self.exit_interval_secs);
         let has_recovered = self.phase == ServiceInstancePhase::Ready
-            && age > u64::from(self.exit_interval_secs.saturating_mul(2).max(MIN_RECOVERY_SECS));
+            && age.as_secs() > u64::from(self.exit_interval_secs.saturating_mul(2).max(MIN_RECOVERY_SECS));
         exits_repeatedly && !has_recovered
     }
 
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn crash_loop_needs_repeated_exits_and_ends_after_stable_uptime() {
-        let is_crash_looping = |text: &str, age| parse(text).unwrap().is_crash_looping(age);
+        let is_crash_looping =
+            |text: &str, age| parse(text).unwrap().is_crash_looping(Duration::from_secs(age));
         assert!(!is_crash_looping("restarting, exit code 1, 1 restart", 0));
         assert!(is_crash_looping(
             "restarting, exit code 1, 2 restarts, every 1 s",

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 use super::append_extension;
 use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
 use crate::sys::mmap::{MappedAtomicWords, WORD_BYTES};
+use crate::sys::time::UnixTime;
 
 /// Page size in bytes. Values files are padded to whole pages, because mmap(2) maps whole pages anyway.
 const PAGE_BYTES: usize = 4096;
@@ -120,9 +121,8 @@ impl MetricsWriter {
     /// Sets a state metric to `text`, which is truncated if it does not fit.
     ///
     /// `numeric_count` is the number of numeric metrics in the file. `index` is the metric's position among
-    /// the state metrics. `since_ms` is the time at which the state began, in milliseconds since the Unix
-    /// epoch.
-    pub fn set_state(&self, numeric_count: usize, index: usize, since_ms: u64, text: &str) {
+    /// the state metrics. `since` is the time at which the state began.
+    pub fn set_state(&self, numeric_count: usize, index: usize, since: UnixTime, text: &str) {
         let first = numeric_count + index * STATE_WORDS;
         // Unset the state while its text changes, so that readers do not use a partially written text.
         self.words.store(first, 0);
@@ -136,7 +136,7 @@ impl MetricsWriter {
             let word = word.try_into().map_or(0, u64::from_ne_bytes);
             self.words.store(first + 1 + offset, word);
         }
-        self.words.store(first, since_ms);
+        self.words.store(first, since.as_millis());
     }
 
     /// Removes the metric files on a clean shutdown. The `.meta` file is removed first so that it never
@@ -367,7 +367,7 @@ mod tests {
             PublishedMetricSpec::state("a/b.1"),
         ]);
         let writer = MetricsWriter::open(&dir.prefix(), &all).unwrap();
-        writer.set_state(2, 1, 5000, "ready");
+        writer.set_state(2, 1, UnixTime::from_millis(5000), "ready");
         let state = |since, text: &str| MetricValue::State(since, text.into());
         let none = state(0, "");
         assert_eq!(
@@ -379,7 +379,7 @@ mod tests {
                 state(5000, "ready")
             ]
         );
-        writer.set_state(2, 1, 6000, &"é".repeat(99));
+        writer.set_state(2, 1, UnixTime::from_millis(6000), &"é".repeat(99));
         assert!(
             matches!(&dir.read()[3], MetricValue::State(6000, text) if text.starts_with("éé") && text.chars().count() < 32)
         );

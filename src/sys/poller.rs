@@ -7,8 +7,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::rc::Rc;
 
-use super::monotonic;
 use super::process::check_errno;
+use crate::sys::time::MonotonicTime;
 
 /// Maximum number of events returned by one `wait` call. Further events are returned by the next call.
 const MAX_EVENTS_PER_WAIT: usize = 256;
@@ -165,13 +165,13 @@ impl EpollPoller {
         check_errno(unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), operation, fd.as_raw_fd(), &mut event) })
     }
 
-    /// Waits for events until `deadline`, which is a [`monotonic::millis`] timestamp. `events` is empty on
+    /// Waits for events until `deadline`. `events` is empty on
     /// timeout. `None` waits forever, and a deadline in the past does not block.
-    pub fn wait(&self, events: &mut EpollEventBuffer, deadline: Option<u64>) -> io::Result<()> {
+    pub fn wait(&self, events: &mut EpollEventBuffer, deadline: Option<MonotonicTime>) -> io::Result<()> {
         events.count = 0;
         loop {
             let timeout = deadline.map_or(-1, |at| {
-                i32::try_from(at.saturating_sub(monotonic::millis())).unwrap_or(i32::MAX)
+                i32::try_from(at.duration_since(MonotonicTime::now()).as_millis()).unwrap_or(i32::MAX)
             });
             let capacity = events.buffer.len() as i32;
             // SAFETY: the buffer has space for `capacity` events.
@@ -196,6 +196,7 @@ mod tests {
     use crate::sys::process::pipe;
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
+    use std::time::Duration;
 
     #[test]
     fn reports_only_ready_descriptors_and_is_level_triggered() {
@@ -210,9 +211,9 @@ mod tests {
             io::ErrorKind::AlreadyExists
         );
 
-        let soon = monotonic::millis() + 20;
+        let soon = MonotonicTime::now() + Duration::from_millis(20);
         poller.wait(&mut events, Some(soon)).unwrap();
-        assert!(events.is_empty() && monotonic::millis() >= soon);
+        assert!(events.is_empty() && MonotonicTime::now() >= soon);
 
         theirs.write_all(b"x").unwrap();
         let readable = EpollReadinessEvent {
@@ -226,7 +227,7 @@ mod tests {
             assert_eq!(events.iter().collect::<Vec<_>>(), [readable]);
         }
         ours.read_exact(&mut [0]).unwrap();
-        poller.wait(&mut events, Some(0)).unwrap();
+        poller.wait(&mut events, Some(MonotonicTime::ZERO)).unwrap();
         assert!(events.is_empty());
 
         poller.modify(&ours, 9, EpollInterest::Both).unwrap();
@@ -244,7 +245,7 @@ mod tests {
         poller.wait(&mut events, None).unwrap();
         assert!(events.iter().all(|e| e.hung_up) && !events.is_empty());
         poller.remove(&ours).unwrap();
-        poller.wait(&mut events, Some(0)).unwrap();
+        poller.wait(&mut events, Some(MonotonicTime::ZERO)).unwrap();
         assert!(events.is_empty());
     }
 }

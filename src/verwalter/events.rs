@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::sys::time::UnixTime;
+
 /// Size at which the log file is rotated. This holds a few thousand events, or several weeks of history.
 const MAX_FILE_BYTES: u64 = 512 << 10;
 /// Maximum length of an event's text.
@@ -20,8 +22,7 @@ const DEDUP_WINDOW_EVENTS: usize = 300;
 /// An entry in the cluster's event history.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterEvent {
-    /// The time of the event, in milliseconds since the Unix epoch.
-    pub time: u64,
+    pub time: UnixTime,
     /// A one-line description of the event.
     pub text: String,
 }
@@ -49,7 +50,7 @@ impl ClusterEventLog {
     }
 
     /// Appends an event unless it duplicates a recent event. The error message names the file.
-    pub fn add(&mut self, time: u64, text: &str) -> Result<(), String> {
+    pub fn add(&mut self, time: UnixTime, text: &str) -> Result<(), String> {
         let text = text
             .chars()
             .take(MAX_TEXT_CHARS)
@@ -126,16 +127,16 @@ mod tests {
     fn events_are_deduplicated_and_survive_restart_and_corruption() {
         let t = TestTempDir::new();
         let mut events = ClusterEventLog::new(&t.0);
-        events.add(5, "beta\nleads").unwrap();
-        events.add(5, "beta\nleads").unwrap();
+        events.add(UnixTime::from_millis(5), "beta\nleads").unwrap();
+        events.add(UnixTime::from_millis(5), "beta\nleads").unwrap();
         std::fs::write(
             t.0.join("events.json"),
             std::fs::read_to_string(t.0.join("events.json")).unwrap() + "{\"ti",
         )
         .unwrap();
         let mut events = ClusterEventLog::new(&t.0);
-        events.add(5, "beta leads").unwrap();
-        events.add(3, "alpha leads").unwrap();
+        events.add(UnixTime::from_millis(5), "beta leads").unwrap();
+        events.add(UnixTime::from_millis(3), "alpha leads").unwrap();
         let texts: Vec<_> = events.all().into_iter().map(|event| event.text).collect();
         assert_eq!(texts, ["alpha leads", "beta leads"]);
     }
@@ -145,13 +146,15 @@ mod tests {
         let t = TestTempDir::new();
         let mut events = ClusterEventLog::new(&t.0);
         for time in 0..5000 {
-            events.add(time, &"x".repeat(1000)).unwrap();
+            events
+                .add(UnixTime::from_millis(time), &"x".repeat(1000))
+                .unwrap();
         }
         let sizes = std::fs::read_dir(&t.0)
             .unwrap()
             .map(|file| file.unwrap().metadata().unwrap().len());
         assert!(sizes.sum::<u64>() < 2 * MAX_FILE_BYTES + 2000);
         let all = events.all();
-        assert!(all.len() > 900 && all.last().unwrap().time == 4999);
+        assert!(all.len() > 900 && all.last().unwrap().time == UnixTime::from_millis(4999));
     }
 }

@@ -1,11 +1,12 @@
 //! Address parsing and connection defaults for command line tools that connect to a verwalter daemon.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 /// The default port of the verwalter daemon.
 pub const DEFAULT_PORT: u16 = 8379;
 /// The request timeout, which is long enough for a scheduler run to complete.
-pub const REQUEST_TIMEOUT_MS: u64 = 60_000;
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parses `IP:PORT`, or an IP address with the default port.
 pub fn parse_address(text: &str) -> Option<SocketAddr> {

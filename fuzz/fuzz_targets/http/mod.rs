@@ -2,10 +2,13 @@
 //!
 //! The result of parsing a stream must not depend on how the stream is split into chunks.
 
+use std::time::Duration;
+
 use orchestration::http::{
     HttpConnectionIoInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection,
     HttpServerEvent, ReceivedHttpResponse, WebSocketMessage,
 };
+use orchestration::sys::time::MonotonicTime;
 
 /// Small limits, so that short inputs can reach them.
 const LIMITS: HttpLimits = HttpLimits {
@@ -14,13 +17,16 @@ const LIMITS: HttpLimits = HttpLimits {
     max_body_bytes: 64,
     max_websocket_queue_bytes: 1024,
     max_buffered_response_bytes: 1 << 20,
-    head_timeout_ms: 10,
-    body_timeout_ms: 10,
-    response_timeout_ms: 10,
-    write_timeout_ms: 10,
-    idle_timeout_ms: 10,
-    ping_interval_ms: 10,
+    head_timeout: Duration::from_millis(10),
+    body_timeout: Duration::from_millis(10),
+    response_timeout: Duration::from_millis(10),
+    write_timeout: Duration::from_millis(10),
+    idle_timeout: Duration::from_millis(10),
+    ping_interval: Duration::from_millis(10),
 };
+
+/// The time of all input and output. No timeout expires, because the clock does not advance.
+const NOW: MonotonicTime = MonotonicTime::from_millis(1);
 
 /// The example WebSocket handshake from RFC 6455 §1.3.
 const HANDSHAKE: &[u8] = b"GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -32,27 +38,27 @@ fn written(machine: &mut HttpServerConnection, out: &mut Vec<u8>) {
         assert!(!bytes.is_empty());
         let count = bytes.len() as u64;
         out.extend_from_slice(bytes);
-        machine.mark_sent(count, 1);
+        machine.mark_sent(count, NOW);
     }
 }
 
 /// Feeds `bytes` to a server connection in chunks of `piece` bytes. Returns the events that the application
 /// receives, the output sent to the client and the connection's final state.
 pub fn serve(bytes: &[u8], piece: usize) -> (Vec<HttpServerEvent>, String, HttpConnectionIoInterest) {
-    let mut machine = HttpServerConnection::new(LIMITS, 0);
+    let mut machine = HttpServerConnection::new(LIMITS, MonotonicTime::ZERO);
     let (mut events, mut out) = (Vec::new(), Vec::new());
     for piece in bytes.chunks(piece.max(1)) {
-        machine.receive(piece, 1);
+        machine.receive(piece, NOW);
         loop {
-            let event = machine.next_event(1);
+            let event = machine.next_event(NOW);
             match &event {
                 Some(HttpServerEvent::Request(request)) if request.path == "/socket" => {
-                    machine.upgrade(None, 1);
+                    machine.upgrade(None, NOW);
                 }
                 Some(HttpServerEvent::Request(request)) => {
                     assert!(request.path.starts_with('/') && request.body.len() <= LIMITS.max_body_bytes);
                     assert!(!request.path.split('/').any(|part| part == ".."));
-                    assert!(machine.respond(HttpResponse::text(200, "yes"), 1));
+                    assert!(machine.respond(HttpResponse::text(200, "yes"), NOW));
                 }
                 Some(HttpServerEvent::Message(message)) => {
                     machine.send(message);

@@ -2,6 +2,7 @@
 //! iterates over all series.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::config::AlertSeverity::{self, Critical, Warning};
 use super::{AlertEvaluationResult, MonitoringAlert};
@@ -11,6 +12,7 @@ use crate::cli::units::{self, size};
 use crate::cluster::ClockReading;
 use crate::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
 use crate::metrics::schedule;
+use crate::sys::time::MonotonicTime;
 
 const CRASH_LOOP: &str = "crash-loop";
 const NOT_READY: &str = "not-ready";
@@ -44,7 +46,7 @@ pub const RULE_NAMES: [&str; 14] = [
 ];
 
 const VERWALTER_LABELS: [(&str, &str); 1] = [("program", "verwalter")];
-const MINUTE_MS: u64 = 60_000;
+const MINUTE: Duration = Duration::from_secs(60);
 const GIB: u64 = 1 << 30;
 /// Free space thresholds as `(severity, percent, bytes)`. Free space must be below both values, because 10%
 /// of a large disk is still plenty.
@@ -54,7 +56,7 @@ const INODE_THRESHOLDS: [(AlertSeverity, f64, u64); 2] =
     [(Critical, 1.0, u64::MAX), (Warning, 5.0, u64::MAX)];
 const MEMORY_THRESHOLDS: [(AlertSeverity, f64, u64); 2] = [(Critical, 2.0, GIB), (Warning, 5.0, 4 * GIB)];
 /// Maximum tolerated difference between this node's clock and the rest of the cluster.
-const MAX_CLOCK_SKEW_MS: u64 = 2000;
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 /// The maximum error that the kernel reports for an unsynchronized clock, in microseconds. See
 /// `NTP_PHASE_LIMIT` and adjtimex(2).
 const UNSYNCHRONIZED_CLOCK_ERROR_US: u64 = 16_000_000;
@@ -88,20 +90,20 @@ pub struct BuiltInAlertChecks {
     has_seen_instances: bool,
 }
 
-/// Creates a built-in alert. `delays` holds two durations in minutes. The first is how long the condition
+/// Creates a built-in alert. `delay_minutes` holds two durations. The first is how long the condition
 /// must be true before the alert fires. The second is how long it must be false before the alert is resolved.
 fn built_in_alert(
     rule: &str,
     key: &[(&str, &str)],
     severity: AlertSeverity,
     value: f64,
-    delays: (u64, u64),
+    delay_minutes: (u32, u32),
     text: String,
 ) -> MonitoringAlert {
     MonitoringAlert {
         is_built_in: true,
-        fire_after_ms: delays.0 * MINUTE_MS,
-        resolve_after_ms: delays.1 * MINUTE_MS,
+        fire_after: delay_minutes.0 * MINUTE,
+        resolve_after: delay_minutes.1 * MINUTE,
         ..MonitoringAlert::new(rule, TimeSeriesKey::new(key), severity, value, text)
     }
 }
@@ -165,12 +167,13 @@ impl BuiltInAlertChecks {
     /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
     fn check_services(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> AlertEvaluationResult {
         let mut evaluation = AlertEvaluationResult::default();
-        let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, u64)>)> = BTreeMap::new();
+        let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, Duration)>)> = BTreeMap::new();
         let latest_scan = inputs
             .history
             .times()
             .next()
-            .and_then(|at| u64::try_from(at).ok());
+            .and_then(|at| u64::try_from(at).ok())
+            .map(MonotonicTime::from_millis);
         for (key, state) in inputs
             .history
             .states()
@@ -194,10 +197,10 @@ impl BuiltInAlertChecks {
                 continue;
             }
             let service = name.rsplit_once('.').filter(|(service, _)| service.contains('/'));
-            if let (Some((service, _)), Some(instance), 1..) =
-                (service, instance::parse(&state.text), state.since)
+            if let (Some((service, _)), Some(instance), true) =
+                (service, instance::parse(&state.text), state.is_set())
             {
-                let age = now.wall.saturating_sub(state.since) / 1000;
+                let age = now.wall.duration_since(state.since);
                 services
                     .entry(service.into())
                     .or_insert((pid, Vec::new()))
@@ -274,7 +277,7 @@ impl BuiltInAlertChecks {
         self.was_synchronized |= is_synchronized == Some(true);
         if let Some(error) = inputs
             .clock_offset_ms
-            .filter(|error| error.unsigned_abs() > MAX_CLOCK_SKEW_MS)
+            .filter(|error| Duration::from_millis(error.unsigned_abs()) > MAX_CLOCK_SKEW)
         {
             let (seconds, direction) = (
                 error as f64 / 1000.0,
@@ -302,8 +305,11 @@ impl BuiltInAlertChecks {
 /// Returns the crash loop alert and the readiness alert for a service. The wording matches `verwalter_ctl
 /// status`.
 ///
-/// Each instance is paired with the number of seconds since it last started or exited.
-fn check_instances(service: &str, instances: &[(InstanceStateMetric, u64)]) -> [Option<MonitoringAlert>; 2] {
+/// Each instance is paired with the time since it last started or exited.
+fn check_instances(
+    service: &str,
+    instances: &[(InstanceStateMetric, Duration)],
+) -> [Option<MonitoringAlert>; 2] {
     let count_suffix = |count: usize| match count == instances.len() {
         true => String::new(),
         false => format!(" ({count} of {} instances)", instances.len()),
@@ -312,25 +318,28 @@ fn check_instances(service: &str, instances: &[(InstanceStateMetric, u64)]) -> [
     let (crashing, others): (Vec<_>, Vec<_>) = instances
         .iter()
         .partition(|(instance, age)| instance.is_crash_looping(*age));
-    let crash_loop = crashing.iter().min_by_key(|(_, age)| *age).map(|(last, _)| {
-        let restarts: u64 = crashing
-            .iter()
-            .map(|(instance, _)| u64::from(instance.restarts))
-            .sum();
-        let text = match last.cause {
-            Some(instance::InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
-            Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
-            None => format!("is in a crash loop: {restarts} restarts"),
-        };
-        built_in_alert(
-            CRASH_LOOP,
-            &key,
-            Critical,
-            restarts as f64,
-            (0, 1),
-            format!("{service} {text}{}", count_suffix(crashing.len())),
-        )
-    });
+    let crash_loop = crashing
+        .iter()
+        .min_by_key(|(_, age)| age.as_secs())
+        .map(|(last, _)| {
+            let restarts: u64 = crashing
+                .iter()
+                .map(|(instance, _)| u64::from(instance.restarts))
+                .sum();
+            let text = match last.cause {
+                Some(instance::InstanceExitCause::Setup) => format!("cannot start, {restarts} attempts"),
+                Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
+                None => format!("is in a crash loop: {restarts} restarts"),
+            };
+            built_in_alert(
+                CRASH_LOOP,
+                &key,
+                Critical,
+                restarts as f64,
+                (0, 1),
+                format!("{service} {text}{}", count_suffix(crashing.len())),
+            )
+        });
     let unready = others
         .iter()
         .filter(|(instance, _)| instance.phase == ServiceInstancePhase::Unready)
@@ -361,7 +370,7 @@ fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAl
             state.text
         )
     };
-    (state.since > 0).then(|| {
+    state.is_set().then(|| {
         built_in_alert(
             SCHEDULE_NOT_APPLIED,
             &VERWALTER_LABELS,
@@ -374,7 +383,7 @@ fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAl
 }
 
 fn check_missing_instances(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
-    if state.since == 0 {
+    if !state.is_set() {
         return None;
     }
     let text = format!(
@@ -392,7 +401,7 @@ fn check_missing_instances(state: &ApplicationStateSample) -> Option<MonitoringA
 }
 
 fn check_scheduling_problem(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
-    if state.since == 0 {
+    if !state.is_set() {
         return None;
     }
     let text = format!(

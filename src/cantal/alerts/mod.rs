@@ -24,6 +24,7 @@ mod unreachable_nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use serde_derive::Serialize;
 
@@ -31,6 +32,7 @@ use super::events::MonitoringEvent;
 use super::gossip::PeerStatusChange;
 use super::history::{MetricHistory, TimeSeriesKey};
 use crate::cluster::ClockReading;
+use crate::sys::time::MonotonicTime;
 use built_in::{AlertCheckInputs, BuiltInAlertChecks};
 use config::{AlertSeverity, AlertsConfig};
 use notifier::AlertNotifier;
@@ -38,9 +40,9 @@ pub use rules::UnmatchedAlertRule;
 use unreachable_nodes::UnreachableNodeAlerts;
 
 /// Interval between evaluations of the rules in `alerts.yaml`. Each evaluation iterates over all series.
-const RULE_EVALUATION_INTERVAL_MS: u64 = 10_000;
+const RULE_EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which an alert keeps firing after the program that caused it has exited.
-const EXITED_PROGRAM_RETENTION_MS: u64 = 86_400_000;
+const EXITED_PROGRAM_RETENTION: Duration = Duration::from_secs(86_400);
 
 /// A problem detected by an alert rule or a built-in check.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -63,17 +65,17 @@ pub struct MonitoringAlert {
     /// True if the alert is firing, and false if it is pending or resolved.
     #[serde(rename = "is_on")]
     pub is_firing: bool,
-    /// Monotonic time at which the condition became true, in milliseconds.
+    /// Time at which the condition became true.
     #[serde(skip)]
-    pub since: u64,
-    /// Monotonic time at which the condition was last true, in milliseconds.
+    pub since: MonotonicTime,
+    /// Time at which the condition was last true.
     #[serde(skip)]
-    last_seen: u64,
+    last_seen: MonotonicTime,
     /// Time for which the condition must be true before the alert fires.
     #[serde(skip)]
-    fire_after_ms: u64,
+    fire_after: Duration,
     #[serde(skip)]
-    resolve_after_ms: u64,
+    resolve_after: Duration,
     /// For an alert about an application, the series key that identifies the metric across restarts of that
     /// application. The alert is resolved only after a process reports this metric again.
     #[serde(skip)]
@@ -97,10 +99,10 @@ impl MonitoringAlert {
             is_built_in: false,
             is_missing: false,
             is_firing: false,
-            since: 0,
-            last_seen: 0,
-            fire_after_ms: 0,
-            resolve_after_ms: 0,
+            since: MonotonicTime::ZERO,
+            last_seen: MonotonicTime::ZERO,
+            fire_after: Duration::ZERO,
+            resolve_after: Duration::ZERO,
             program_key: None,
         }
     }
@@ -149,7 +151,7 @@ impl ActiveAlerts {
         &mut self,
         evaluation: AlertEvaluationResult,
         is_enabled: impl Fn(&MonitoringAlert) -> bool,
-        now: u64,
+        now: MonotonicTime,
     ) -> Vec<MonitoringAlert> {
         let AlertEvaluationResult {
             triggered,
@@ -163,7 +165,8 @@ impl ActiveAlerts {
             let notified_severity = former
                 .filter(|former| former.is_firing)
                 .map(|former| former.severity);
-            alert.is_firing = notified_severity.is_some() || now - alert.since >= alert.fire_after_ms;
+            alert.is_firing =
+                notified_severity.is_some() || now.duration_since(alert.since) >= alert.fire_after;
             // Never lower the severity, so that a value that flaps around the critical threshold notifies
             // only once.
             if alert.is_built_in {
@@ -178,12 +181,12 @@ impl ActiveAlerts {
             // If several exited processes of one program had this alert, retain only one of the alerts.
             let program = alert.program_key.clone();
             let is_unreported = program.is_some_and(|program| reported.insert((alert.rule.clone(), program)));
-            let retention_ms = if is_unreported {
-                EXITED_PROGRAM_RETENTION_MS
+            let retention = if is_unreported {
+                EXITED_PROGRAM_RETENTION
             } else {
-                alert.resolve_after_ms
+                alert.resolve_after
             };
-            if is_enabled(&alert) && now < alert.last_seen + retention_ms {
+            if is_enabled(&alert) && now < alert.last_seen + retention {
                 self.0.insert(id, alert);
             } else {
                 changes.push(MonitoringAlert {
@@ -208,7 +211,7 @@ pub struct AlertManager {
     unreachable_nodes: UnreachableNodeAlerts,
     notifier: AlertNotifier,
     /// Monotonic time of the next rule evaluation. Zero means that the rules have just been loaded.
-    next_evaluation: u64,
+    next_evaluation: MonotonicTime,
     /// Number of times that an alert about this node fired, increased in severity or was resolved.
     change_count: u64,
     /// Warnings that have not been logged yet.
@@ -219,7 +222,7 @@ impl AlertManager {
     /// Loads `alerts.yaml` from `dir`. If the file is invalid, keeps the previous rules and returns a warning
     /// for the log.
     pub fn load(&mut self, dir: &Path) -> Option<String> {
-        self.next_evaluation = 0;
+        self.next_evaluation = MonotonicTime::ZERO;
         let loaded = config::load(dir);
         self.config_load_failed = loaded.is_err();
         match loaded {
@@ -320,7 +323,7 @@ impl AlertManager {
         if now.monotonic < self.next_evaluation {
             return changes;
         }
-        if self.next_evaluation == 0 {
+        if self.next_evaluation == MonotonicTime::ZERO {
             let line = |unmatched_rule: UnmatchedAlertRule| {
                 format!(
                     "{}: rule {}: {}",
@@ -332,7 +335,7 @@ impl AlertManager {
             let unmatched = rules::unmatched(&config.rules, inputs.history);
             self.warnings.extend(unmatched.into_iter().map(line));
         }
-        self.next_evaluation = now.monotonic + RULE_EVALUATION_INTERVAL_MS;
+        self.next_evaluation = now.monotonic + RULE_EVALUATION_INTERVAL;
         let evaluation = match config.rules.is_empty() {
             true => AlertEvaluationResult::default(),
             false => rules::evaluate(&config.rules, inputs.history, now),

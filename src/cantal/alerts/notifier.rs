@@ -6,18 +6,20 @@
 use std::collections::VecDeque;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::{killpg, Signal};
 use nix::unistd::Pid;
 
 use super::MonitoringAlert;
 use crate::cantal::history::TimeSeriesKey;
+use crate::sys::time::MonotonicTime;
 
 /// Maximum number of notification commands that run concurrently.
 const MAX_RUNNING_COMMANDS: usize = 20;
 const MAX_QUEUED_COMMANDS: usize = 1000;
 /// Time after which a notification command is killed, so that hung commands cannot occupy every slot.
-const COMMAND_TIMEOUT_MS: u64 = 300_000;
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Queues and runs the shell commands that notify the operator about alerts.
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ pub struct AlertNotifier {
     /// Commands that have not started yet, each with the rule name and key of its alert.
     queued: VecDeque<((String, TimeSeriesKey), Command)>,
     /// Running commands, each with the rule name and key of its alert and its monotonic start time.
-    running: Vec<((String, TimeSeriesKey), Child, u64)>,
+    running: Vec<((String, TimeSeriesKey), Child, MonotonicTime)>,
     /// Number of commands dropped since the last tick because the queue was full.
     dropped: usize,
 }
@@ -59,7 +61,7 @@ impl AlertNotifier {
 
     /// Reaps finished commands, kills timed-out commands and starts queued commands. Returns warnings for the
     /// log.
-    pub fn tick(&mut self, now: u64) -> Vec<String> {
+    pub fn tick(&mut self, now: MonotonicTime) -> Vec<String> {
         let mut lines = Vec::new();
         let mut warn = |rule: &str, problem: String| {
             lines.push(format!("the notification command for alert {rule} {problem}"))
@@ -67,10 +69,10 @@ impl AlertNotifier {
         self.running
             .retain_mut(|((rule, _), child, started)| match child.try_wait() {
                 Ok(None) => {
-                    if now.saturating_sub(*started) >= COMMAND_TIMEOUT_MS {
+                    if now.duration_since(*started) >= COMMAND_TIMEOUT {
                         warn(
                             rule,
-                            format!("timed out after {} s and was killed", COMMAND_TIMEOUT_MS / 1000),
+                            format!("timed out after {} s and was killed", COMMAND_TIMEOUT.as_secs()),
                         );
                         let _ = killpg(Pid::from_raw(child.id() as i32), Signal::SIGKILL);
                         *started = now;
@@ -112,15 +114,14 @@ mod tests {
     use super::super::config::AlertSeverity;
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::monotonic;
 
     /// Calls `tick` until all notification commands have exited, and returns the warnings.
-    fn run_to_completion(commands: &mut AlertNotifier, now: u64) -> Vec<String> {
-        let (deadline, mut warnings) = (monotonic::millis() + 60_000, Vec::new());
+    fn run_to_completion(commands: &mut AlertNotifier, now: MonotonicTime) -> Vec<String> {
+        let (deadline, mut warnings) = (MonotonicTime::now() + Duration::from_secs(60), Vec::new());
         while !commands.running.is_empty() || !commands.queued.is_empty() {
-            assert!(monotonic::millis() < deadline, "{warnings:?}");
+            assert!(MonotonicTime::now() < deadline, "{warnings:?}");
             warnings.extend(commands.tick(now));
-            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(10));
         }
         warnings
     }
@@ -141,7 +142,7 @@ mod tests {
         );
         commands.push(&line("true"), &alert(0), "end".into());
         commands.push(&line("true"), &alert(1), "other".into());
-        assert!(run_to_completion(&mut commands, 0).is_empty());
+        assert!(run_to_completion(&mut commands, MonotonicTime::ZERO).is_empty());
         assert_eq!(
             std::fs::read_to_string(dir.0.join("told")).unwrap(),
             "other\nbegin\nend\n"
@@ -155,8 +156,11 @@ mod tests {
             .for_each(|number| commands.push("sleep 1000; true", &alert(number), String::new()));
         let line = format!("echo $CANTAL_TEXT >> {}/told", dir.0.display());
         (0..30).for_each(|number| commands.push(&line, &alert(number), number.to_string()));
-        assert_eq!((commands.tick(0), commands.queued.len()), (vec![], 30));
-        let warnings = run_to_completion(&mut commands, COMMAND_TIMEOUT_MS);
+        assert_eq!(
+            (commands.tick(MonotonicTime::ZERO), commands.queued.len()),
+            (vec![], 30)
+        );
+        let warnings = run_to_completion(&mut commands, MonotonicTime::ZERO + COMMAND_TIMEOUT);
         assert_eq!(
             warnings[0],
             "the notification command for alert full timed out after 300 s and was killed"
@@ -171,6 +175,6 @@ mod tests {
         commands.push("exit 3", &alert(0), String::new());
         let failed =
             "the notification command for alert full failed (exit status: 3); check `run` in alerts.yaml";
-        assert_eq!(run_to_completion(&mut commands, 0), [failed]);
+        assert_eq!(run_to_completion(&mut commands, MonotonicTime::ZERO), [failed]);
     }
 }

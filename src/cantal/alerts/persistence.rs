@@ -2,6 +2,7 @@
 //! repeat their "firing" notifications, but still sends the "resolved" notifications.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -10,10 +11,11 @@ use super::config::AlertSeverity;
 use super::{AlertManager, MonitoringAlert};
 use crate::cantal::history::TimeSeriesKey;
 use crate::cluster::ClockReading;
+use crate::sys::time::{millis, UnixTime};
 
 /// Time after a restart during which restored alerts are not resolved. The agent needs several scans to
 /// detect the problems again.
-const RESTART_GRACE_PERIOD_MS: u64 = 30_000;
+const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 type SavedAlertLabels = BTreeMap<String, String>;
 
@@ -27,8 +29,7 @@ struct SavedAlert {
     text: String,
     is_built_in: bool,
     is_missing: bool,
-    /// Start time of the alert, in milliseconds since the Unix epoch.
-    since: u64,
+    since: UnixTime,
     #[serde(rename = "calm")]
     resolve_after_ms: u64,
     program: Option<SavedAlertLabels>,
@@ -68,7 +69,7 @@ impl AlertManager {
             is_built_in: alert.is_built_in,
             is_missing: alert.is_missing,
             since: now.to_wall_time(alert.since),
-            resolve_after_ms: alert.resolve_after_ms,
+            resolve_after_ms: millis(alert.resolve_after),
             program: alert.program_key.as_ref().map(to_labels),
             is_notified,
         };
@@ -84,16 +85,16 @@ impl AlertManager {
     pub fn restore(&mut self, text: &[u8], now: ClockReading) {
         for saved in serde_json::from_slice::<Vec<SavedAlert>>(text).unwrap_or_default() {
             let (age, value) = (
-                now.wall.saturating_sub(saved.since),
+                now.wall.duration_since(saved.since),
                 saved.value.unwrap_or(f64::INFINITY),
             );
             let alert = MonitoringAlert {
                 is_built_in: saved.is_built_in,
                 is_missing: saved.is_missing,
                 is_firing: true,
-                since: now.monotonic.saturating_sub(age),
-                last_seen: now.monotonic + RESTART_GRACE_PERIOD_MS,
-                resolve_after_ms: saved.resolve_after_ms,
+                since: now.monotonic - age,
+                last_seen: now.monotonic + RESTART_GRACE_PERIOD,
+                resolve_after: Duration::from_millis(saved.resolve_after_ms),
                 program_key: saved.program.as_ref().map(to_key),
                 ..MonitoringAlert::new(&saved.rule, to_key(&saved.key), saved.severity, value, saved.text)
             };

@@ -1,6 +1,7 @@
 //! Evaluates the rules in `alerts.yaml` against the metric history.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_derive::Serialize;
 
@@ -10,6 +11,7 @@ use crate::cantal::history::{MetricHistory, TimeSeriesKey, TimeSeriesView};
 use crate::cantal::query::{described_metrics, MetricSampleValue};
 use crate::cluster::ClockReading;
 use crate::config::suggest::closest;
+use crate::sys::time::UnixTime;
 
 /// Number of recent scans over which the rate of a counter is computed.
 const RATE_WINDOW_SCANS: usize = 6;
@@ -17,11 +19,11 @@ const RATE_WINDOW_SCANS: usize = 6;
 const MAX_SAMPLE_AGE_SCANS: u64 = 5;
 /// Upper limit on the time for which a value must be healthy before its alert is resolved. The actual delay
 /// is the rule's `after` duration or this limit, whichever is shorter.
-const MAX_RESOLVE_DELAY_MS: u64 = 300_000;
+const MAX_RESOLVE_DELAY: Duration = Duration::from_secs(300);
 
 /// Minimum time for which a series must be missing before an alert fires. The agent needs several scans to
 /// discover all series.
-const MIN_MISSING_DURATION_MS: u64 = 20_000;
+const MIN_MISSING_DURATION: Duration = Duration::from_secs(20);
 
 /// An alert rule that matches no series in the history.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -60,8 +62,8 @@ pub fn evaluate(
             if rule.is_violated_by(value) {
                 let text = format!("{} is {}", format_labels(key), format_rounded(value));
                 evaluation.triggered.push(MonitoringAlert {
-                    fire_after_ms: rule.after,
-                    resolve_after_ms: rule.after.min(MAX_RESOLVE_DELAY_MS),
+                    fire_after: Duration::from_millis(rule.after),
+                    resolve_after: Duration::from_millis(rule.after).min(MAX_RESOLVE_DELAY),
                     program_key: program,
                     ..MonitoringAlert::new(name, key.clone(), rule.severity, value, text)
                 });
@@ -148,7 +150,7 @@ impl AlertRule {
         let text = format!("{} is missing", format_labels(&key));
         MonitoringAlert {
             is_missing: true,
-            fire_after_ms: self.after.max(MIN_MISSING_DURATION_MS),
+            fire_after: Duration::from_millis(self.after).max(MIN_MISSING_DURATION),
             ..MonitoringAlert::new(name, key, self.severity, 0.0, text)
         }
     }
@@ -190,11 +192,11 @@ fn current_value(view: &TimeSeriesView<'_>, history: &MetricHistory, now: ClockR
         .into_iter()
         .zip(timestamps)
         .filter_map(|(bits, timestamp)| Some((number(bits?), timestamp)));
-    let samples: Vec<(MetricSampleValue, u64)> = samples.collect();
+    let samples: Vec<(MetricSampleValue, UnixTime)> = samples.collect();
     let growth: f64 = samples
         .windows(2)
         .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0).to_f64()))
         .sum();
-    let elapsed_ms = samples.first()?.1.saturating_sub(samples.last()?.1);
+    let elapsed_ms = samples.first()?.1.duration_since(samples.last()?.1).as_millis();
     (elapsed_ms > 0).then(|| growth * 1000.0 / elapsed_ms as f64)
 }

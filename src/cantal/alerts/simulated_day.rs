@@ -3,6 +3,8 @@
 //! Routine events on a healthy node must not fire any alert. Each injected fault must fire exactly once and
 //! be resolved exactly once.
 
+use std::time::Duration;
+
 use super::built_in::AlertCheckInputs;
 use super::tests::load_alerts;
 use crate::cantal::history::{tests::LIMITS, MetricHistory, MetricHistoryLimits};
@@ -10,6 +12,7 @@ use crate::cantal::scan::FilesystemUsage;
 use crate::cluster::ClockReading;
 use crate::metrics::schedule;
 use crate::metrics::values::MetricValue;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 const GIB: u64 = 1 << 30;
 const MINUTE_SECS: u64 = 60;
@@ -159,7 +162,7 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
     assert_eq!(load_error, None);
     let (mut history, mut notifications) = (
         MetricHistory::new(MetricHistoryLimits {
-            max_age_ms: 60_000,
+            max_age: Duration::from_secs(60),
             ..LIMITS
         }),
         Vec::new(),
@@ -170,8 +173,8 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
             fault(&mut node, since);
         }
         let now = ClockReading {
-            wall: (MIDNIGHT_UNIX_SECS + second) * 1000,
-            monotonic: 1000 + second * 1000,
+            wall: UnixTime::from_millis((MIDNIGHT_UNIX_SECS + second) * 1000),
+            monotonic: MonotonicTime::from_millis(1000 + second * 1000),
         };
         history.begin_scan(now.monotonic);
         record(&node, &mut history);

@@ -4,6 +4,7 @@ use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::tests::TestTempDir;
+use crate::sys::time::UnixTime;
 
 const RULES: &str = "
 rules:
@@ -38,8 +39,8 @@ fn alert_fires_after_its_delay_and_is_resolved() {
     let mut notifications = Vec::new();
     for scan in 0..100u64 {
         let now = ClockReading {
-            wall: 1_000_000 + scan * 2000,
-            monotonic: scan * 2000,
+            wall: UnixTime::from_millis(1_000_000 + scan * 2000),
+            monotonic: MonotonicTime::from_millis(scan * 2000),
         };
         history.begin_scan(now.monotonic);
         // Only one of the two disks fills up, for 90 seconds.
@@ -92,8 +93,8 @@ fn alert_keeps_firing_after_program_exits() {
     let mut notifications = Vec::new();
     for scan in 0..60u64 {
         let now = ClockReading {
-            wall: 1_000_000 + scan * 2000,
-            monotonic: scan * 2000,
+            wall: UnixTime::from_millis(1_000_000 + scan * 2000),
+            monotonic: MonotonicTime::from_millis(scan * 2000),
         };
         history.begin_scan(now.monotonic);
         // The first process exits while its alert is firing. A healthy process replaces it later.
@@ -118,8 +119,8 @@ fn flapping_value_notifies_once() {
     let (mut history, mut notifications) = (MetricHistory::new(LIMITS), Vec::new());
     for scan in 0..60u64 {
         let now = ClockReading {
-            wall: 1_000_000 + scan * 10_000,
-            monotonic: scan * 10_000,
+            wall: UnixTime::from_millis(1_000_000 + scan * 10_000),
+            monotonic: MonotonicTime::from_millis(scan * 10_000),
         };
         history.begin_scan(now.monotonic);
         let is_hot = scan < 10 || scan < 40 && scan % 3 == 0;
@@ -154,7 +155,7 @@ fn unmatched_rules_are_logged_on_first_evaluation() {
   e: {metric: queue, with: {group: web}, above: 1}",
     );
     let mut history = MetricHistory::new(LIMITS);
-    history.begin_scan(1);
+    history.begin_scan(MonotonicTime::from_millis(1));
     history.record(
         &[("group", "web"), ("metric", "queue"), ("pid", "7")],
         MetricValue::Integer(0),
@@ -162,8 +163,8 @@ fn unmatched_rules_are_logged_on_first_evaluation() {
     alerts.evaluate(
         &alert_inputs(&history),
         ClockReading {
-            wall: 9,
-            monotonic: 1,
+            wall: UnixTime::from_millis(9),
+            monotonic: MonotonicTime::from_millis(1),
         },
     );
     let expected = [
@@ -211,7 +212,7 @@ fn missing_series_fires_alert_if_rule_sets_missing() {
     let (mut history, mut notifications) = (MetricHistory::new(LIMITS), Vec::new());
     for scan in 0..60u64 {
         let monotonic_ms = scan * 2000;
-        history.begin_scan(monotonic_ms);
+        history.begin_scan(MonotonicTime::from_millis(monotonic_ms));
         // The series appears only after a few scans, as it does after every agent start.
         if (3..20).contains(&scan) || scan >= 50 {
             let key = [("cgroup", "system.radio"), ("metric", "cgroup.pids.current")];
@@ -220,8 +221,8 @@ fn missing_series_fires_alert_if_rule_sets_missing() {
         let changes = alerts.evaluate(
             &alert_inputs(&history),
             ClockReading {
-                wall: monotonic_ms,
-                monotonic: monotonic_ms,
+                wall: UnixTime::from_millis(monotonic_ms),
+                monotonic: MonotonicTime::from_millis(monotonic_ms),
             },
         );
         notifications.extend(
@@ -249,8 +250,8 @@ fn unloadable_config_fires_alert_until_fixed() {
         let changes = alerts.evaluate(
             &alert_inputs(&history),
             ClockReading {
-                wall: 9,
-                monotonic: 1,
+                wall: UnixTime::from_millis(9),
+                monotonic: MonotonicTime::from_millis(1),
             },
         );
         let changes = changes.into_iter().map(|alert| (alert.rule, alert.is_firing));
@@ -272,12 +273,12 @@ fn restored_alert_does_not_fire_again_but_is_resolved() {
         let ((mut alerts, _), mut history, mut notifications) =
             (load_alerts(rules), MetricHistory::new(LIMITS), Vec::new());
         let now = |monotonic_ms| ClockReading {
-            wall: 1_000_000 + monotonic_ms,
-            monotonic: monotonic_ms,
+            wall: UnixTime::from_millis(1_000_000 + monotonic_ms),
+            monotonic: MonotonicTime::from_millis(monotonic_ms),
         };
         alerts.restore(saved, now(0));
         for monotonic_ms in (0..60_000).step_by(2000) {
-            history.begin_scan(monotonic_ms);
+            history.begin_scan(MonotonicTime::from_millis(monotonic_ms));
             if monotonic_ms >= 4000 {
                 history.record(&[("metric", "heat")], MetricValue::Float(heat));
             }
@@ -297,8 +298,8 @@ fn restored_alert_does_not_fire_again_but_is_resolved() {
 #[test]
 fn unreachable_node_alert_survives_restart_until_node_is_up_removed_or_expired() {
     let now = |monotonic_ms| ClockReading {
-        wall: 1_000_000 + monotonic_ms,
-        monotonic: monotonic_ms,
+        wall: UnixTime::from_millis(1_000_000 + monotonic_ms),
+        monotonic: MonotonicTime::from_millis(monotonic_ms),
     };
     let mut before = AlertManager::default();
     before.handle_peer_changes(
@@ -308,15 +309,21 @@ fn unreachable_node_alert_survives_restart_until_node_is_up_removed_or_expired()
     );
     let mut alerts = AlertManager::default();
     alerts.restore(&before.to_saved_json(now(0)), now(5000));
-    let notifications = alerts
-        .unreachable_nodes
-        .update(&[("a".into(), PeerStatusChange::Up)], || true, 6000);
+    let notifications = alerts.unreachable_nodes.update(
+        &[("a".into(), PeerStatusChange::Up)],
+        || true,
+        MonotonicTime::from_millis(6000),
+    );
     assert_eq!(
         notifications.iter().map(|alert| &*alert.text).collect::<Vec<_>>(),
         ["node a is up"]
     );
     assert!(alerts.forget_node("b") && !alerts.forget_node("a") && !before.forget_node("c"));
     assert_eq!(alerts.iter().count(), 1);
-    alerts.handle_peer_changes(&[], || true, now(2 * EXITED_PROGRAM_RETENTION_MS));
+    alerts.handle_peer_changes(
+        &[],
+        || true,
+        now(2 * crate::sys::time::millis(EXITED_PROGRAM_RETENTION)),
+    );
     assert_eq!(alerts.iter().count(), 0);
 }

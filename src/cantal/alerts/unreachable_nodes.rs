@@ -2,6 +2,7 @@
 //! operator.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::built_in::NODE_UNREACHABLE;
 use super::config::AlertSeverity;
@@ -9,17 +10,18 @@ use super::MonitoringAlert;
 use crate::cantal::events::MonitoringEvent;
 use crate::cantal::gossip::PeerStatusChange;
 use crate::cantal::history::TimeSeriesKey;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Time after the start of an unreachable-node alert during which this node sends the notification if it
 /// becomes the cluster's notifier.
 ///
 /// The previous notifier may have died before it sent the notification. A dead node still counts as alive for
 /// up to 20 s, so its successor takes over within this window.
-const NOTIFIER_FAILOVER_WINDOW_MS: u64 = 23_000;
+const NOTIFIER_FAILOVER_WINDOW: Duration = Duration::from_secs(23);
 
 /// Lifetime of an unreachable-node alert that was restored from the previous run. It matches the time for
 /// which agents keep probing an unreachable node.
-const RESTORED_ALERT_LIFETIME_MS: u64 = 2 * 86_400_000;
+const RESTORED_ALERT_LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
 /// Tracks the alerts about unreachable nodes, and whether this node has sent their notifications.
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ pub struct UnreachableNodeAlerts {
     /// notification.
     alerts: BTreeMap<String, (MonitoringAlert, bool)>,
     /// Expiry times of the alerts that were restored from the previous run, by node name.
-    restored: BTreeMap<String, u64>,
+    restored: BTreeMap<String, MonotonicTime>,
     /// A counter that is incremented on every change to the alerts.
     pub change_count: u64,
 }
@@ -45,11 +47,11 @@ impl UnreachableNodeAlerts {
             .map(|(alert, is_notified)| (alert, *is_notified))
     }
 
-    /// Restores a saved alert that started `age` milliseconds ago.
-    pub fn restore(&mut self, alert: MonitoringAlert, is_notified: bool, age: u64, now: u64) {
+    /// Restores a saved alert that started `age` ago.
+    pub fn restore(&mut self, alert: MonitoringAlert, is_notified: bool, age: Duration, now: MonotonicTime) {
         if let Some(name) = alert.key.get("machine").map(String::from) {
             self.restored
-                .insert(name.clone(), now + RESTORED_ALERT_LIFETIME_MS.saturating_sub(age));
+                .insert(name.clone(), now + RESTORED_ALERT_LIFETIME.saturating_sub(age));
             self.alerts.insert(name, (alert, is_notified));
         }
     }
@@ -68,7 +70,7 @@ impl UnreachableNodeAlerts {
         &mut self,
         changes: &[(String, PeerStatusChange)],
         is_notifier: impl Fn() -> bool,
-        now: u64,
+        now: MonotonicTime,
     ) -> Vec<MonitoringAlert> {
         let mut notifications = Vec::new();
         let expired = self.restored.iter().find(|(_, until)| now >= **until);
@@ -79,7 +81,7 @@ impl UnreachableNodeAlerts {
             self.restored.remove(name);
             self.change_count +=
                 u64::from(*change == PeerStatusChange::Unreachable || self.alerts.contains_key(name));
-            let text = MonitoringEvent::node_status(0, name, *change).text;
+            let text = MonitoringEvent::node_status(UnixTime::ZERO, name, *change).text;
             if *change == PeerStatusChange::Unreachable {
                 let key = TimeSeriesKey::new(&[("machine", name)]);
                 let alert = MonitoringAlert {
@@ -103,7 +105,7 @@ impl UnreachableNodeAlerts {
         for (name, (alert, is_notified)) in &mut self.alerts {
             // Skip restored alerts: a newly started agent has not seen any peers yet and would wrongly
             // consider itself the notifier.
-            let is_new = now < alert.since + NOTIFIER_FAILOVER_WINDOW_MS && !self.restored.contains_key(name);
+            let is_new = now < alert.since + NOTIFIER_FAILOVER_WINDOW && !self.restored.contains_key(name);
             if !*is_notified && is_new && is_notifier() {
                 self.change_count += 1;
                 *is_notified = true;
@@ -130,7 +132,11 @@ mod tests {
             .map(|(name, change)| (name.to_string(), *change))
             .collect();
         let alerts = node_alerts
-            .update(&changes, || is_notifier, second * 1000)
+            .update(
+                &changes,
+                || is_notifier,
+                MonotonicTime::from_millis(second * 1000),
+            )
             .into_iter();
         alerts
             .map(|alert| format!("{} {}", alert.is_firing, alert.text))

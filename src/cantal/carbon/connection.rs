@@ -3,19 +3,21 @@
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
+use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::time::MonotonicTime;
 use crate::sys::{connect, hostnames};
 
 /// Initial and maximum delay before a reconnection attempt.
-const BACKOFF_RANGE_MS: (u64, u64) = (100, 30_000);
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
 /// Timeout for resolving the host name, for connecting, and for a write that makes no progress.
-const IO_TIMEOUT_MS: u64 = 30_000;
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval at which the host name of an open connection is resolved again to detect an address change.
-const DNS_RECHECK_INTERVAL_MS: u64 = 60_000;
+const DNS_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A non-blocking TCP connection to a carbon server that reconnects with exponential backoff.
 pub struct CarbonConnection {
@@ -29,28 +31,34 @@ pub struct CarbonConnection {
     /// Data that has not been written to the socket yet.
     send_buffer: Vec<u8>,
     /// Delay before the next connection attempt.
-    backoff_ms: u64,
+    backoff: Duration,
     /// The running `getent` process, if any. It resolves the host name again while the connection is open, to
     /// detect an address change.
     recheck: Option<Child>,
-    next_recheck: u64,
+    next_recheck: MonotonicTime,
 }
 
-/// The state of a connection to a carbon server. Each variant holds a monotonic time in milliseconds.
+/// The state of a connection to a carbon server.
 enum CarbonConnectionState {
     /// Waiting until the given time before the next connection attempt.
-    Backoff(u64),
+    Backoff(MonotonicTime),
     /// Resolving the host name, until the given deadline. The `getent` child process follows the system's
     /// resolver configuration and may be slow.
-    Resolving(Child, u64),
-    Connecting(TcpStream, u64),
+    Resolving(Child, MonotonicTime),
+    Connecting(TcpStream, MonotonicTime),
     /// Connected. Holds the time at which a write last made progress.
-    Open(TcpStream, u64),
+    Open(TcpStream, MonotonicTime),
 }
 
 impl CarbonConnection {
     /// Creates a connection that starts to connect on the first call to `tick`.
-    pub fn new(host: &str, port: u16, poller: &EpollPoller, token: u64, now: u64) -> CarbonConnection {
+    pub fn new(
+        host: &str,
+        port: u16,
+        poller: &EpollPoller,
+        token: u64,
+        now: MonotonicTime,
+    ) -> CarbonConnection {
         CarbonConnection {
             host: host.to_string(),
             port,
@@ -59,9 +67,9 @@ impl CarbonConnection {
             state: CarbonConnectionState::Backoff(now),
             untried_addresses: Vec::new(),
             send_buffer: Vec::new(),
-            backoff_ms: BACKOFF_RANGE_MS.0,
+            backoff: BACKOFF_RANGE.0,
             recheck: None,
-            next_recheck: now + DNS_RECHECK_INTERVAL_MS,
+            next_recheck: now + DNS_RECHECK_INTERVAL,
         }
     }
 
@@ -76,19 +84,19 @@ impl CarbonConnection {
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         match self.state {
             CarbonConnectionState::Backoff(until)
             | CarbonConnectionState::Resolving(_, until)
             | CarbonConnectionState::Connecting(_, until) => Some(until),
             CarbonConnectionState::Open(_, last_progress) => {
-                (!self.send_buffer.is_empty()).then_some(last_progress + IO_TIMEOUT_MS)
+                (!self.send_buffer.is_empty()).then_some(last_progress + IO_TIMEOUT)
             }
         }
     }
 
     /// Starts sending `data`. Call this only if `is_ready_to_write` returns true.
-    pub fn write(&mut self, data: Vec<u8>, now: u64) {
+    pub fn write(&mut self, data: Vec<u8>, now: MonotonicTime) {
         self.send_buffer = data;
         if let CarbonConnectionState::Open(_, last_progress) = &mut self.state {
             *last_progress = now;
@@ -99,7 +107,7 @@ impl CarbonConnection {
 
     /// Advances the connection state machine. If the connection failed and must be reopened, returns the
     /// reason.
-    pub fn tick(&mut self, events: &EpollEventBuffer, now: u64) -> Option<String> {
+    pub fn tick(&mut self, events: &EpollEventBuffer, now: MonotonicTime) -> Option<String> {
         let event = events.iter().find(|event| event.token == self.token);
         let result = match &self.state {
             CarbonConnectionState::Backoff(until) if now >= *until => self.resolve(now),
@@ -121,7 +129,7 @@ impl CarbonConnection {
                 self.handle_readable()
             }
             CarbonConnectionState::Open(_, last_progress)
-                if !self.send_buffer.is_empty() && now >= last_progress + IO_TIMEOUT_MS =>
+                if !self.send_buffer.is_empty() && now >= *last_progress + IO_TIMEOUT =>
             {
                 Err(
                     "timed out while sending: the server is not reading data; check its load and its log"
@@ -140,8 +148,8 @@ impl CarbonConnection {
         }
         self.send_buffer.clear();
         self.kill_resolvers();
-        self.state = CarbonConnectionState::Backoff(now + self.backoff_ms);
-        self.backoff_ms = (self.backoff_ms * 2).min(BACKOFF_RANGE_MS.1);
+        self.state = CarbonConnectionState::Backoff(now + self.backoff);
+        self.backoff = (self.backoff * 2).min(BACKOFF_RANGE.1);
         Some(reason)
     }
 
@@ -149,7 +157,7 @@ impl CarbonConnection {
     ///
     /// This check is needed because the old server may keep accepting data. A failed lookup does not count as
     /// a change.
-    fn has_address_changed(&mut self, now: u64) -> bool {
+    fn has_address_changed(&mut self, now: MonotonicTime) -> bool {
         let CarbonConnectionState::Open(stream, _) = &self.state else {
             return false;
         };
@@ -165,7 +173,7 @@ impl CarbonConnection {
         }
         if now >= self.next_recheck && self.host.parse::<IpAddr>().is_err() {
             self.kill_resolvers();
-            self.next_recheck = now + DNS_RECHECK_INTERVAL_MS;
+            self.next_recheck = now + DNS_RECHECK_INTERVAL;
             self.recheck = hostnames::getent_command(&self.host)
                 .stdout(Stdio::piped())
                 .spawn()
@@ -187,7 +195,7 @@ impl CarbonConnection {
         }
     }
 
-    fn resolve(&mut self, now: u64) -> Result<(), String> {
+    fn resolve(&mut self, now: MonotonicTime) -> Result<(), String> {
         if let Ok(address) = self.host.parse() {
             return self.connect(address, now);
         }
@@ -201,21 +209,21 @@ impl CarbonConnection {
             .stdout
             .as_ref()
             .map(|output| self.poller.add(output, self.token, EpollInterest::Read));
-        self.state = CarbonConnectionState::Resolving(child, now + IO_TIMEOUT_MS);
+        self.state = CarbonConnectionState::Resolving(child, now + IO_TIMEOUT);
         added.transpose().map(drop).map_err(|e| e.to_string())
     }
 
-    fn connect(&mut self, address: IpAddr, now: u64) -> Result<(), String> {
+    fn connect(&mut self, address: IpAddr, now: MonotonicTime) -> Result<(), String> {
         let stream = connect::begin(SocketAddr::new(address, self.port)).map_err(|e| e.to_string())?;
         // Without this timeout, the kernel retransmits to a dead server for about 15 minutes.
-        let _ = setsockopt(&stream, TcpUserTimeout, &(IO_TIMEOUT_MS as u32));
+        let _ = setsockopt(&stream, TcpUserTimeout, &(IO_TIMEOUT.as_millis() as u32));
         let added = self.poller.add(&stream, self.token, EpollInterest::Write);
-        self.state = CarbonConnectionState::Connecting(stream, now + IO_TIMEOUT_MS);
+        self.state = CarbonConnectionState::Connecting(stream, now + IO_TIMEOUT);
         added.map_err(|e| e.to_string())
     }
 
     /// Handles an I/O event while the host name is being resolved or the connection is being established.
-    fn continue_connecting(&mut self, now: u64) -> Result<(), String> {
+    fn continue_connecting(&mut self, now: MonotonicTime) -> Result<(), String> {
         match std::mem::replace(&mut self.state, CarbonConnectionState::Backoff(now)) {
             CarbonConnectionState::Resolving(child, _) => {
                 // `getent` writes all of its output just before it exits, so this wait is short.
@@ -269,7 +277,7 @@ impl CarbonConnection {
         }
     }
 
-    fn flush(&mut self, now: u64) -> io::Result<()> {
+    fn flush(&mut self, now: MonotonicTime) -> io::Result<()> {
         let CarbonConnectionState::Open(stream, last_progress) = &mut self.state else {
             return Ok(());
         };
@@ -278,7 +286,7 @@ impl CarbonConnection {
             match stream.write(&self.send_buffer) {
                 Ok(count) => {
                     self.send_buffer.drain(..count);
-                    (*last_progress, self.backoff_ms) = (now, BACKOFF_RANGE_MS.0);
+                    (*last_progress, self.backoff) = (now, BACKOFF_RANGE.0);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) => return Err(e),
@@ -309,17 +317,24 @@ mod tests {
         for (address, moved) in [("127.0.0.1:0", false), ("127.0.0.2:0", true)] {
             let server = TcpListener::bind(address).unwrap();
             let address = server.local_addr().unwrap();
-            let mut link = CarbonConnection::new("localhost", address.port(), &poller, 1, 0);
-            link.state = CarbonConnectionState::Open(TcpStream::connect(address).unwrap(), 0);
+            let start = MonotonicTime::ZERO;
+            let mut link = CarbonConnection::new("localhost", address.port(), &poller, 1, start);
+            link.state = CarbonConnectionState::Open(TcpStream::connect(address).unwrap(), start);
             assert!(
-                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS - 1)
-                    .is_none()
+                link.tick(
+                    &EpollEventBuffer::new(),
+                    start + DNS_RECHECK_INTERVAL - Duration::from_millis(1)
+                )
+                .is_none()
                     && link.recheck.is_none()
             );
-            assert_eq!(link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS), None);
+            assert_eq!(
+                link.tick(&EpollEventBuffer::new(), start + DNS_RECHECK_INTERVAL),
+                None
+            );
             link.recheck.as_mut().unwrap().wait().unwrap();
             assert_eq!(
-                link.tick(&EpollEventBuffer::new(), DNS_RECHECK_INTERVAL_MS)
+                link.tick(&EpollEventBuffer::new(), start + DNS_RECHECK_INTERVAL)
                     .is_some(),
                 moved
             );

@@ -11,6 +11,7 @@ mod wire;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_json::{json, Value as Json};
 
@@ -21,10 +22,11 @@ use points::{sanitize_component, CarbonExportScanRange};
 use super::history::MetricHistory;
 use crate::cluster::ClockReading;
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 /// When a connection breaks, the data written during this preceding period may have been lost and is sent
 /// again. carbon tolerates duplicate values.
-const RESEND_WINDOW_MS: u64 = 40_000;
+const RESEND_WINDOW: Duration = Duration::from_secs(40);
 
 /// Exports metrics to all configured carbon servers.
 pub struct CarbonExporter {
@@ -44,7 +46,7 @@ struct CarbonDestination {
     /// Unix epoch.
     last_written: u64,
     /// The monotonic time of each recent write, with the value of `last_written` before that write.
-    recent_writes: VecDeque<(u64, u64)>,
+    recent_writes: VecDeque<(MonotonicTime, u64)>,
     /// True if more intervals may be ready to send, so that the next tick should run without delay.
     has_backlog: bool,
 }
@@ -106,7 +108,9 @@ impl CarbonExporter {
         now: ClockReading,
     ) -> CarbonDestination {
         self.token += 1;
-        let until = old.map_or(now.wall / 1000, |old| old.last_delivered() * old.config.interval);
+        let until = old.map_or(now.wall.as_secs(), |old| {
+            old.last_delivered() * old.config.interval
+        });
         CarbonDestination {
             connection: CarbonConnection::new(
                 &config.host,
@@ -124,11 +128,11 @@ impl CarbonExporter {
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let deadline = |destination: &CarbonDestination| match destination.has_backlog
             && destination.connection.is_ready_to_write()
         {
-            true => Some(0),
+            true => Some(MonotonicTime::ZERO),
             false => destination.connection.deadline(),
         };
         self.destinations.iter().filter_map(deadline).min()
@@ -157,7 +161,7 @@ impl CarbonExporter {
                 "port": destination.config.port(),
                 "connected": destination.connection.is_open(),
                 "sent_until": destination.last_written * destination.config.interval * 1000,
-                "behind": (now.wall / 1000 / destination.config.interval).saturating_sub(destination.last_written) * destination.config.interval,
+                "behind": (now.wall.as_secs() / destination.config.interval).saturating_sub(destination.last_written) * destination.config.interval,
             })
         };
         self.destinations.iter().map(to_json).collect()
@@ -189,7 +193,7 @@ impl CarbonDestination {
             self.has_backlog = next.is_some();
             if let Some((interval, window, timestamp)) = next {
                 self.recent_writes
-                    .retain(|(at, _)| now.monotonic < at + RESEND_WINDOW_MS);
+                    .retain(|(at, _)| now.monotonic < *at + RESEND_WINDOW);
                 self.recent_writes.push_back((now.monotonic, self.last_written));
                 self.last_written = interval;
                 let points = points::collect_points(history, window, &self.config);
@@ -213,8 +217,8 @@ impl CarbonDestination {
         history: &MetricHistory,
         now: ClockReading,
     ) -> Option<(u64, CarbonExportScanRange, u64)> {
-        let interval = self.config.interval * 1000;
-        let interval_index = |at| now.signed_to_wall_time(at) / interval;
+        let interval_ms = self.config.interval * 1000;
+        let interval_index = |at| now.signed_to_wall_time(at).as_millis() / interval_ms;
         // Skip the oldest scan, which has no earlier scan to compute rates from.
         let scan_count = history.times().len();
         let (newest, at) = history
@@ -224,7 +228,7 @@ impl CarbonDestination {
             .take_while(|(_, at)| interval_index(*at) > self.last_written)
             .last()?;
         // Look back only 90% of an interval for the baseline scan, to allow for jitter in the scan times.
-        let window_start = at.saturating_sub_unsigned(interval - interval / 10);
+        let window_start = at.saturating_sub_unsigned(interval_ms - interval_ms / 10);
         let older = || history.times().enumerate().skip(newest + 1);
         let (oldest, before) = older()
             .find(|(_, at)| *at <= window_start)
@@ -232,9 +236,9 @@ impl CarbonDestination {
         let window = CarbonExportScanRange {
             newest,
             oldest,
-            duration_ms: at.abs_diff(before),
+            duration: Duration::from_millis(at.abs_diff(before)),
         };
-        Some((interval_index(at), window, now.signed_to_wall_time(at) / 1000))
+        Some((interval_index(at), window, now.signed_to_wall_time(at).as_secs()))
     }
 }
 
@@ -244,6 +248,7 @@ mod tests {
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::MetricValue;
     use crate::sys::monotonic;
+    use crate::sys::time::UnixTime;
     use std::io::Read;
     use std::net::{TcpListener, TcpStream};
 
@@ -261,8 +266,8 @@ mod tests {
         fn now(&self) -> ClockReading {
             let monotonic_ms = monotonic::millis() + self.skipped_ms;
             ClockReading {
-                wall: 1_900_000_000_000 + monotonic_ms,
-                monotonic: monotonic_ms,
+                wall: UnixTime::from_millis(1_900_000_000_000 + monotonic_ms),
+                monotonic: MonotonicTime::from_millis(monotonic_ms),
             }
         }
 
@@ -289,7 +294,7 @@ mod tests {
             let mut events = EpollEventBuffer::new();
             let mut warnings = Vec::new();
             for _ in 0..50 {
-                self.poller.wait(&mut events, Some(0)).unwrap();
+                self.poller.wait(&mut events, Some(MonotonicTime::ZERO)).unwrap();
                 warnings.extend(self.carbon.tick(&events, &self.history, self.now()));
             }
             warnings
@@ -303,8 +308,8 @@ mod tests {
         let poller = EpollPoller::new().unwrap();
         let monotonic_ms = monotonic::millis();
         let now = ClockReading {
-            wall: 1_900_000_000_000 + monotonic_ms,
-            monotonic: monotonic_ms,
+            wall: UnixTime::from_millis(1_900_000_000_000 + monotonic_ms),
+            monotonic: MonotonicTime::from_millis(monotonic_ms),
         };
         let mut carbon = CarbonExporter::new(Some("prod"), "vm.example", &poller, 100);
         assert_eq!(carbon.load(dir.path(), now), Vec::<String>::new());
@@ -385,8 +390,8 @@ mod tests {
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let mut carbon = CarbonExporter::new(None, "vm", &EpollPoller::new().unwrap(), 100);
         let now = |wall| ClockReading {
-            wall,
-            monotonic: wall,
+            wall: UnixTime::from_millis(wall),
+            monotonic: MonotonicTime::from_millis(wall),
         };
         write("a.carbon.yaml", "host: 10.1.0.1\n");
         write("b.carbon.yaml", "host: 10.1.0.2\ninterval: 5\n");

@@ -9,6 +9,7 @@
 //! | `cgroups.GROUP.{groups,states}.NAME.METRIC`, `apps.APP.…` | sum of the metrics that applications publish |
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::config::CarbonConfig;
 use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
@@ -51,7 +52,7 @@ pub struct CarbonExportScanRange {
     /// Index of the earlier scan that is the baseline for counter rates.
     pub oldest: usize,
     /// Time between the two scans.
-    pub duration_ms: u64,
+    pub duration: Duration,
 }
 
 /// Returns the metric names and values to export for `window`.
@@ -189,7 +190,7 @@ fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Opt
             .to_f64();
         previous = *current;
     }
-    Some(increase * 1000.0 / window.duration_ms.max(1) as f64)
+    Some(increase * 1000.0 / window.duration.as_millis().max(1) as f64)
 }
 
 /// Converts a cgroup name to a carbon path. The PID is removed from the cgroups of one-off lithos commands,
@@ -229,6 +230,7 @@ mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::MetricValue;
+    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn only_patterns_filter_names_and_tmpfs_mounts_stay_separate() {
@@ -257,7 +259,7 @@ mod tests {
         let window = CarbonExportScanRange {
             newest: 0,
             oldest: 5,
-            duration_ms: 10_000,
+            duration: Duration::from_secs(10),
         };
         let names: Vec<_> = collect_points(&history, window, &CarbonConfig { only, ..EXPORT_ALL })
             .into_iter()
@@ -288,7 +290,7 @@ mod tests {
     fn build_history(record: impl Fn(&mut MetricHistory, u64)) -> MetricHistory {
         let mut history = MetricHistory::new(LIMITS);
         for scan in 0..6 {
-            history.begin_scan(1000 + scan * 2000);
+            history.begin_scan(MonotonicTime::from_millis(1000 + scan * 2000));
             record(&mut history, scan);
         }
         history
@@ -298,7 +300,7 @@ mod tests {
         let window = CarbonExportScanRange {
             newest: 0,
             oldest: 5,
-            duration_ms: 10_000,
+            duration: Duration::from_secs(10),
         };
         let points = collect_points(history, window, config).into_iter();
         points.map(|(name, value)| format!("{name} {value}")).collect()

@@ -2,6 +2,7 @@
 //! and the length of every list and string is limited.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use minicbor::data::Type;
 use minicbor::Decoder;
@@ -11,6 +12,7 @@ use super::packet::{
     MAX_LIST_ENTRIES, MAX_NAME_BYTES,
 };
 use crate::cluster::MachineId;
+use crate::sys::time::UnixTime;
 
 type CborDecodeError = minicbor::decode::Error;
 
@@ -51,9 +53,9 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
         match name {
             "cluster" => cluster = Some(decode_string(d, MAX_NAME_BYTES)?),
             "me" => sender = Some(decode_node(d)?),
-            "now" => now = Some(decode_u64(d)?),
-            "ping_time" => ping_time = Some(decode_u64(d)?),
-            "peer_time" => peer_time = Some(decode_u64(d)?),
+            "now" => now = Some(UnixTime::from_millis(decode_u64(d)?)),
+            "ping_time" => ping_time = Some(UnixTime::from_millis(decode_u64(d)?)),
+            "peer_time" => peer_time = Some(UnixTime::from_millis(decode_u64(d)?)),
             "gone" => departed = decode_list(d, MAX_LIST_ENTRIES, decode_id)?,
             "friends" => shared_peers = Some(decode_list(d, MAX_LIST_ENTRIES, decode_relayed_peer)?),
             _ => d.skip()?,
@@ -128,7 +130,11 @@ fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerInfo, CborDecod
             "host" => host = decode_optional(d, |d| decode_string(d, MAX_NAME_BYTES))?,
             "name" => name = decode_optional(d, |d| decode_string(d, MAX_NAME_BYTES))?,
             "report" => report = decode_optional(d, |d| decode_timestamped(d, decode_report))?,
-            "roundtrip" => roundtrip = decode_optional(d, |d| decode_timestamped(d, decode_u64))?,
+            "roundtrip" => {
+                roundtrip = decode_optional(d, |d| {
+                    decode_timestamped(d, |d| decode_u64(d).map(Duration::from_millis))
+                })?
+            }
             _ => d.skip()?,
         }
         Ok(())
@@ -223,10 +229,10 @@ fn decode_string(d: &mut Decoder<'_>, max_len: usize) -> Result<String, CborDeco
 fn decode_timestamped<T>(
     d: &mut Decoder<'_>,
     value: impl FnOnce(&mut Decoder<'_>) -> Result<T, CborDecodeError>,
-) -> Result<(u64, T), CborDecodeError> {
+) -> Result<(UnixTime, T), CborDecodeError> {
     skip_tags(d)?;
     let length = d.array()?;
-    let pair = (decode_u64(d)?, value(d)?);
+    let pair = (UnixTime::from_millis(decode_u64(d)?), value(d)?);
     match length {
         Some(2) => Ok(pair),
         None if d.datatype()? == Type::Break => d.skip().map(|()| pair),

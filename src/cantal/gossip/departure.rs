@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::packet::GossipPacketKind;
-use super::peers::{GossipPeer, LIVENESS_TIMEOUT_MS};
+use super::peers::{GossipPeer, LIVENESS_TIMEOUT};
 use super::GossipProtocolState;
 use crate::cli::units;
 use crate::cluster::{ClockReading, MachineId};
@@ -53,8 +53,8 @@ impl GossipProtocolState {
             [(_, peer)] if peer.is_alive(now.monotonic) => Err(format!(
                 "cannot remove {:?}: the node is alive (last seen {} ago); stop its cantal agent, or wait until it has been unreachable for {}",
                 peer.name,
-                units::seconds(peer.time_since_seen(now.monotonic) / 1000),
-                units::seconds(LIVENESS_TIMEOUT_MS / 1000)
+                units::seconds(peer.time_since_seen(now.monotonic).as_secs()),
+                units::seconds(LIVENESS_TIMEOUT.as_secs())
             )),
             [(id, peer)] => {
                 let (id, name) = (*id, peer.name.clone());
@@ -62,7 +62,7 @@ impl GossipProtocolState {
                     self.pending_addresses.remove(address);
                 }
                 self.remove_peer(&id, now);
-                self.removed.push((id, now.monotonic + LIVENESS_TIMEOUT_MS));
+                self.removed.push((id, now.monotonic + LIVENESS_TIMEOUT));
                 Ok(name)
             }
             _ => {

@@ -30,6 +30,7 @@ mod view;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -39,19 +40,20 @@ use peers::{GossipPeerTable, RoundTripSample};
 use pending_addresses::PendingPeerAddresses;
 
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
-pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT_MS};
+pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT};
 pub use view::GossipPeerView;
 
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::ClockReading;
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Maximum number of pongs to send between two ticks.
 const MAX_PONGS_PER_TICK: u32 = 2000;
 /// Maximum number of other peers that an outgoing packet describes.
 const MAX_SHARED_PEERS: usize = 10;
 /// A peer counts as stale if no node has had a report from it for this long.
-const STALE_AFTER_MS: u64 = 600_000;
+const STALE_AFTER: Duration = Duration::from_secs(600);
 
 /// The identity and addresses that this node announces to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,12 +99,12 @@ pub struct GossipProtocolState {
     pending_addresses: PendingPeerAddresses,
     policy: PeerAddressPolicy,
     random: SeededRng,
-    next_tick: u64,
+    next_tick: MonotonicTime,
     ticks: u64,
     pong_budget: u32,
     /// Peers that were removed on this node, each with the monotonic time until which the removal is
     /// announced.
-    removed: Vec<(MachineId, u64)>,
+    removed: Vec<(MachineId, MonotonicTime)>,
     outbox: Vec<GossipDatagram>,
     warnings: Vec<GossipWarning>,
 }
@@ -201,7 +203,7 @@ impl GossipProtocolState {
     }
 
     /// Returns the monotonic time at which `tick` must be called next.
-    pub fn deadline(&self) -> u64 {
+    pub fn deadline(&self) -> MonotonicTime {
         self.next_tick
     }
 
@@ -221,7 +223,7 @@ impl GossipProtocolState {
     /// Returns the number of known peers and the number of stale peers. A peer is stale if no node has had a
     /// report from it for ten minutes.
     pub fn peer_counts(&self, now: ClockReading) -> (usize, usize) {
-        let is_stale = |at: u64| now.monotonic.saturating_sub(at) > STALE_AFTER_MS;
+        let is_stale = |at: MonotonicTime| now.monotonic.duration_since(at) > STALE_AFTER;
         let last_report_time = |peer: &peers::GossipPeer| peer.report.map_or(peer.known_since, |(at, _)| at);
         let members = self.peers.iter().filter(|(_, peer)| !peer.has_left);
         let stale = members.filter(|(_, peer)| is_stale(last_report_time(peer)));
@@ -334,16 +336,18 @@ impl GossipProtocolState {
                     .last_probe
                     .filter(|probe| probe.to == from && probe.token == ping_time);
                 if let Some(probe) = probe {
-                    let rtt_ms = now.monotonic.saturating_sub(probe.at);
+                    let rtt = now.monotonic.duration_since(probe.at);
                     peer.roundtrip = Some(RoundTripSample {
                         address: from,
                         at: now.monotonic,
-                        rtt_ms,
+                        rtt,
                     });
                     // The peer read its clock at some time between our ping and the arrival of its pong. Use
                     // the local time in that range that gives the smallest offset.
-                    let local_time = peer_time.clamp(now.wall.saturating_sub(rtt_ms), now.wall);
-                    peer.clock_offset_ms = i64::try_from(i128::from(peer_time) - i128::from(local_time)).ok();
+                    let local_time = peer_time.clamp(now.wall - rtt, now.wall);
+                    peer.clock_offset_ms =
+                        i64::try_from(i128::from(peer_time.as_millis()) - i128::from(local_time.as_millis()))
+                            .ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
                     self.policy.record_response(packet.sender.id, from);
                 }
@@ -359,8 +363,7 @@ impl GossipProtocolState {
         if peer.is_confirmed && peer.primary != Some(from) {
             // Keep the peer's confirmed address until the peer stops responding there.
             let is_allowed = |primary| self.policy.allows(&packet.sender.id, &primary);
-            if peer.time_since_seen(now.monotonic) < LIVENESS_TIMEOUT_MS
-                && peer.primary.is_some_and(is_allowed)
+            if peer.time_since_seen(now.monotonic) < LIVENESS_TIMEOUT && peer.primary.is_some_and(is_allowed)
             {
                 return false;
             }
@@ -388,7 +391,7 @@ impl GossipProtocolState {
         &mut self,
         relayed: &RelayedPeerInfo,
         reporter: SocketAddr,
-        sent_at: u64,
+        sent_at: UnixTime,
         now: ClockReading,
     ) {
         let local_addresses = &self.identity.addresses;
@@ -414,7 +417,7 @@ impl GossipProtocolState {
         }
         if let Some(peer) = self.peers.get_or_insert(relayed.id, false, now.monotonic) {
             peer.merge_relayed(&relayed, reporter, now.monotonic, |time| {
-                sent_at.checked_sub(time)
+                (time <= sent_at).then(|| sent_at.duration_since(time))
             });
         }
     }
@@ -472,7 +475,7 @@ impl GossipProtocolState {
             host: Some(peer.host.clone()).filter(|name| !name.is_empty()),
             name: Some(peer.name.clone()).filter(|name| !name.is_empty()),
             report: peer.report.map(|(at, report)| (now.to_wall_time(at), report)),
-            roundtrip: peer.roundtrip.map(|r| (now.to_wall_time(r.at), r.rtt_ms)),
+            roundtrip: peer.roundtrip.map(|r| (now.to_wall_time(r.at), r.rtt)),
         };
         chosen.map(to_relayed).collect()
     }

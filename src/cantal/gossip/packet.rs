@@ -8,11 +8,13 @@
 //! Either kind may have `"gone": [id, …]` before `"friends"`. cantal 0.6 skips that key.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use minicbor::encode::{Error as EncodeError, Write};
 use minicbor::Encoder;
 
 use crate::cluster::MachineId;
+use crate::sys::time::{millis, UnixTime};
 
 /// Maximum size of a received packet.
 pub const MAX_PACKET_BYTES: usize = 8192;
@@ -40,21 +42,21 @@ pub struct GossipPacket {
     pub shared_peers: Vec<RelayedPeerInfo>,
 }
 
-/// The type of a gossip packet, with its timestamps. Each timestamp is Unix time in milliseconds by one
+/// The type of a gossip packet, with its timestamps. Each timestamp is from one
 /// node's clock, which may be inaccurate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipPacketKind {
     /// A probe that requests a pong.
     Ping {
         /// The sender's time, which the pong echoes as `ping_time`.
-        now: u64,
+        now: UnixTime,
     },
     /// The response to a ping.
     Pong {
         /// The `now` value of the ping.
-        ping_time: u64,
+        ping_time: UnixTime,
         /// The time at the sender of the pong.
-        peer_time: u64,
+        peer_time: UnixTime,
     },
 }
 
@@ -94,15 +96,14 @@ pub struct RelayedPeerInfo {
     pub name: Option<String>,
     /// The peer's latest status report, paired with the time of that report according to the clock of the
     /// packet's sender.
-    pub report: Option<(u64, GossipStatusReport)>,
-    /// The time of the sender's latest round-trip measurement to the peer, and the round-trip time in
-    /// milliseconds.
-    pub roundtrip: Option<(u64, u64)>,
+    pub report: Option<(UnixTime, GossipStatusReport)>,
+    /// The time of the sender's latest round-trip measurement to the peer, and the round-trip time.
+    pub roundtrip: Option<(UnixTime, Duration)>,
 }
 
 impl GossipPacket {
     /// Returns the time at which the packet was sent, by the sender's clock.
-    pub fn sent_at(&self) -> u64 {
+    pub fn sent_at(&self) -> UnixTime {
         match self.kind {
             GossipPacketKind::Ping { now } => now,
             GossipPacketKind::Pong { peer_time, .. } => peer_time,
@@ -141,7 +142,7 @@ impl GossipPacket {
             e.str("cluster")?.str(&self.cluster)?.str("me")?;
             encode_node(e, &self.sender)?;
             for (name, time) in times {
-                e.str(name)?.u64(time)?;
+                e.str(name)?.u64(time.as_millis())?;
             }
             if !self.departed.is_empty() {
                 e.str("gone")?.array(self.departed.len() as u64)?;
@@ -206,12 +207,13 @@ fn encode_relayed_peer<W: Write>(
     e.str("name")?.encode(&peer.name)?.str("report")?;
     match peer.report {
         Some((at, report)) => {
-            e.array(2)?.u64(at)?;
+            e.array(2)?.u64(at.as_millis())?;
             encode_report(e, report)?;
         }
         None => drop(e.null()?),
     }
-    e.str("roundtrip")?.encode(peer.roundtrip)?;
+    let roundtrip_ms = peer.roundtrip.map(|(at, rtt)| (at.as_millis(), millis(rtt)));
+    e.str("roundtrip")?.encode(roundtrip_ms)?;
     Ok(())
 }
 
@@ -240,7 +242,7 @@ pub(super) mod tests {
                 },
             },
             kind: GossipPacketKind::Ping {
-                now: 1_700_000_000_000,
+                now: UnixTime::from_millis(1_700_000_000_000),
             },
             departed: Vec::new(),
             shared_peers: Vec::new(),
@@ -255,13 +257,13 @@ pub(super) mod tests {
             host: Some("beta".into()),
             name: Some("beta.lan".into()),
             report: Some((
-                0x01a2_89c7_88c1,
+                UnixTime::from_millis(0x01a2_89c7_88c1),
                 GossipStatusReport {
                     peers: 1,
                     has_remote: false,
                 },
             )),
-            roundtrip: Some((0x01a2_89c7_88c1, 0)),
+            roundtrip: Some((UnixTime::from_millis(0x01a2_89c7_88c1), Duration::ZERO)),
         }
     }
 
@@ -291,10 +293,13 @@ pub(super) mod tests {
         assert_eq!(GossipPacket::decode(&hex(PING)).unwrap(), ping());
         let pong = GossipPacket::decode(&hex(PONG)).unwrap();
         let kind = GossipPacketKind::Pong {
-            ping_time: 0x01a2_89c7_3d2b,
-            peer_time: 0x01a2_89c7_3d2c,
+            ping_time: UnixTime::from_millis(0x01a2_89c7_3d2b),
+            peer_time: UnixTime::from_millis(0x01a2_89c7_3d2c),
         };
-        assert_eq!((pong.kind, pong.sent_at()), (kind, 0x01a2_89c7_3d2c));
+        assert_eq!(
+            (pong.kind, pong.sent_at()),
+            (kind, UnixTime::from_millis(0x01a2_89c7_3d2c))
+        );
         assert_eq!(pong.encode(), hex(PONG));
         let with_peer = GossipPacket {
             shared_peers: vec![relayed_peer()],
@@ -331,7 +336,10 @@ pub(super) mod tests {
         bytes.extend(&ping_bytes[start..end]);
         bytes.extend([0xff, 0xff]);
         let packet = GossipPacket::decode(&bytes).unwrap();
-        assert_eq!((packet.cluster.as_str(), packet.sent_at()), ("prod", 5));
+        assert_eq!(
+            (packet.cluster.as_str(), packet.sent_at()),
+            ("prod", UnixTime::from_millis(5))
+        );
         assert_eq!(packet.sender, ping().sender);
         assert_eq!(packet.shared_peers[0].id, relayed_peer().id);
         assert_eq!(

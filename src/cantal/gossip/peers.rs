@@ -1,47 +1,48 @@
-//! The peer table and failure detector of the gossip protocol. Unless noted otherwise, all times are
-//! monotonic milliseconds.
+//! The peer table and failure detector of the gossip protocol.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::packet::{GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES};
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Maximum number of entries in the peer table.
 pub const MAX_PEERS: usize = 5000;
 /// Time without a direct packet after which a peer no longer counts as alive and its other addresses are
 /// tried.
-pub const LIVENESS_TIMEOUT_MS: u64 = 20_000;
+pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// A peer counts as partitioned from this node if it has sent no direct packet for this long while other
 /// nodes still reach it.
-const PARTITION_TIMEOUT_MS: u64 = 60_000;
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A peer is no longer included in packets to other nodes if there has been no report from it for this long.
-const SHARE_EXPIRY_MS: u64 = 3_600_000;
+const SHARE_EXPIRY: Duration = Duration::from_secs(3600);
 /// Time without any report after which a peer is removed from the table.
-const PEER_EXPIRY_MS: u64 = 48 * 3_600_000;
+const PEER_EXPIRY: Duration = Duration::from_secs(48 * 3600);
 /// Interval between pings to a responsive peer. Each peer is guaranteed a ping every 10 s, and this shorter
 /// interval leaves a safety margin.
-const PROBE_INTERVAL_MS: u64 = 8_000;
+const PROBE_INTERVAL: Duration = Duration::from_secs(8);
 /// Minimum and maximum interval between pings to an unresponsive peer.
-const UNRESPONSIVE_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 60_000);
+const UNRESPONSIVE_PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 /// Minimum and maximum interval between pings to a peer that has left the cluster. Within these limits, the
 /// interval is half the time for which the peer has been away.
-const DEPARTED_PROBE_INTERVAL_MS: (u64, u64) = (2_000, 600_000);
+const DEPARTED_PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
 /// While this node reaches a peer at a public address, one in this many pings goes to the peer's private
 /// address instead.
 const PRIVATE_ROUTE_PERIOD: u64 = 8;
 /// A status report that another node relays replaces the stored report only if it is newer by this margin.
 /// Otherwise, network latency would make an old report look newer with each hop.
-const RELAYED_REPORT_MARGIN_MS: u64 = 2_000;
+const RELAYED_REPORT_MARGIN: Duration = Duration::from_secs(2);
 
 /// A ping that this node has sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SentGossipPing {
-    /// Monotonic time at which the ping was sent.
-    pub at: u64,
-    /// The value that the pong must echo: the Unix time of the ping in milliseconds.
-    pub token: u64,
+    /// Time at which the ping was sent.
+    pub at: MonotonicTime,
+    /// The value that the pong must echo: the wall-clock time of the ping.
+    pub token: UnixTime,
     /// The address to which the ping was sent.
     pub to: SocketAddr,
 }
@@ -51,16 +52,16 @@ pub struct SentGossipPing {
 pub struct RoundTripSample {
     /// The address that sent the pong or, for a relayed measurement, the address of the reporting node.
     pub address: SocketAddr,
-    /// Monotonic time of the measurement.
-    pub at: u64,
-    pub rtt_ms: u64,
+    /// Time of the measurement.
+    pub at: MonotonicTime,
+    pub rtt: Duration,
 }
 
 /// The addresses, liveness and probe statistics that this node tracks for one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipPeer {
-    /// Monotonic time at which this node first learned of the peer.
-    pub known_since: u64,
+    /// Time at which this node first learned of the peer.
+    pub known_since: MonotonicTime,
     /// All known addresses of the peer.
     pub addresses: Vec<SocketAddr>,
     /// The address that this node currently uses for the peer.
@@ -78,9 +79,9 @@ pub struct GossipPeer {
     /// The name under which browsers reach the peer.
     pub name: String,
     /// The time and contents of the peer's latest status report, whether received directly or relayed.
-    pub report: Option<(u64, GossipStatusReport)>,
-    /// Monotonic time of the last packet received directly from the peer.
-    pub last_seen: Option<u64>,
+    pub report: Option<(MonotonicTime, GossipStatusReport)>,
+    /// Time of the last packet received directly from the peer.
+    pub last_seen: Option<MonotonicTime>,
     /// The most recent ping to the peer.
     pub last_probe: Option<SentGossipPing>,
     pub probes_sent: u64,
@@ -117,7 +118,7 @@ pub enum PeerStatusChange {
 
 impl GossipPeer {
     /// Creates the entry for a newly discovered peer.
-    pub fn new(now: u64) -> GossipPeer {
+    pub fn new(now: MonotonicTime) -> GossipPeer {
         GossipPeer {
             known_since: now,
             addresses: Vec::new(),
@@ -142,14 +143,14 @@ impl GossipPeer {
     }
 
     /// Returns true if the peer has sent a packet in the last 20 seconds and has not left.
-    pub fn is_alive(&self, now: u64) -> bool {
-        self.last_seen.is_some() && !self.has_left && self.time_since_seen(now) < LIVENESS_TIMEOUT_MS
+    pub fn is_alive(&self, now: MonotonicTime) -> bool {
+        self.last_seen.is_some() && !self.has_left && self.time_since_seen(now) < LIVENESS_TIMEOUT
     }
 
     /// Returns the time since the last direct packet from the peer, or since its discovery if it has never
     /// sent one.
-    pub fn time_since_seen(&self, now: u64) -> u64 {
-        now.saturating_sub(self.last_seen.unwrap_or(self.known_since))
+    pub fn time_since_seen(&self, now: MonotonicTime) -> Duration {
+        now.duration_since(self.last_seen.unwrap_or(self.known_since))
     }
 
     /// Returns true if the peer has ever responded to a ping, which proves that it exists.
@@ -162,47 +163,49 @@ impl GossipPeer {
     ///
     /// Packets can be lost, so a peer counts as unreachable only if no other node has a recent report from it
     /// either. This is stronger evidence than asking another node to probe the peer.
-    fn status(&self, now: u64) -> Option<PeerStatusChange> {
+    fn status(&self, now: MonotonicTime) -> Option<PeerStatusChange> {
         match self.last_seen {
             None => None,
             _ if self.has_left => Some(PeerStatusChange::Left),
             _ if self.is_alive(now) => Some(PeerStatusChange::Up),
-            _ if self.report_age(now) >= LIVENESS_TIMEOUT_MS => Some(PeerStatusChange::Unreachable),
-            _ => (self.time_since_seen(now) >= PARTITION_TIMEOUT_MS).then_some(PeerStatusChange::Partitioned),
+            _ if self.report_age(now) >= LIVENESS_TIMEOUT => Some(PeerStatusChange::Unreachable),
+            _ => (self.time_since_seen(now) >= PARTITION_TIMEOUT).then_some(PeerStatusChange::Partitioned),
         }
     }
 
     /// Returns the time since any node last received a report from the peer.
-    fn report_age(&self, now: u64) -> u64 {
-        now.saturating_sub(self.report.map_or(self.known_since, |(at, _)| at))
+    fn report_age(&self, now: MonotonicTime) -> Duration {
+        now.duration_since(self.report.map_or(self.known_since, |(at, _)| at))
     }
 
     /// Returns true if the peer has a recent report and has not left, so that it should be shared with other
     /// nodes.
-    pub fn is_shareable(&self, now: u64) -> bool {
-        self.report_age(now) < SHARE_EXPIRY_MS && !self.has_left
+    pub fn is_shareable(&self, now: MonotonicTime) -> bool {
+        self.report_age(now) < SHARE_EXPIRY && !self.has_left
     }
 
     /// Returns true if the next ping to the peer is due.
-    pub fn is_probe_due(&self, now: u64) -> bool {
+    pub fn is_probe_due(&self, now: MonotonicTime) -> bool {
         let Some(probe) = self.last_probe else { return true };
-        let idle_ms = self.time_since_seen(now);
-        let interval = match idle_ms < LIVENESS_TIMEOUT_MS / 2 {
-            _ if self.has_left => {
-                (idle_ms / 2).clamp(DEPARTED_PROBE_INTERVAL_MS.0, DEPARTED_PROBE_INTERVAL_MS.1)
-            }
-            true => PROBE_INTERVAL_MS,
+        let idle = self.time_since_seen(now);
+        let interval = match idle < LIVENESS_TIMEOUT / 2 {
+            _ if self.has_left => (idle / 2).clamp(DEPARTED_PROBE_INTERVAL.0, DEPARTED_PROBE_INTERVAL.1),
+            true => PROBE_INTERVAL,
             // A packet with a spoofed source address makes this node ping a third party. To limit that
             // traffic, back off faster for peers that have never responded.
-            false => (idle_ms / if self.has_responded() { 8 } else { 2 })
-                .clamp(UNRESPONSIVE_PROBE_INTERVAL_MS.0, UNRESPONSIVE_PROBE_INTERVAL_MS.1),
+            false => (idle / if self.has_responded() { 8 } else { 2 })
+                .clamp(UNRESPONSIVE_PROBE_INTERVAL.0, UNRESPONSIVE_PROBE_INTERVAL.1),
         };
-        now.saturating_sub(probe.at) >= interval
+        now.duration_since(probe.at) >= interval
     }
 
     /// Returns the address for the next ping. This is normally the primary address. After the liveness
     /// timeout, the peer's candidate addresses are tried in rotation.
-    pub fn next_address(&self, now: u64, is_candidate: impl Fn(&SocketAddr) -> bool) -> Option<SocketAddr> {
+    pub fn next_address(
+        &self,
+        now: MonotonicTime,
+        is_candidate: impl Fn(&SocketAddr) -> bool,
+    ) -> Option<SocketAddr> {
         let next_in_rotation = || {
             let last = self.last_probe.map(|probe| probe.to);
             let at = self.addresses.iter().position(|a| Some(*a) == last);
@@ -214,7 +217,7 @@ impl GossipPeer {
             return self.private_route;
         }
         match self.primary {
-            Some(primary) if self.time_since_seen(now) < LIVENESS_TIMEOUT_MS || self.addresses.is_empty() => {
+            Some(primary) if self.time_since_seen(now) < LIVENESS_TIMEOUT || self.addresses.is_empty() => {
                 Some(primary)
             }
             primary => next_in_rotation().or(primary),
@@ -222,27 +225,27 @@ impl GossipPeer {
     }
 
     /// Merges the information that `reporter` relayed about this peer. `age` converts a timestamp of the
-    /// reporter's clock to an age in milliseconds.
+    /// reporter's clock to an age.
     pub fn merge_relayed(
         &mut self,
         relayed: &RelayedPeerInfo,
         reporter: SocketAddr,
-        now: u64,
-        age: impl Fn(u64) -> Option<u64>,
+        now: MonotonicTime,
+        age: impl Fn(UnixTime) -> Option<Duration>,
     ) {
         for address in &relayed.addresses {
             if self.addresses.len() < MAX_ADDRESSES && !self.addresses.contains(address) {
                 self.addresses.push(*address);
             }
         }
-        let to_local_time = |time| age(time).map(|age| now.saturating_sub(age));
+        let to_local_time = |time| age(time).map(|age| now - age);
         let report = relayed
             .report
             .and_then(|(time, report)| Some((to_local_time(time)?, report)));
         if let Some((at, report)) = report {
             if self
                 .report
-                .is_none_or(|(stored_at, _)| at > stored_at + RELAYED_REPORT_MARGIN_MS)
+                .is_none_or(|(stored_at, _)| at > stored_at + RELAYED_REPORT_MARGIN)
             {
                 self.report = Some((at, report));
             }
@@ -256,13 +259,13 @@ impl GossipPeer {
         fill(&mut self.name, &relayed.name);
         let roundtrip = relayed
             .roundtrip
-            .and_then(|(time, rtt_ms)| Some((to_local_time(time)?, rtt_ms)));
-        if let Some((at, rtt_ms)) = roundtrip {
+            .and_then(|(time, rtt)| Some((to_local_time(time)?, rtt)));
+        if let Some((at, rtt)) = roundtrip {
             if self.relayed_roundtrip.is_none_or(|stored| at > stored.at) {
                 self.relayed_roundtrip = Some(RoundTripSample {
                     address: reporter,
                     at,
-                    rtt_ms,
+                    rtt,
                 });
             }
         }
@@ -281,7 +284,7 @@ pub struct GossipPeerTable {
     entries: BTreeMap<MachineId, GossipPeer>,
     /// Tombstones of removed peers, with the time of removal. Relayed information about such a peer is
     /// ignored until the peer sends a packet itself.
-    removed: BTreeMap<MachineId, u64>,
+    removed: BTreeMap<MachineId, MonotonicTime>,
     /// Names of the peers removed since the last call to `take_status_changes`.
     newly_removed: Vec<String>,
 }
@@ -306,7 +309,12 @@ impl GossipPeerTable {
     ///
     /// A direct packet clears the peer's tombstone and, if the table is full, evicts a peer that has never
     /// responded. Returns `None` if the peer stays removed or the table stays full.
-    pub fn get_or_insert(&mut self, id: MachineId, is_direct: bool, now: u64) -> Option<&mut GossipPeer> {
+    pub fn get_or_insert(
+        &mut self,
+        id: MachineId,
+        is_direct: bool,
+        now: MonotonicTime,
+    ) -> Option<&mut GossipPeer> {
         if is_direct {
             self.removed.remove(&id);
         } else if self.removed.contains_key(&id) {
@@ -325,7 +333,7 @@ impl GossipPeerTable {
 
     /// Removes a peer until it sends a packet itself. A live peer is not removed, because it would reappear
     /// immediately.
-    pub fn remove(&mut self, id: &MachineId, now: u64) {
+    pub fn remove(&mut self, id: &MachineId, now: MonotonicTime) {
         if self.entries.get(id).is_some_and(|peer| peer.is_alive(now)) {
             return;
         }
@@ -337,7 +345,7 @@ impl GossipPeerTable {
     }
 
     /// Returns the name and new status of each peer whose status has changed since the last call.
-    pub fn take_status_changes(&mut self, now: u64) -> Vec<(String, PeerStatusChange)> {
+    pub fn take_status_changes(&mut self, now: MonotonicTime) -> Vec<(String, PeerStatusChange)> {
         let removed = std::mem::take(&mut self.newly_removed).into_iter();
         let mut changes: Vec<_> = removed.map(|name| (name, PeerStatusChange::Removed)).collect();
         for peer in self.entries.values_mut() {
@@ -351,7 +359,7 @@ impl GossipPeerTable {
     }
 
     /// Returns up to `max_count` peers that are due for a ping, least recently pinged first.
-    pub fn due_for_probe(&self, now: u64, max_count: usize) -> Vec<MachineId> {
+    pub fn due_for_probe(&self, now: MonotonicTime, max_count: usize) -> Vec<MachineId> {
         let due = self.entries.iter().filter(|(_, peer)| peer.is_probe_due(now));
         let mut due: Vec<_> = due
             .map(|(id, peer)| (peer.last_probe.map(|p| p.at), *id))
@@ -361,14 +369,13 @@ impl GossipPeerTable {
     }
 
     /// Drops old tombstones and peers without a recent report. Peers that have never responded expire sooner.
-    pub fn remove_expired(&mut self, now: u64) {
-        self.removed
-            .retain(|_, at| now.saturating_sub(*at) < PEER_EXPIRY_MS);
+    pub fn remove_expired(&mut self, now: MonotonicTime) {
+        self.removed.retain(|_, at| now.duration_since(*at) < PEER_EXPIRY);
         self.entries.retain(|_, peer| {
             let max_age = if peer.has_responded() {
-                PEER_EXPIRY_MS
+                PEER_EXPIRY
             } else {
-                SHARE_EXPIRY_MS
+                SHARE_EXPIRY
             };
             peer.report_age(now) < max_age
         });

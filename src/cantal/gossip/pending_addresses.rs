@@ -3,18 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::sys::time::MonotonicTime;
 
 const MAX_PENDING_ADDRESSES: usize = 1000;
 /// Number of unanswered pings after which a non-persistent address is dropped.
 const MAX_ATTEMPTS: u32 = 8;
 /// Maximum delay between two pings to a persistent address.
-const MAX_PERSISTENT_BACKOFF_MS: u64 = 30_000;
+const MAX_PERSISTENT_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The retry state of an address that has not responded yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PendingAddressRetry {
     attempts: u32,
-    next_attempt: u64,
+    next_attempt: MonotonicTime,
     /// True if the address is retried indefinitely.
     is_persistent: bool,
 }
@@ -26,7 +29,7 @@ pub struct PendingPeerAddresses(BTreeMap<SocketAddr, PendingAddressRetry>);
 impl PendingPeerAddresses {
     /// Adds `address` or resets its retry state. A persistent address is pinged until it responds. Returns
     /// false if there are too many pending addresses.
-    pub fn add(&mut self, address: SocketAddr, is_persistent: bool, now: u64) -> bool {
+    pub fn add(&mut self, address: SocketAddr, is_persistent: bool, now: MonotonicTime) -> bool {
         let has_capacity = self.0.len() < MAX_PENDING_ADDRESSES || self.0.contains_key(&address);
         if has_capacity {
             self.0.insert(
@@ -53,7 +56,7 @@ impl PendingPeerAddresses {
 
     /// Returns the addresses to ping now and the addresses that have run out of attempts. The delay doubles
     /// after each ping.
-    pub fn take_due(&mut self, now: u64) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
+    pub fn take_due(&mut self, now: MonotonicTime) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let (mut to_ping, mut expired) = (Vec::new(), Vec::new());
         self.0.retain(|address, retry| {
             if retry.next_attempt > now {
@@ -63,12 +66,12 @@ impl PendingPeerAddresses {
                 expired.push(*address);
                 return false;
             }
-            let delay_ms = 1000u64 << retry.attempts.min(MAX_ATTEMPTS);
+            let delay = Duration::from_secs(1 << retry.attempts.min(MAX_ATTEMPTS));
             retry.next_attempt = now
                 + if retry.is_persistent {
-                    delay_ms.min(MAX_PERSISTENT_BACKOFF_MS)
+                    delay.min(MAX_PERSISTENT_BACKOFF)
                 } else {
-                    delay_ms
+                    delay
                 };
             retry.attempts += 1;
             to_ping.push(*address);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use super::packet::GossipPacketKind;
 use super::peers::SentGossipPing;
@@ -10,7 +11,7 @@ use crate::cluster::subnet::is_public;
 use crate::cluster::ClockReading;
 
 /// Interval between two rounds of pings.
-const TICK_INTERVAL_MS: u64 = 1000;
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of pings per tick. This allows 800 peers to be pinged every 8 s. In a larger cluster, each
 /// peer is pinged less often.
 const MAX_PROBES_PER_TICK: usize = 100;
@@ -63,7 +64,7 @@ impl GossipProtocolState {
         if now.monotonic < self.next_tick {
             return;
         }
-        self.next_tick = now.monotonic + TICK_INTERVAL_MS;
+        self.next_tick = now.monotonic + TICK_INTERVAL;
         self.ticks += 1;
         self.pong_budget = MAX_PONGS_PER_TICK;
         if self.ticks % EXPIRY_INTERVAL_TICKS == 0 {

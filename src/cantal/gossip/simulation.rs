@@ -49,8 +49,8 @@ struct SimulatedGossipCluster {
 impl SimulatedGossipCluster {
     fn new(size: usize) -> SimulatedGossipCluster {
         let start = ClockReading {
-            wall: 1_900_000_000_000,
-            monotonic: 5_000_000,
+            wall: UnixTime::from_millis(1_900_000_000_000),
+            monotonic: MonotonicTime::from_millis(5_000_000),
         };
         SimulatedGossipCluster {
             nodes: (0..size)
@@ -72,13 +72,15 @@ impl SimulatedGossipCluster {
 
     fn now(&self, node: usize) -> ClockReading {
         ClockReading {
-            wall: (1_900_000_000_000 + self.time).saturating_add_signed(self.skew[node]),
-            monotonic: 5_000_000 + self.time,
+            wall: UnixTime::from_millis(
+                (1_900_000_000_000 + self.time).saturating_add_signed(self.skew[node]),
+            ),
+            monotonic: MonotonicTime::from_millis(5_000_000 + self.time),
         }
     }
 
-    fn run(&mut self, millis: u64) {
-        for _ in 0..millis / 100 {
+    fn run(&mut self, duration: Duration) {
+        for _ in 0..duration.as_millis() / 100 {
             self.time += 100;
             let (now, later) = std::mem::take(&mut self.in_flight)
                 .into_iter()
@@ -135,13 +137,13 @@ impl SimulatedGossipCluster {
     }
 
     /// Returns the longest time for which any node has received no direct packet from one of its peers.
-    fn max_contact_age(&self) -> u64 {
+    fn max_contact_age(&self) -> Duration {
         let contacts = |n: usize| {
             let now = self.now(n);
             let ages = self.nodes[n]
                 .peer_views(now)
                 .into_iter()
-                .map(move |p| now.wall - p.last_report_direct.unwrap());
+                .map(move |p| now.wall.duration_since(p.last_report_direct.unwrap()));
             ages.max().unwrap()
         };
         (0..self.nodes.len()).map(contacts).max().unwrap()
@@ -153,12 +155,12 @@ fn cluster_converges_from_one_seed_despite_packet_loss() {
     let mut cluster = SimulatedGossipCluster::new(25);
     cluster.drop_one_in = 10;
     cluster.join_all();
-    cluster.run(40_000);
+    cluster.run(Duration::from_secs(40));
     assert_eq!(cluster.alive_counts(), [24; 25]);
     let before = cluster.packets_sent;
     for _ in 0..20 {
-        cluster.run(1000);
-        assert!(cluster.max_contact_age() <= 20_000);
+        cluster.run(Duration::from_secs(1));
+        assert!(cluster.max_contact_age() <= Duration::from_secs(20));
     }
     assert!(cluster.max_packet_len <= 1400);
     // Each node pings every peer every 8 s, and each ping gets a pong.
@@ -171,12 +173,12 @@ fn cluster_converges_from_one_seed_despite_packet_loss() {
 fn every_peer_is_seen_every_ten_seconds_without_packet_loss() {
     let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
-    cluster.run(30_000);
+    cluster.run(Duration::from_secs(30));
     for _ in 0..600 {
-        cluster.run(100);
+        cluster.run(Duration::from_millis(100));
         assert!(
-            cluster.max_contact_age() <= 10_000,
-            "{}",
+            cluster.max_contact_age() <= Duration::from_secs(10),
+            "{:?}",
             cluster.max_contact_age()
         );
     }
@@ -186,22 +188,22 @@ fn every_peer_is_seen_every_ten_seconds_without_packet_loss() {
 fn dead_node_is_detected_within_20_seconds_and_rediscovered() {
     let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     cluster.down[3] = true;
-    cluster.run(LIVENESS_TIMEOUT_MS + 1000);
+    cluster.run(LIVENESS_TIMEOUT + Duration::from_secs(1));
     assert_eq!(cluster.alive_counts(), [3, 3, 3, 0, 3]);
     // Relaying a report about the dead node must not make the report look newer.
-    cluster.run(1_000_000);
+    cluster.run(Duration::from_secs(1000));
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
     let dead = view.iter().find(|p| p.hostname == "n3").unwrap();
-    assert!(now.wall - dead.last_report.unwrap() > 1_000_000);
+    assert!(now.wall.duration_since(dead.last_report.unwrap()) > Duration::from_secs(1000));
     assert_eq!(cluster.nodes[0].peer_counts(now), (4, 1));
     // The node restarts with an empty peer table.
     let now = cluster.now(3);
     cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
     cluster.down[3] = false;
-    cluster.run(70_000);
+    cluster.run(Duration::from_secs(70));
     assert_eq!(cluster.alive_counts(), [4; 5]);
 }
 
@@ -216,7 +218,7 @@ fn only_clock_that_differs_from_majority_has_an_offset() {
         let mut cluster = SimulatedGossipCluster::new(skew.len());
         cluster.skew = skew;
         cluster.join_all();
-        cluster.run(30_000);
+        cluster.run(Duration::from_secs(30));
         let error = |node: usize| cluster.nodes[node].clock_offset(cluster.now(node)).unwrap();
         let seconds: Vec<i64> = (0..expected.len())
             .map(|node| (error(node) as f64 / 1000.0).round() as i64)
@@ -230,12 +232,12 @@ fn clock_skew_and_jumps_do_not_affect_liveness() {
     let mut cluster = SimulatedGossipCluster::new(4);
     cluster.skew = vec![0, -86_400_000, 86_400_000, 5000];
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     assert_eq!(cluster.alive_counts(), [3; 4]);
     cluster.skew = vec![-3_600_000, 3_600_000, 0, 0];
-    cluster.run(200);
+    cluster.run(Duration::from_millis(200));
     assert_eq!(cluster.alive_counts(), [3; 4]);
-    assert!(cluster.max_contact_age() <= 10_000);
+    assert!(cluster.max_contact_age() <= Duration::from_secs(10));
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
     assert!(view
@@ -250,7 +252,7 @@ fn unresponsive_address_is_dropped_and_can_be_added_again() {
     let now = cluster.now(0);
     cluster.nodes[0].add_host(address(1), now).unwrap();
     assert_eq!(cluster.nodes[0].pending(), [(address(1), 1)]);
-    cluster.run(300_000);
+    cluster.run(Duration::from_secs(300));
     assert_eq!(cluster.packets_sent, 8);
     let [(_, text)] = &cluster.log[..] else {
         panic!("{:?}", cluster.log)
@@ -259,7 +261,7 @@ fn unresponsive_address_is_dropped_and_can_be_added_again() {
     cluster.down[1] = false;
     let now = cluster.now(0);
     cluster.nodes[0].add_host(address(1), now).unwrap();
-    cluster.run(300);
+    cluster.run(Duration::from_millis(300));
     assert_eq!(
         (cluster.alive_counts(), cluster.nodes[0].pending().len()),
         (vec![1, 1], 0)
@@ -285,10 +287,10 @@ fn cluster_reforms_after_all_nodes_were_down() {
         let now = cluster.now(node);
         (0..3).for_each(|seed| cluster.nodes[node].join(address(seed), now));
     }
-    cluster.run(3_600_000);
+    cluster.run(Duration::from_secs(3600));
     assert_eq!(cluster.nodes[0].pending().len(), 2);
     cluster.down = vec![false; 4];
-    cluster.run(35_000);
+    cluster.run(Duration::from_secs(35));
     assert_eq!(cluster.alive_counts(), [3; 4]);
     assert!(cluster.log.is_empty());
 }
@@ -297,7 +299,7 @@ fn cluster_reforms_after_all_nodes_were_down() {
 fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
     let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     let forger: SocketAddr = "10.9.9.9:1".parse().unwrap();
     let now = cluster.now(0);
     let node = &mut cluster.nodes[0];
@@ -322,7 +324,7 @@ fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
 fn flood_of_fake_nodes_does_not_evict_real_peers() {
     let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     let now = cluster.now(0);
     for number in 0..peers::MAX_PEERS + 500 {
         let mut fake = GossipProtocolState::new(identity(number + 1000), 1, now);
@@ -332,7 +334,7 @@ fn flood_of_fake_nodes_does_not_evict_real_peers() {
     }
     cluster.nodes[0].take_output();
     assert_eq!(cluster.nodes[0].peer_counts(now).0, peers::MAX_PEERS);
-    cluster.run(40_000);
+    cluster.run(Duration::from_secs(40));
     assert_eq!(
         cluster.alive_counts()[1..],
         [2, 2],
@@ -353,7 +355,7 @@ fn logs_duplicate_machine_id_and_ignores_other_clusters() {
     };
     cluster.nodes[1] = GossipProtocolState::new(twin, 1, now);
     cluster.join_all();
-    cluster.run(3000);
+    cluster.run(Duration::from_secs(3));
     let text = &cluster.log.first().unwrap().1;
     assert!(text.contains("has the same machine ID as this node"), "{text}");
     assert_eq!(cluster.alive_counts(), [0, 0]);
@@ -364,7 +366,7 @@ fn logs_duplicate_machine_id_and_ignores_other_clusters() {
     cluster.nodes[1] = GossipProtocolState::new(other, 1, now);
     cluster.log.clear();
     cluster.join_all();
-    cluster.run(3000);
+    cluster.run(Duration::from_secs(3));
     let text = &cluster.log.first().unwrap().1;
     assert!(
         text.contains("belongs to another cluster, \"other\\n\""),

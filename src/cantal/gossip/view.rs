@@ -10,14 +10,15 @@ use super::peers::{GossipPeer, RoundTripSample};
 use super::GossipProtocolState;
 use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
+use crate::sys::time::{millis, MonotonicTime, UnixTime};
 
-/// A peer as the HTTP API reports it. All times are Unix milliseconds, converted with this node's current
+/// A peer as the HTTP API reports it. All times are converted with this node's current
 /// clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct GossipPeerView<'a> {
     pub id: MachineId,
     /// The time at which this node first learned of the peer.
-    pub known_since: u64,
+    pub known_since: UnixTime,
     /// The address that this node currently uses for the peer.
     pub primary_addr: Option<SocketAddr>,
     /// All known addresses of the peer.
@@ -31,27 +32,27 @@ pub struct GossipPeerView<'a> {
     /// True if the peer's last packet announced its departure.
     pub has_left: bool,
     /// The time and destination address of the last ping to the peer.
-    pub last_probe: Option<(u64, SocketAddr)>,
+    pub last_probe: Option<(UnixTime, SocketAddr)>,
     pub probes_sent: u64,
     pub pings_received: u64,
     pub pongs_received: u64,
     /// The source address, time and round-trip time in milliseconds of the last pong from the peer.
-    pub last_roundtrip: Option<(SocketAddr, u64, u64)>,
+    pub last_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
     /// A round-trip measurement to the peer by another node: that node's address, the time, and the
     /// round-trip time in milliseconds.
-    pub random_peer_roundtrip: Option<(SocketAddr, u64, u64)>,
+    pub random_peer_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
     /// The time and contents of the peer's latest status report, whether received directly or relayed.
-    pub report: Option<(u64, GossipReportView)>,
+    pub report: Option<(UnixTime, GossipReportView)>,
     /// The time of the last packet received directly from the peer.
-    pub last_report_direct: Option<u64>,
+    pub last_report_direct: Option<UnixTime>,
     /// The time from `report`, for cantal 0.5 clients.
-    pub last_report: Option<u64>,
+    pub last_report: Option<UnixTime>,
     /// The peer count from `report`, for cantal 0.5 clients.
     pub peers: Option<u32>,
     /// The `has_remote` flag from `report`, for cantal 0.5 clients.
     pub has_remote: bool,
     /// The time from `last_probe`, for cantal 0.5 clients.
-    pub probe_time: Option<u64>,
+    pub probe_time: Option<UnixTime>,
     /// The address from `last_probe`, for cantal 0.5 clients.
     pub probe_addr: Option<SocketAddr>,
     /// The round-trip time in milliseconds from `last_roundtrip`, for cantal 0.5 clients.
@@ -83,8 +84,8 @@ impl GossipProtocolState {
 }
 
 fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerView<'_> {
-    let roundtrip = |r: &RoundTripSample| (r.address, now.to_wall_time(r.at), r.rtt_ms);
-    let report = |(at, report): (u64, GossipStatusReport)| {
+    let roundtrip = |r: &RoundTripSample| (r.address, now.to_wall_time(r.at), millis(r.rtt));
+    let report = |(at, report): (MonotonicTime, GossipStatusReport)| {
         let GossipStatusReport { peers, has_remote } = report;
         (now.to_wall_time(at), GossipReportView { peers, has_remote })
     };
@@ -114,6 +115,6 @@ fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerV
         has_remote: report.is_some_and(|(_, report)| report.has_remote),
         probe_time: probe.map(|(at, _)| at),
         probe_addr: probe.map(|(_, to)| to),
-        roundtrip: peer.roundtrip.map(|r| r.rtt_ms),
+        roundtrip: peer.roundtrip.map(|r| millis(r.rtt)),
     }
 }

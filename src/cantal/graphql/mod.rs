@@ -12,6 +12,7 @@ use super::scan::ProcessSnapshot;
 use super::state::MonitoringAgentState;
 use crate::cluster::ClockReading;
 use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
+use crate::sys::time::millis;
 
 /// The GraphQL schema of the agent.
 pub static SCHEMA: LazyLock<GraphqlSchema> =
@@ -79,7 +80,7 @@ fn resolve_status(state: &MonitoringAgentState, now: ClockReading, selection: &S
         "startupTime": now.to_wall_time(state.started),
         "currentTime": now.wall,
         "bootTime": state.scan.boot_time(),
-        "scanDuration": state.scan_duration,
+        "scanDuration": millis(state.scan_duration),
         "processes": state.scan.processes().count(),
         "fineValues": state.history.count() - states,
         "tipValues": states,

@@ -17,6 +17,7 @@ pub mod tests;
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 
 use day::GaugeBucketAccumulator;
 pub use day::{DownsampledDayHistory, GaugeBucketStatistic};
@@ -25,6 +26,7 @@ use samples::CompressedMetricSamples;
 pub use samples::SampleNumericType;
 
 use crate::metrics::values::MetricValue;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Number of shards into which the series are divided. Each scan trims the expired samples of one shard.
 const TRIM_SHARDS: u64 = 64;
@@ -33,12 +35,12 @@ const INACTIVE_AFTER_SCANS: u64 = 5;
 /// Memory overhead per series: allocator metadata for the key and samples, plus the key's reference counts.
 const SERIES_OVERHEAD_BYTES: usize = 48;
 /// Time after which an application state that is no longer reported is dropped.
-const STATE_EXPIRY_MS: u64 = 60_000;
+const STATE_EXPIRY: Duration = Duration::from_secs(60);
 
 /// Retention and memory limits of the metric history.
 #[derive(Debug, Clone, Copy)]
 pub struct MetricHistoryLimits {
-    pub max_age_ms: u64,
+    pub max_age: Duration,
     /// Maximum number of series. Node and cgroup metrics may exceed this limit by one eighth.
     pub max_series: usize,
     /// Memory limit for all series. Above this limit, old samples are evicted early, starting with
@@ -95,19 +97,26 @@ pub struct CachedSeriesIndex(Option<(u32, u64)>);
 /// The current value of a state metric that an application publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApplicationStateSample {
-    /// Unix time in milliseconds at which the state was entered, or 0 if the application is in no state.
-    pub since: u64,
+    /// Time at which the state was entered, or 0 if the application is in no state.
+    pub since: UnixTime,
     /// The state description that the application published.
     pub text: String,
-    /// Monotonic time of the last scan that saw this state, in milliseconds.
-    pub last_seen: u64,
+    /// Time of the last scan that saw this state.
+    pub last_seen: MonotonicTime,
+}
+
+impl ApplicationStateSample {
+    /// Returns false if the application is in no state.
+    pub fn is_set(&self) -> bool {
+        self.since != UnixTime::ZERO
+    }
 }
 
 /// The in-memory store of all metric series and application states.
 #[derive(Debug)]
 pub struct MetricHistory {
     limits: MetricHistoryLimits,
-    /// Monotonic start time of each retained scan, oldest first. Times from before the last boot are
+    /// Monotonic start time of each retained scan in milliseconds, oldest first. Times from before the last boot are
     /// negative.
     scan_times: VecDeque<i64>,
     /// Number of the current scan, starting at 1.
@@ -154,8 +163,8 @@ impl MetricHistory {
     }
 
     /// Starts a new scan at the monotonic time `at`. All values recorded from now on belong to this scan.
-    pub fn begin_scan(&mut self, at: u64) {
-        let now = i64::try_from(at).unwrap_or(i64::MAX);
+    pub fn begin_scan(&mut self, at: MonotonicTime) {
+        let now = i64::try_from(at.as_millis()).unwrap_or(i64::MAX);
         let last = self.scan_times.back().copied();
         let now = last.map_or(now, |last| now.max(last + 1));
         if last.is_some_and(|last| DownsampledDayHistory::crosses_bucket_boundary(last, now)) {
@@ -163,7 +172,7 @@ impl MetricHistory {
         }
         self.scan_number += 1;
         self.scan_times.push_back(now);
-        let age = i64::try_from(self.limits.max_age_ms).unwrap_or(i64::MAX);
+        let age = i64::try_from(self.limits.max_age.as_millis()).unwrap_or(i64::MAX);
         while self.scan_times.front().is_some_and(|at| now - at > age) {
             self.scan_times.pop_front();
         }
@@ -176,7 +185,7 @@ impl MetricHistory {
             self.evict();
         }
         self.states
-            .retain(|_, state| at.saturating_sub(state.last_seen) <= STATE_EXPIRY_MS);
+            .retain(|_, state| at.duration_since(state.last_seen) <= STATE_EXPIRY);
     }
 
     /// Adds the aggregates collected since the last flush to the one-day history.
@@ -422,9 +431,9 @@ impl MetricHistory {
             .back()
             .map_or(0, |at| u64::try_from(*at).unwrap_or(0));
         let state = ApplicationStateSample {
-            since,
+            since: UnixTime::from_millis(since),
             text,
-            last_seen: seen,
+            last_seen: MonotonicTime::from_millis(seen),
         };
         let has_capacity = self.states.len() < self.limits.max_series;
         match self.states.get_mut(key) {
@@ -434,7 +443,7 @@ impl MetricHistory {
         }
     }
 
-    /// Iterates over the monotonic start times of the scans, newest first. Times from before the last boot
+    /// Iterates over the monotonic start times of the scans in milliseconds, newest first. Times from before the last boot
     /// are negative.
     pub fn times(&self) -> impl ExactSizeIterator<Item = i64> + '_ {
         self.scan_times.iter().rev().copied()

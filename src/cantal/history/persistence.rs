@@ -22,6 +22,7 @@ use super::day::DownsampledSeries;
 use super::samples::CompressedMetricSamples;
 use super::{MetricHistory, MetricHistoryLimits, SeriesEvictionClass, StoredTimeSeries, TimeSeriesKey};
 use crate::cluster::ClockReading;
+use crate::sys::time::UnixTime;
 
 const FILE_MAGIC: &[u8] = b"cantal history 1\n";
 const DIGEST_BYTES: usize = 64;
@@ -61,13 +62,13 @@ impl MetricHistoryFileWriter {
     fn write_section_header(
         &mut self,
         number: u64,
-        timestamps: impl ExactSizeIterator<Item = u64>,
+        timestamps: impl ExactSizeIterator<Item = UnixTime>,
         count: usize,
     ) -> io::Result<()> {
         self.write_item(|e| {
             e.array(3)?.u64(number)?.array(timestamps.len() as u64)?;
             for timestamp in timestamps {
-                e.u64(timestamp)?;
+                e.u64(timestamp.as_millis())?;
             }
             e.u64(count as u64)?;
             Ok(())
@@ -225,10 +226,10 @@ fn read_section_header(d: &mut Decoder<'_>, now: ClockReading) -> Option<(u64, V
     let mut times = VecDeque::new();
     for _ in 0..timestamps {
         let timestamp = i64::try_from(d.u64().ok()?).ok()?;
-        let at = now.monotonic as i64 - (now.wall as i64).checked_sub(timestamp)?;
+        let at = now.monotonic.as_millis() as i64 - (now.wall.as_millis() as i64).checked_sub(timestamp)?;
         // Keep timestamps in the past and strictly increasing, even if the wall clock was set back since the
         // save.
-        let latest = now.monotonic as i64 - (timestamps - times.len() as u64) as i64;
+        let latest = now.monotonic.as_millis() as i64 - (timestamps - times.len() as u64) as i64;
         let after = times.back().map_or(i64::MIN, |last| last + 1);
         times.push_back(at.min(latest).max(after));
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::cluster::ClockReading;
 
 pub const LIMITS: MetricHistoryLimits = MetricHistoryLimits {
-    max_age_ms: 3_600_000,
+    max_age: Duration::from_secs(3600),
     max_series: 100_000,
     max_bytes: 256 << 20,
     max_day_bytes: 24 << 20,
@@ -17,7 +17,7 @@ fn build_history(
 ) -> MetricHistory {
     let mut history = MetricHistory::new(limits);
     for pass in 0..passes {
-        history.begin_scan(1000 + pass * 2000);
+        history.begin_scan(MonotonicTime::from_millis(1000 + pass * 2000));
         record(&mut history, pass);
     }
     history
@@ -72,12 +72,12 @@ fn keeps_one_hour_and_drops_expired_series() {
 #[test]
 fn slot_resolves_to_its_key_after_series_expired() {
     let mut history = MetricHistory::new(MetricHistoryLimits {
-        max_age_ms: 10_000,
+        max_age: Duration::from_secs(10),
         ..LIMITS
     });
     let (mut a, mut b) = (CachedSeriesIndex::default(), CachedSeriesIndex::default());
     for pass in 0..500 {
-        history.begin_scan(pass * 2000);
+        history.begin_scan(MonotonicTime::from_millis(pass * 2000));
         if pass % 250 == 0 {
             history.record_cached(
                 &mut a,
@@ -146,7 +146,10 @@ fn kind_change_restarts_series_and_states_expire() {
     });
     let x = history.get(&[("metric", "x")]).unwrap();
     assert_eq!((x.kind(), x.samples(99).len()), (SampleNumericType::Integer, 20));
-    let states: Vec<_> = history.states().map(|(key, state)| (key, state.since)).collect();
+    let states: Vec<_> = history
+        .states()
+        .map(|(key, state)| (key, state.since.as_millis()))
+        .collect();
     assert_eq!(states, [(TimeSeriesKey::new(&[("state", "new")]), 39)]);
 }
 
@@ -332,8 +335,8 @@ fn loads_history_file_of_release_0_10() {
         "/tests/fixtures/0.10.0/cantal/history"
     );
     let now = ClockReading {
-        wall: 1_798_277_000_000,
-        monotonic: 5000,
+        wall: UnixTime::from_millis(1_798_277_000_000),
+        monotonic: MonotonicTime::from_millis(5000),
     };
     let mut history = MetricHistory::new(LIMITS);
     history.load(file.as_ref(), now).unwrap();
@@ -357,15 +360,15 @@ fn saved_history_loads_completely_or_not_at_all() {
     };
     let before = build_history(LIMITS, 100, record);
     let now = ClockReading {
-        wall: 1_900_000_000_000,
-        monotonic: 200_000,
+        wall: UnixTime::from_millis(1_900_000_000_000),
+        monotonic: MonotonicTime::from_millis(200_000),
     };
     let size = before.save(&file, now).unwrap();
     assert_eq!(size, std::fs::metadata(&file).unwrap().len());
     // Simulate a reboot, which resets the monotonic clock.
     let later = ClockReading {
-        wall: now.wall + 60_000,
-        monotonic: 5000,
+        wall: now.wall + Duration::from_secs(60),
+        monotonic: MonotonicTime::from_millis(5000),
     };
     let mut after = MetricHistory::new(LIMITS);
     after.load(&file, later).unwrap();
@@ -385,8 +388,8 @@ fn saved_history_loads_completely_or_not_at_all() {
     assert_eq!(after.day().times().len(), before.day().times().len() + 1);
     // If the wall clock was set back by an hour, all loaded samples must still be in the past.
     let early = ClockReading {
-        wall: now.wall - 3_600_000,
-        monotonic: 5000,
+        wall: now.wall - Duration::from_secs(3600),
+        monotonic: MonotonicTime::from_millis(5000),
     };
     let mut shifted = MetricHistory::new(LIMITS);
     shifted.load(&file, early).unwrap();

@@ -8,6 +8,7 @@ use super::{render_metrics, ExpositionFormat, PrometheusScrapeContext};
 use crate::cantal::history::{tests::LIMITS, MetricHistory};
 use crate::cantal::scan::MetricScanner;
 use crate::sys::fs::tests::TestTempDir;
+use crate::sys::time::MonotonicTime;
 
 /// Prefixes of metrics that come from an optional service or from node_exporter itself, and not from the
 /// kernel.
@@ -32,7 +33,7 @@ pub fn render_fixture_metrics(format: ExpositionFormat) -> String {
     std::fs::copy("/proc/self/stat", process_dir.join("stat")).unwrap();
     let mut scan = MetricScanner::new(&root.0, 1000).unwrap();
     let mut history = MetricHistory::new(LIMITS);
-    history.begin_scan(1000);
+    history.begin_scan(MonotonicTime::from_millis(1000));
     scan.scan(&mut history).unwrap();
     render_scan_metrics(&scan, &history, format)
 }

@@ -107,6 +107,7 @@ mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::MetricValue;
+    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn bounds_are_canonical_in_openmetrics() {
@@ -127,7 +128,7 @@ mod tests {
     #[test]
     fn buckets_are_sorted_and_cumulative() {
         let mut history = MetricHistory::new(LIMITS);
-        history.begin_scan(1000);
+        history.begin_scan(MonotonicTime::from_millis(1000));
         for (bound, value) in [
             ("10", MetricValue::Counter(2)),
             ("+Inf", MetricValue::Counter(1)),

@@ -3,10 +3,11 @@
 use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::metrics::values::MetricValue;
+use crate::sys::time::MonotonicTime;
 
 fn render_series(format: ExpositionFormat, series: &[(&[(&str, &str)], MetricValue)]) -> String {
     let mut history = MetricHistory::new(LIMITS);
-    history.begin_scan(1000);
+    history.begin_scan(MonotonicTime::from_millis(1000));
     series
         .iter()
         .for_each(|(key, value)| history.record(key, value.clone()));

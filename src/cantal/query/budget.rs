@@ -1,19 +1,21 @@
 //! Cost limits for one query request. The agent collects metrics and serves other clients on the same thread.
 
+use std::time::Duration;
+
 use crate::sys::monotonic;
 
 /// Maximum number of samples in one response.
 const MAX_SAMPLES: usize = 1_000_000;
 /// Maximum CPU time for selecting and processing the samples of one request.
-const MAX_CPU_TIME_MS: u64 = 500;
+const MAX_CPU_TIME: Duration = Duration::from_millis(500);
 
 /// The samples and CPU time that a query request may still use.
 #[derive(Debug)]
 pub struct MetricQueryBudget {
     /// Number of samples that may still be returned.
     pub remaining_samples: usize,
-    /// CPU time of this thread, in milliseconds, at which the budget is exhausted.
-    pub cpu_deadline_ms: u64,
+    /// CPU time of this thread at which the budget is exhausted.
+    pub cpu_deadline: Duration,
 }
 
 impl MetricQueryBudget {
@@ -21,7 +23,7 @@ impl MetricQueryBudget {
     pub fn new() -> MetricQueryBudget {
         MetricQueryBudget {
             remaining_samples: MAX_SAMPLES,
-            cpu_deadline_ms: monotonic::thread_cpu_millis() + MAX_CPU_TIME_MS,
+            cpu_deadline: Duration::from_millis(monotonic::thread_cpu_millis()) + MAX_CPU_TIME,
         }
     }
 
@@ -36,11 +38,12 @@ impl MetricQueryBudget {
 
     /// Returns an error if the CPU time is used up. Long computations must call this periodically.
     pub fn check_deadline(&self) -> Result<(), String> {
-        if monotonic::thread_cpu_millis() <= self.cpu_deadline_ms {
+        if Duration::from_millis(monotonic::thread_cpu_millis()) <= self.cpu_deadline {
             Ok(())
         } else {
             Err(format!(
-                "the query timed out after {MAX_CPU_TIME_MS} ms; select fewer series or use simpler conditions"
+                "the query timed out after {} ms; select fewer series or use simpler conditions",
+                MAX_CPU_TIME.as_millis()
             ))
         }
     }

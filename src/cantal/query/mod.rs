@@ -25,6 +25,7 @@ use super::history::{
     TimeSeriesView,
 };
 use crate::cluster::ClockReading;
+use crate::sys::time::UnixTime;
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -55,11 +56,11 @@ pub struct LatestSeriesValue {
     pub key: TimeSeriesKey,
     /// The latest value or, for a difference query, the change.
     pub value: MetricSampleValue,
-    /// Time of the latest sample, in milliseconds since the Unix epoch.
-    pub time: u64,
+    /// Time of the latest sample.
+    pub time: UnixTime,
     /// For a difference query, the time of the oldest sample used.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<u64>,
+    pub since: Option<UnixTime>,
 }
 
 /// The latest value of a state metric. A state metric is a string in which an application reports its current
@@ -70,10 +71,10 @@ pub struct LatestStateMetricValue {
     pub key: TimeSeriesKey,
     /// The state text reported by the application.
     pub text: String,
-    /// Time at which the state was entered, in milliseconds since the Unix epoch, or 0 if no state is set.
-    pub since: u64,
-    /// Time at which the state was last observed, in milliseconds since the Unix epoch.
-    pub time: u64,
+    /// Time at which the state was entered, or 0 if no state is set.
+    pub since: UnixTime,
+    /// Time at which the state was last observed.
+    pub time: UnixTime,
 }
 
 /// The result of one metric query.
@@ -82,8 +83,7 @@ pub struct LatestStateMetricValue {
 pub enum MetricQueryResult {
     /// Sample history of the matching series.
     Series {
-        /// Sample timestamps, in milliseconds since the Unix epoch.
-        times: Vec<u64>,
+        times: Vec<UnixTime>,
         /// The matching series, in unspecified order.
         series: Vec<QueryResultSeries>,
         /// Whether the query summed all matches into at most one series.
@@ -193,7 +193,7 @@ impl ParsedMetricQuery {
                 states: states.collect(),
             });
         }
-        let times: Vec<u64> = history.times().map(|at| now.signed_to_wall_time(at)).collect();
+        let times: Vec<UnixTime> = history.times().map(|at| now.signed_to_wall_time(at)).collect();
         let count = self.extract.sample_count(&times);
         // A query for a time range omits series that ended before the range began.
         let max_age = match self.extract {
@@ -253,7 +253,7 @@ impl ParsedMetricQuery {
 
     fn apply_functions(
         &self,
-        times: Vec<u64>,
+        times: Vec<UnixTime>,
         series: Vec<QueryResultSeries>,
         budget: &MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
@@ -287,7 +287,7 @@ impl ParsedMetricQuery {
                     .into(),
             );
         }
-        let times: Vec<u64> = history
+        let times: Vec<UnixTime> = history
             .day()
             .times()
             .map(|at| now.signed_to_wall_time(at))
@@ -325,13 +325,13 @@ impl ParsedMetricQuery {
 
 impl QuerySampleSelector {
     /// Returns how many of `times`, counted from the newest, the query selects.
-    fn sample_count(self, times: &[u64]) -> usize {
+    fn sample_count(self, times: &[UnixTime]) -> usize {
         match self {
             QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => 0,
             QuerySampleSelector::Samples(count) => count.min(times.len()),
             QuerySampleSelector::Time(span) => {
-                let newest = times.first().copied().unwrap_or(0);
-                let enough = times.iter().position(|at| newest.saturating_sub(*at) >= span);
+                let newest = times.first().copied().unwrap_or_default();
+                let enough = times.iter().position(|at| newest.duration_since(*at) >= span);
                 enough.map_or(times.len(), |at| at + 1)
             }
         }
@@ -339,7 +339,7 @@ impl QuerySampleSelector {
 }
 
 /// Returns the latest value of a series.
-pub fn latest_value(view: &TimeSeriesView<'_>, times: &[u64]) -> Option<LatestSeriesValue> {
+pub fn latest_value(view: &TimeSeriesView<'_>, times: &[UnixTime]) -> Option<LatestSeriesValue> {
     let (bits, age) = view.last();
     Some(LatestSeriesValue {
         key: view.key().clone(),
@@ -351,11 +351,15 @@ pub fn latest_value(view: &TimeSeriesView<'_>, times: &[u64]) -> Option<LatestSe
 
 /// Returns the change of a series over the last `max_samples` scan intervals. The changes between adjacent
 /// samples are added up, so that a counter reset does not distort the result.
-fn difference(view: &TimeSeriesView<'_>, max_samples: usize, times: &[u64]) -> Option<LatestSeriesValue> {
+fn difference(
+    view: &TimeSeriesView<'_>,
+    max_samples: usize,
+    times: &[UnixTime],
+) -> Option<LatestSeriesValue> {
     let samples = view.samples(max_samples.saturating_add(1)).into_iter().zip(times);
     let present =
         samples.filter_map(|(bits, time)| Some((MetricSampleValue::new(view.kind(), bits?), *time)));
-    let present: Vec<(MetricSampleValue, u64)> = present.collect();
+    let present: Vec<(MetricSampleValue, UnixTime)> = present.collect();
     let steps = present
         .windows(2)
         .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0)));
@@ -367,7 +371,7 @@ fn difference(view: &TimeSeriesView<'_>, max_samples: usize, times: &[u64]) -> O
     })
 }
 
-type TimestampedSeries = (Vec<u64>, Vec<QueryResultSeries>);
+type TimestampedSeries = (Vec<UnixTime>, Vec<QueryResultSeries>);
 
 fn apply((times, series): TimestampedSeries, function: &SeriesTransformFunction) -> TimestampedSeries {
     match function {
@@ -398,12 +402,12 @@ fn apply((times, series): TimestampedSeries, function: &SeriesTransformFunction)
 }
 
 /// Computes the per-second rate between adjacent samples. Each rate gets the timestamp of the newer sample.
-fn derivative(times: Vec<u64>, series: Vec<QueryResultSeries>) -> TimestampedSeries {
-    let rate = |values: &[Option<MetricSampleValue>], times: &[u64]| {
+fn derivative(times: Vec<UnixTime>, series: Vec<QueryResultSeries>) -> TimestampedSeries {
+    let rate = |values: &[Option<MetricSampleValue>], times: &[UnixTime]| {
         let (&[newer, older], &[end, start]) = (values, times) else {
             return None;
         };
-        let seconds = end.saturating_sub(start) as f64 / 1000.0;
+        let seconds = end.duration_since(start).as_millis() as f64 / 1000.0;
         (seconds > 0.0).then_some(MetricSampleValue::Float(
             newer?.change_since(older?).to_f64() / seconds,
         ))

@@ -47,11 +47,12 @@ mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::MetricValue;
+    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn lists_metrics_by_name() {
         let mut history = MetricHistory::new(LIMITS);
-        history.begin_scan(0);
+        history.begin_scan(MonotonicTime::from_millis(0));
         history.record(&[("metric", "bytes"), ("device", "a")], MetricValue::Counter(5));
         history.record(
             &[("metric", "bytes"), ("device", "b"), ("pid", "1")],

@@ -7,6 +7,8 @@
 //!  "functions": [["SumBy", "cgroup", "Ignore", true]]}
 //! ```
 
+use std::time::Duration;
+
 use regex::{Regex, RegexBuilder};
 use serde_json::{json, Value as Json};
 
@@ -61,8 +63,8 @@ pub enum QuerySampleSelector {
     Difference(usize),
     /// The given number of most recent samples.
     Samples(usize),
-    /// The samples of the given time span, in milliseconds.
-    Time(u64),
+    /// The samples of the given time span.
+    Time(Duration),
 }
 
 /// A function that transforms the series in a query result.
@@ -176,7 +178,7 @@ fn parse_sample_selection(json: &Json) -> Result<QuerySampleSelector, String> {
         ("Tip", 0) => QuerySampleSelector::Latest,
         ("DiffToAtMost", 1) => QuerySampleSelector::Difference(count()?),
         ("HistoryByNum", 1) => QuerySampleSelector::Samples(count()?),
-        ("HistoryByTime", 1) => QuerySampleSelector::Time(number()?),
+        ("HistoryByTime", 1) => QuerySampleSelector::Time(Duration::from_millis(number()?)),
         _ => return Err(invalid()),
     })
 }

@@ -1,28 +1,31 @@
 //! Tests of queries against a short history.
 
+use std::time::Duration;
+
 use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::cluster::WallAndMonotonicClock;
 use crate::metrics::values::MetricValue;
+use crate::sys::time::MonotonicTime;
 use serde_json::{json, Value as Json};
 
 const NOW: ClockReading = ClockReading {
-    wall: 1_000_000,
-    monotonic: 10_000,
+    wall: UnixTime::from_millis(1_000_000),
+    monotonic: MonotonicTime::from_millis(10_000),
 };
 
 /// Returns a budget of `samples` samples without a time limit.
 fn budget(samples: usize) -> MetricQueryBudget {
     MetricQueryBudget {
         remaining_samples: samples,
-        cpu_deadline_ms: u64::MAX,
+        cpu_deadline: Duration::MAX,
     }
 }
 
 fn history() -> MetricHistory {
     let mut history = MetricHistory::new(LIMITS);
     for pass in 0..5u64 {
-        history.begin_scan(2000 + pass * 2000);
+        history.begin_scan(MonotonicTime::from_millis(2000 + pass * 2000));
         let mut record = |metric, pid, value| history.record(&[("metric", metric), ("pid", pid)], value);
         record(
             "count",
@@ -87,7 +90,7 @@ fn samples_and_rates_share_timestamps() {
 #[test]
 fn omits_series_that_ended_before_the_range() {
     let mut history = history();
-    history.begin_scan(12_000);
+    history.begin_scan(MonotonicTime::from_millis(12_000));
     history.record(&[("metric", "level"), ("pid", "1")], MetricValue::Integer(7));
     let count = |samples: u64| {
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["HistoryByNum", samples], "functions": []});
@@ -141,7 +144,11 @@ fn states_are_queried_with_tip_source() {
         panic!("{result:?}")
     };
     assert_eq!(
-        (states[0].text.as_str(), states[0].since, states[0].time),
+        (
+            states[0].text.as_str(),
+            states[0].since.as_millis(),
+            states[0].time.as_millis()
+        ),
         ("sql", 7, 1_000_000)
     );
 }
@@ -178,14 +185,19 @@ fn wall_clock_jumps_do_not_affect_sample_spacing() {
     for (pass, jump) in [0, 0, HOUR, HOUR, -HOUR, -HOUR, 0].into_iter().enumerate() {
         let since = 2000 * pass as u64;
         let wall = (1_900_000_000_000 + since).saturating_add_signed(jump);
-        let now = clock.combine(wall, 50_000 + since);
+        let now = clock.combine(
+            UnixTime::from_millis(wall),
+            MonotonicTime::from_millis(50_000 + since),
+        );
         history.begin_scan(now.monotonic);
         history.record(&[("metric", "count")], MetricValue::Counter(pass as u64));
         let rule = json!({"series": {"source": "Fine", "condition": ["Has", "metric"]}, "extract": ["HistoryByNum", 99],
             "functions": [["NonNegativeDerivative"]]});
         let rule = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
         let result = serde_json::to_value(rule.evaluate(&history, now, &mut budget(100)).unwrap()).unwrap();
-        let times: Vec<u64> = (0..pass as u64).map(|age| now.wall - 2000 * age).collect();
+        let times: Vec<u64> = (0..pass as u64)
+            .map(|age| now.wall.as_millis() - 2000 * age)
+            .collect();
         assert_eq!(result["times"], json!(times));
         assert_eq!(result["series"][0]["values"], json!(vec![0.5; pass]));
     }
@@ -225,7 +237,7 @@ fn query_times_out_when_cpu_budget_is_exhausted() {
     let rule = json!({"series": {"source": "Fine", "condition": ["Has", "pid"]}, "extract": ["Tip"], "functions": []});
     let mut exhausted = MetricQueryBudget {
         remaining_samples: 100,
-        cpu_deadline_ms: 0,
+        cpu_deadline: Duration::ZERO,
     };
     while crate::sys::monotonic::thread_cpu_millis() == 0 {}
     let rule = ParsedMetricQuery::parse(&rule, &exhausted).unwrap();

@@ -362,6 +362,7 @@ pub fn extract_metric(metric: &str, file: &str, line: &str, text: &[u8]) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn kernel_memory_falls_back_to_slab_on_old_kernels() {
@@ -383,7 +384,7 @@ mod tests {
         let mut groups = CgroupCollector::new(mounts.as_bytes());
         let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
         let mut killed = |scan_number, is_running: bool| {
-            history.begin_scan(scan_number * 2000);
+            history.begin_scan(MonotonicTime::from_millis(scan_number * 2000));
             if is_running {
                 groups.mark_seen("web", Some(b"0::/web"), scan_number);
             }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
-use crate::sys::monotonic;
+use crate::sys::time::{millis, MonotonicTime};
 
 /// A CPU time counter that the kernel only estimates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,8 +44,8 @@ pub struct KernelCounterCorrector {
 /// offline, the kernel takes its time from a different counter, so the raw total can jump by hours.
 #[derive(Debug, Default)]
 struct CpuTimeTotal {
-    /// The last raw value, and the time at which it was read in milliseconds.
-    last: Option<(u64, u64)>,
+    /// The last raw value, and the time at which it was read.
+    last: Option<(u64, MonotonicTime)>,
     /// Wrapping offset that cancels all jumps so far.
     offset: u64,
     highest: u64,
@@ -58,11 +58,11 @@ struct CpuTimeTotal {
 }
 
 impl CpuTimeTotal {
-    fn update(&mut self, new: u64, now: u64, cpu_count: u64) -> u64 {
+    fn update(&mut self, new: u64, now: MonotonicTime, cpu_count: u64) -> u64 {
         if let Some((old, then)) = self.last.replace((new, now)) {
             // An increase is plausible if, per CPU, it is at most twice the elapsed ticks plus
             // `MAX_CORRECTION_TICKS`.
-            let max_change = (now.saturating_sub(then) / 5 + MAX_CORRECTION_TICKS) * cpu_count;
+            let max_change = (millis(now.duration_since(then)) / 5 + MAX_CORRECTION_TICKS) * cpu_count;
             let is_plausible = new.saturating_sub(old) <= max_change;
             if old.saturating_sub(new) > MAX_CORRECTION_TICKS || (self.was_plausible && !is_plausible) {
                 self.offset = self
@@ -115,7 +115,7 @@ impl KernelCounterCorrector {
             .range((mode, Some(0))..=(mode, Some(u32::MAX)))
             .count();
         let sum = self.totals.entry(mode).or_default();
-        MetricValue::Counter(sum.update(new, monotonic::millis(), cpu_count as u64))
+        MetricValue::Counter(sum.update(new, MonotonicTime::now(), cpu_count as u64))
     }
 
     /// Returns the value to record or export. A slightly decreased CPU time is replaced by its previous
@@ -187,7 +187,7 @@ mod tests {
             let mut sum = CpuTimeTotal::default();
             let times = (0..).step_by(2000).zip(values);
             times
-                .map(|(now, new)| sum.update(new, now, cpu_count))
+                .map(|(now, new)| sum.update(new, MonotonicTime::from_millis(now), cpu_count))
                 .collect::<Vec<_>>()
         };
         let raw = [5_000_000, 5_000_800, 8_200_000, 8_200_600, 4_000_000, 4_000_800];

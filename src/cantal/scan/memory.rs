@@ -107,11 +107,12 @@ mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::cantal::scan::system::PROC_FILE_PARSERS;
+    use crate::sys::time::MonotonicTime;
 
     /// Returns the available memory in KiB for the given file contents.
     fn available_kib(meminfo: &str, arcstats: &str) -> Option<u64> {
         let mut history = MetricHistory::new(LIMITS);
-        history.begin_scan(1);
+        history.begin_scan(MonotonicTime::from_millis(1));
         for (file, text) in [("meminfo", meminfo), ("spl/kstat/zfs/arcstats", arcstats)] {
             let (_, parse) = PROC_FILE_PARSERS.iter().find(|(name, _)| *name == file).unwrap();
             parse(text.as_bytes(), &mut |pairs, value| history.record(pairs, value));

@@ -391,6 +391,7 @@ fn estimate_boot_time() -> u64 {
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
+    use crate::sys::time::MonotonicTime;
 
     fn read_syscall_count() -> u64 {
         let text = std::fs::read("/proc/thread-self/io").unwrap();
@@ -402,7 +403,7 @@ mod tests {
         let mut scan = MetricScanner::new(Path::new("/"), 10_000).unwrap();
         let mut history = MetricHistory::new(LIMITS);
         let mut pass = |scan: &mut MetricScanner, number: u64| {
-            history.begin_scan(number * 2000);
+            history.begin_scan(MonotonicTime::from_millis(number * 2000));
             scan.scan(&mut history).unwrap();
         };
         (1..5).for_each(|number| pass(&mut scan, number));

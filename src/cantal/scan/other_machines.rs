@@ -9,6 +9,7 @@ use crate::cantal::history::{tests::LIMITS, MetricHistory};
 use crate::cantal::prometheus::dashboard::{render_scan_metrics, unpack};
 use crate::cantal::prometheus::ExpositionFormat;
 use crate::sys::fs::tests::TestTempDir;
+use crate::sys::time::MonotonicTime;
 
 struct SimulatedHost {
     root: TestTempDir,
@@ -30,7 +31,8 @@ impl SimulatedHost {
 
     /// Runs one scan and returns the `/metrics` response.
     fn scan_and_render(&mut self) -> String {
-        self.history.begin_scan((self.scan.scan_number + 1) * 2000);
+        self.history
+            .begin_scan(MonotonicTime::from_millis((self.scan.scan_number + 1) * 2000));
         self.scan.scan(&mut self.history).unwrap();
         render_scan_metrics(&self.scan, &self.history, ExpositionFormat::Text)
     }

@@ -8,15 +8,17 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::time::Duration;
 
 use super::system::words;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::ProcfsReader;
+use crate::sys::time::MonotonicTime;
 
 /// Minimum time between two reads of the socket tables.
-const MIN_READ_INTERVAL_MS: u64 = 10_000;
+const MIN_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between two reads is at least this multiple of the CPU time that a read takes.
 const INTERVAL_PER_CPU_TIME: u64 = 6000;
 
@@ -44,13 +46,13 @@ type SocketCounts = BTreeMap<[(&'static str, &'static str); 3], i64>;
 #[derive(Debug, Default)]
 pub struct SocketStatsCollector {
     counts: SocketCounts,
-    next_read_at: u64,
+    next_read_at: MonotonicTime,
 }
 
 impl SocketStatsCollector {
     /// Rereads the socket tables if they are due, and records the cached counts.
     pub fn record(&mut self, proc: &ProcfsReader, history: &mut MetricHistory) {
-        let now = monotonic::millis();
+        let now = MonotonicTime::now();
         if now >= self.next_read_at {
             let start = monotonic::thread_cpu_millis();
             self.counts.clear();
@@ -72,7 +74,9 @@ impl SocketStatsCollector {
                 }
             }
             self.next_read_at = now
-                + MIN_READ_INTERVAL_MS.max(INTERVAL_PER_CPU_TIME * (monotonic::thread_cpu_millis() - start));
+                + MIN_READ_INTERVAL.max(Duration::from_millis(
+                    INTERVAL_PER_CPU_TIME * (monotonic::thread_cpu_millis() - start),
+                ));
         }
         for (key, count) in &self.counts {
             let key: Vec<_> = key.iter().filter(|(name, _)| !name.is_empty()).copied().collect();

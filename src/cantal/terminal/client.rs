@@ -1,15 +1,16 @@
 //! A blocking HTTP client for the API of a cantal agent.
 
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde_json::Value as Json;
 
 use crate::cluster::api_client::DaemonApiClient;
 use crate::cluster::{auth, ClusterSecretKey};
+use crate::sys::time::UnixTime;
 
 /// Timeout for a request to the agent, long enough for history queries.
-const REQUEST_TIMEOUT_MS: u64 = 5000;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A blocking HTTP client for one cantal agent.
 pub struct CantalAgentClient {
@@ -48,12 +49,11 @@ impl CantalAgentClient {
         let message =
             "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
         let key = self.key.as_ref().ok_or(message)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Ok(auth::login_url(key, self.address, now.as_secs()))
+        Ok(auth::login_url(key, self.address, UnixTime::now()))
     }
 
     fn remote(&self) -> Result<DaemonApiClient, String> {
-        DaemonApiClient::new(self.key.clone(), REQUEST_TIMEOUT_MS)
+        DaemonApiClient::new(self.key.clone(), REQUEST_TIMEOUT)
     }
 
     /// Adds a hint to connection errors, which start with the agent's address. Errors returned by the agent

@@ -1,23 +1,26 @@
 //! Translates the command-line arguments of `cantal query` and `cantal watch` into a rule for `/query.json`.
 
+use std::time::Duration;
+
 use serde_json::{json, Value as Json};
 
 use super::client::CantalAgentClient;
 use super::CantalCliOption;
 use crate::cli::ParsedArgs;
 use crate::config::duration;
+use crate::sys::time::millis;
 
 /// Time range that the agent keeps at full resolution.
-const FULL_RESOLUTION_MS: u64 = 3_600_000;
+const FULL_RESOLUTION: Duration = Duration::from_secs(3600);
 /// Default time range of a chart.
-const DEFAULT_RANGE_MS: u64 = 300_000;
+const DEFAULT_RANGE: Duration = Duration::from_secs(300);
 /// A series without a sample in this many scans is considered ended.
 const MAX_SAMPLE_AGE_SCANS: u64 = 3;
 
 /// A metric query built from command-line arguments.
 pub struct CliMetricQuery {
     condition: Json,
-    range_ms: Option<u64>,
+    range: Option<Duration>,
     is_rate: bool,
     functions: Vec<Json>,
 }
@@ -50,7 +53,7 @@ impl CliMetricQuery {
         }
         Ok(CliMetricQuery {
             condition,
-            range_ms: time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            range: time,
             is_rate: parsed.has(CantalCliOption::Rate),
             functions,
         })
@@ -59,19 +62,19 @@ impl CliMetricQuery {
     /// Sets the default time range, unless `--last` was given.
     pub fn with_default_range(self) -> CliMetricQuery {
         CliMetricQuery {
-            range_ms: self.range_ms.or(Some(DEFAULT_RANGE_MS)),
+            range: self.range.or(Some(DEFAULT_RANGE)),
             ..self
         }
     }
 
     fn rule(&self) -> Json {
-        let extract = match self.range_ms {
-            Some(time) => json!(["HistoryByTime", time]),
+        let extract = match self.range {
+            Some(time) => json!(["HistoryByTime", millis(time)]),
             // Without a time range, request only the latest value. A rate also needs a few earlier samples.
             None if self.functions.is_empty() => json!(["Tip"]),
             None => json!(["HistoryByNum", if self.is_rate { 6 } else { 1 }]),
         };
-        let source = if self.range_ms.is_some_and(|time| time > FULL_RESOLUTION_MS) {
+        let source = if self.range.is_some_and(|time| time > FULL_RESOLUTION) {
             "Day"
         } else {
             "Fine"

@@ -1,7 +1,7 @@
 //! The state machine for one server connection. It consumes received bytes and responses, and produces
 //! requests, WebSocket messages and bytes to send.
 //!
-//! The state machine uses no clock and no descriptor. `now` is monotonic time in milliseconds, and
+//! The state machine uses no clock and no descriptor. The caller passes the time as `now`, and
 //! `HttpServerConnection::deadline` returns the time of the next timeout.
 //!
 //! | State | On input | On response | On timeout | When all output is written |
@@ -20,6 +20,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
@@ -28,10 +30,11 @@ use super::request::{find_end_of_head, parse, HttpRequest, HttpResponseNegotiati
 use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
 use super::{HttpLimits, HttpRejection, HttpResponse};
 use crate::sys::calendar::format_http_date;
+use crate::sys::time::MonotonicTime;
 
 /// Time for which input from a rejected client is still read and discarded. Closing the socket with unread
 /// input would send a TCP reset, and the client could lose the error response.
-const LINGER_TIMEOUT_MS: u64 = 2000;
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The write timeout restarts each time a client has read this many bytes.
 const WRITE_PROGRESS_BYTES: u64 = 64 << 10;
 
@@ -83,11 +86,11 @@ pub struct HttpServerConnection {
     scanned_bytes: usize,
     output: HttpOutputQueue,
     negotiation: HttpResponseNegotiation,
-    deadline: u64,
+    deadline: MonotonicTime,
     /// The number of bytes written since the deadline was last extended.
     written: u64,
     /// The time at which the connection was opened or finished its last response.
-    idle_since: u64,
+    idle_since: MonotonicTime,
     /// The number of consecutive pings that the client has not answered.
     unanswered_pings: u8,
     /// True if the application must be notified when the connection closes, because a response is pending or
@@ -100,7 +103,7 @@ pub struct HttpServerConnection {
 
 impl HttpServerConnection {
     /// Creates the state for a newly accepted connection.
-    pub fn new(limits: HttpLimits, now: u64) -> HttpServerConnection {
+    pub fn new(limits: HttpLimits, now: MonotonicTime) -> HttpServerConnection {
         HttpServerConnection {
             limits,
             state: HttpConnectionState::ReadingHead,
@@ -108,7 +111,7 @@ impl HttpServerConnection {
             scanned_bytes: 0,
             output: HttpOutputQueue::default(),
             negotiation: HttpResponseNegotiation::default(),
-            deadline: now + limits.head_timeout_ms,
+            deadline: now + limits.head_timeout,
             written: 0,
             idle_since: now,
             unanswered_pings: 0,
@@ -124,15 +127,15 @@ impl HttpServerConnection {
     }
 
     /// Buffers bytes received from the client. Afterwards, call `next_event` until it returns `None`.
-    pub fn receive(&mut self, bytes: &[u8], now: u64) {
+    pub fn receive(&mut self, bytes: &[u8], now: MonotonicTime) {
         match self.state {
             HttpConnectionState::Closing { .. } => return,
             HttpConnectionState::ReadingHead if self.input.is_empty() => {
-                self.deadline = self.deadline.min(now + self.limits.head_timeout_ms);
+                self.deadline = self.deadline.min(now + self.limits.head_timeout);
             }
             HttpConnectionState::WebSocket(_) => {
                 self.unanswered_pings = 0;
-                self.deadline = now + self.limits.ping_interval_ms;
+                self.deadline = now + self.limits.ping_interval;
             }
             _ => {}
         }
@@ -140,7 +143,7 @@ impl HttpServerConnection {
     }
 
     /// Parses the buffered input and returns the next event, if there is one.
-    pub fn next_event(&mut self, now: u64) -> Option<HttpServerEvent> {
+    pub fn next_event(&mut self, now: MonotonicTime) -> Option<HttpServerEvent> {
         let step = match &mut self.state {
             HttpConnectionState::ReadingHead => self.read_head(now),
             HttpConnectionState::ReadingBody(..) => self.read_body(),
@@ -154,7 +157,7 @@ impl HttpServerConnection {
             Ok(Some(request)) => {
                 self.state = HttpConnectionState::AwaitingResponse;
                 self.notify_on_close = true;
-                self.deadline = now + self.limits.response_timeout_ms;
+                self.deadline = now + self.limits.response_timeout;
                 Some(HttpServerEvent::Request(request))
             }
             Err(rejection) => {
@@ -164,7 +167,7 @@ impl HttpServerConnection {
         }
     }
 
-    fn read_head(&mut self, now: u64) -> Result<Option<HttpRequest>, HttpRejection> {
+    fn read_head(&mut self, now: MonotonicTime) -> Result<Option<HttpRequest>, HttpRejection> {
         if self.input.skip_blank_lines() {
             self.scanned_bytes = 0;
         }
@@ -203,7 +206,7 @@ impl HttpServerConnection {
             }
             Some(_) => {}
         }
-        self.deadline = now + self.limits.body_timeout_ms;
+        self.deadline = now + self.limits.body_timeout;
         self.state = HttpConnectionState::ReadingBody(Box::new(request), body);
         self.read_body()
     }
@@ -227,14 +230,14 @@ impl HttpServerConnection {
     }
 
     /// Queues the response to the pending request. Returns `false` if no request is pending.
-    pub fn respond(&mut self, response: HttpResponse, now: u64) -> bool {
+    pub fn respond(&mut self, response: HttpResponse, now: MonotonicTime) -> bool {
         if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
             return false;
         }
         self.queue_response(response);
         self.notify_on_close = false;
         self.state = HttpConnectionState::WritingResponse;
-        self.deadline = now + self.limits.write_timeout_ms;
+        self.deadline = now + self.limits.write_timeout;
         self.written = 0;
         true
     }
@@ -244,7 +247,7 @@ impl HttpServerConnection {
     ///
     /// Returns `false` if no request is pending, or if the request is not a valid handshake. In the second
     /// case, a 400 response is sent.
-    pub fn upgrade(&mut self, protocol: Option<&str>, now: u64) -> bool {
+    pub fn upgrade(&mut self, protocol: Option<&str>, now: MonotonicTime) -> bool {
         if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
             return false;
         }
@@ -266,7 +269,7 @@ impl HttpServerConnection {
         }
         self.queue_response(response);
         self.state = HttpConnectionState::WebSocket(websocket::WebSocketDecoder::default());
-        self.deadline = now + self.limits.ping_interval_ms;
+        self.deadline = now + self.limits.ping_interval;
         true
     }
 
@@ -284,7 +287,7 @@ impl HttpServerConnection {
     }
 
     /// Closes the WebSocket with the close code `code`.
-    pub fn close(&mut self, code: u16, now: u64) {
+    pub fn close(&mut self, code: u16, now: MonotonicTime) {
         if matches!(self.state, HttpConnectionState::WebSocket(_)) {
             self.notify_on_close = false;
             self.send_close_frame(code, now);
@@ -303,7 +306,7 @@ impl HttpServerConnection {
         true
     }
 
-    fn read_websocket_event(&mut self, now: u64) -> Option<HttpServerEvent> {
+    fn read_websocket_event(&mut self, now: MonotonicTime) -> Option<HttpServerEvent> {
         while let HttpConnectionState::WebSocket(reader) = &mut self.state {
             match reader.next(&mut self.input, self.limits.max_body_bytes) {
                 Ok(None) => return None,
@@ -320,16 +323,16 @@ impl HttpServerConnection {
         std::mem::take(&mut self.notify_on_close).then_some(HttpServerEvent::Closed)
     }
 
-    fn send_close_frame(&mut self, code: u16, now: u64) {
+    fn send_close_frame(&mut self, code: u16, now: MonotonicTime) {
         self.queue_frame(WebSocketOpcode::Close, &code.to_be_bytes());
         self.begin_close(now);
     }
 
-    fn reject(&mut self, HttpRejection(status, message): HttpRejection, now: u64) {
+    fn reject(&mut self, HttpRejection(status, message): HttpRejection, now: MonotonicTime) {
         self.respond_and_close(HttpResponse::error(status, message), now);
     }
 
-    fn respond_and_close(&mut self, response: HttpResponse, now: u64) {
+    fn respond_and_close(&mut self, response: HttpResponse, now: MonotonicTime) {
         self.negotiation.keep_alive = false;
         self.queue_response(response);
         self.begin_close(now);
@@ -343,10 +346,10 @@ impl HttpServerConnection {
     }
 
     /// Starts closing the connection. The queued output is still sent, and further input is discarded.
-    fn begin_close(&mut self, now: u64) {
+    fn begin_close(&mut self, now: MonotonicTime) {
         self.state = HttpConnectionState::Closing { linger: true };
         self.input = HttpInputBuffer::default();
-        self.deadline = now + LINGER_TIMEOUT_MS;
+        self.deadline = now + LINGER_TIMEOUT;
     }
 
     /// Returns the next segment to write.
@@ -360,7 +363,7 @@ impl HttpServerConnection {
     }
 
     /// Records that `count` bytes of the output were written. Call `next_event` afterwards.
-    pub fn mark_sent(&mut self, count: u64, now: u64) {
+    pub fn mark_sent(&mut self, count: u64, now: MonotonicTime) {
         self.output.mark_sent(count);
         self.written += count;
         if !matches!(self.state, HttpConnectionState::WritingResponse) {
@@ -368,7 +371,7 @@ impl HttpServerConnection {
         }
         if self.written >= WRITE_PROGRESS_BYTES {
             self.written = 0;
-            self.deadline = now + self.limits.write_timeout_ms;
+            self.deadline = now + self.limits.write_timeout;
         }
         if !self.output.is_empty() {
             return;
@@ -376,7 +379,7 @@ impl HttpServerConnection {
         if !self.negotiation.keep_alive {
             let linger = !self.input.is_empty();
             self.state = HttpConnectionState::Closing { linger };
-            self.deadline = now + LINGER_TIMEOUT_MS;
+            self.deadline = now + LINGER_TIMEOUT;
             return;
         }
         self.state = HttpConnectionState::ReadingHead;
@@ -385,9 +388,9 @@ impl HttpServerConnection {
         self.negotiation = HttpResponseNegotiation::default();
         self.idle_since = now;
         let time = if self.input.is_empty() {
-            self.limits.idle_timeout_ms
+            self.limits.idle_timeout
         } else {
-            self.limits.head_timeout_ms
+            self.limits.head_timeout
         };
         self.deadline = now + time;
     }
@@ -406,14 +409,14 @@ impl HttpServerConnection {
         }
     }
 
-    /// Returns the time at which `handle_timeout` must be called, in monotonic milliseconds.
-    pub fn deadline(&self) -> u64 {
+    /// Returns the time at which `handle_timeout` must be called.
+    pub fn deadline(&self) -> MonotonicTime {
         self.deadline
     }
 
     /// Handles an expired deadline by sending a 503 response, sending a WebSocket ping, or closing the
     /// connection.
-    pub fn handle_timeout(&mut self, now: u64) {
+    pub fn handle_timeout(&mut self, now: MonotonicTime) {
         match self.state {
             HttpConnectionState::AwaitingResponse => self.reject(
                 HttpRejection(503, "the server timed out while handling the request; try again"),
@@ -421,7 +424,7 @@ impl HttpServerConnection {
             ),
             HttpConnectionState::WebSocket(_) if self.unanswered_pings < 2 => {
                 self.unanswered_pings += 1;
-                self.deadline = now + self.limits.ping_interval_ms;
+                self.deadline = now + self.limits.ping_interval;
                 self.queue_frame(WebSocketOpcode::Ping, b"");
             }
             _ => self.abort(),
@@ -437,7 +440,7 @@ impl HttpServerConnection {
 
     /// Returns the time at which the connection became idle, or `None` if it is busy. An idle connection is
     /// between requests and can be closed safely.
-    pub fn idle_since(&self) -> Option<u64> {
+    pub fn idle_since(&self) -> Option<MonotonicTime> {
         let idle = matches!(self.state, HttpConnectionState::ReadingHead) && self.input.is_empty();
         idle.then_some(self.idle_since)
     }

@@ -240,9 +240,9 @@ fn crash_loops(values: &BTreeMap<String, MetricValue>) -> BTreeMap<String, Strin
         };
         let mut labels: BTreeMap<String, String> = serde_json::from_str(description).ok()?;
         let instance = instance::parse(text)?;
-        let cause = instance.cause.filter(|_| {
-            instance.is_crash_looping(now.duration_since(UnixTime::from_millis(*since)).as_secs())
-        })?;
+        let cause = instance
+            .cause
+            .filter(|_| instance.is_crash_looping(now.duration_since(UnixTime::from_millis(*since))))?;
         Some((
             labels.remove("state")?,
             format!("{cause}, {} restarts", instance.restarts),

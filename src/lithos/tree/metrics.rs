@@ -186,7 +186,7 @@ impl SupervisorMetricsPublisher {
                 writer.set_state(
                     numeric_count,
                     index,
-                    to_unix_time(status.1, now).as_millis(),
+                    to_unix_time(status.1, now),
                     &status.0.to_string(),
                 );
             }

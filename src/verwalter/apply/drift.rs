@@ -5,11 +5,13 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::render::report::RenderedFileState;
 
 /// Interval between two checks of the rendered files.
-const CHECK_INTERVAL_MS: u64 = 60_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// File metadata that reveals a modification without reading the file: device, inode, size, mode, mtime and
 /// ctime.
@@ -27,13 +29,12 @@ struct TrackedRenderedFile {
 #[derive(Debug, Default)]
 pub struct RenderedFileDriftDetector {
     roles: BTreeMap<String, Vec<TrackedRenderedFile>>,
-    /// Monotonic time of the next check, in milliseconds.
-    next_check_at: Option<u64>,
+    next_check_at: Option<MonotonicTime>,
 }
 
 impl RenderedFileDriftDetector {
     /// Starts tracking the `files` that a render of `role` has written.
-    pub fn watch(&mut self, role: &str, files: Vec<RenderedFileState>, now: u64) {
+    pub fn watch(&mut self, role: &str, files: Vec<RenderedFileState>, now: MonotonicTime) {
         self.unwatch(role);
         if !files.is_empty() {
             let file = |written: RenderedFileState| TrackedRenderedFile {
@@ -43,7 +44,7 @@ impl RenderedFileDriftDetector {
             };
             self.roles
                 .insert(role.into(), files.into_iter().map(file).collect());
-            self.next_check_at.get_or_insert(now + CHECK_INTERVAL_MS);
+            self.next_check_at.get_or_insert(now + CHECK_INTERVAL);
         }
     }
 
@@ -56,18 +57,18 @@ impl RenderedFileDriftDetector {
         }
     }
 
-    /// Returns the monotonic time of the next check, in milliseconds.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time of the next check.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.next_check_at
     }
 
     /// Checks the rendered files for external changes, if a check is due. Returns the roles that must be
     /// rendered again, because a changed file has the `correct-drift` option.
-    pub fn check_if_due(&mut self, now: u64) -> Vec<String> {
+    pub fn check_if_due(&mut self, now: MonotonicTime) -> Vec<String> {
         if self.next_check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
-        self.next_check_at = Some(now + CHECK_INTERVAL_MS);
+        self.next_check_at = Some(now + CHECK_INTERVAL);
         let mut to_correct = Vec::new();
         for (role, files) in &mut self.roles {
             files.iter_mut().for_each(TrackedRenderedFile::check);
@@ -153,11 +154,11 @@ mod tests {
         assert_eq!(drift.deadline(), None);
         let mut written = RenderedFileState::new(&path).read_current_state().unwrap();
         written.correct_drift = true;
-        drift.watch("web", vec![written], 5);
-        let mut now = 5;
+        drift.watch("web", vec![written], MonotonicTime::from_millis(5));
+        let mut now = MonotonicTime::from_millis(5);
         let mut has_drifted = |drift: &mut RenderedFileDriftDetector| {
             assert_eq!(drift.check_if_due(now), [""; 0]);
-            now += CHECK_INTERVAL_MS;
+            now += CHECK_INTERVAL;
             let to_correct = drift.check_if_due(now);
             assert_eq!(to_correct.is_empty(), drift.changed_files("web").is_empty());
             !to_correct.is_empty()

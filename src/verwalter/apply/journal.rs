@@ -3,15 +3,17 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use super::queue::RoleRenderFailure;
 use super::RoleTemplateVariables;
 use crate::sys::random;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::logs::marker::DeploymentLogMarker;
 use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
 
 /// Delay before writing to the logs is retried after an error.
-const RETRY_INTERVAL_MS: u64 = 30_000;
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The daemon's writer for the deployment logs.
 #[derive(Debug)]
@@ -19,8 +21,7 @@ pub struct DeploymentJournal {
     logs: DeploymentLogWriter,
     /// The latest write error.
     error: Option<String>,
-    /// Monotonic time of the next retry, in milliseconds.
-    retry_at: Option<u64>,
+    retry_at: Option<MonotonicTime>,
 }
 
 impl DeploymentJournal {
@@ -43,17 +44,17 @@ impl DeploymentJournal {
         self.error.as_deref()
     }
 
-    /// Returns the monotonic time of the next retry, in milliseconds.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time of the next retry.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.retry_at
     }
 
     /// After a write error, periodically tests whether the logs are writable again.
-    pub fn retry_if_due(&mut self, now: u64) {
+    pub fn retry_if_due(&mut self, now: MonotonicTime) {
         let Some(error) = &self.error else { return };
         match self.retry_at {
             Some(at) if now < at => {}
-            None => self.retry_at = Some(now + RETRY_INTERVAL_MS),
+            None => self.retry_at = Some(now + RETRY_INTERVAL),
             Some(_) => {
                 let line = format!("Some log entries were lost here: {error}\n");
                 (self.error, self.retry_at) = (None, None);

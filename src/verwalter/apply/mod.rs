@@ -4,30 +4,31 @@
 //! Running renders register their file descriptors with the event loop's [`EpollPoller`], all under one
 //! token. The event loop must wake up for that token and at `ScheduleApplier::deadline`. It calls
 //! `ScheduleApplier::advance` in every iteration. Nothing here blocks for longer than it takes to write a log
-//! line or a small file. `now` is always [`monotonic::millis`](crate::sys::monotonic::millis).
+//! line or a small file.
 //!
 //! ```no_run
 //! use std::rc::Rc;
-//! use orchestration::sys::monotonic::millis;
 //! use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
-//! use orchestration::verwalter::apply::{ApplySettings, ScheduleApplier};
-//! use orchestration::verwalter::schedule::Schedule;
+//! use orchestration::sys::time::MonotonicTime;
+//! use orchestration::verwalter::apply::{ScheduleApplier, ScheduleApplierSettings};
+//! use orchestration::verwalter::schedule::ClusterSchedule;
 //!
-//! # fn newest_schedule() -> Option<Rc<Schedule>> { None }
+//! # fn newest_schedule() -> Option<Rc<ClusterSchedule>> { None }
 //! # fn main() -> std::io::Result<()> {
-//! let settings = ApplySettings::new("alpha", "/etc/verwalter", "/var/log/verwalter", "/var/lib/verwalter");
+//! let settings = ScheduleApplierSettings::new("alpha", "/etc/verwalter", "/var/log/verwalter", "/var/lib/verwalter");
 //! let (poller, mut events) = (EpollPoller::new()?, EpollEventBuffer::new());
 //! // Loads the roles that the previous daemon applied. 5 is the poller token.
 //! let mut applier = ScheduleApplier::new(settings, &poller, 5)?;
 //! loop {
+//!     let now = MonotonicTime::now();
 //!     // The schedule comes from the local scheduler, or is confirmed by the leader.
 //!     if let Some(schedule) = newest_schedule() {
-//!         applier.set_schedule(schedule, None, millis());
+//!         applier.set_schedule(schedule, None, now);
 //!     }
-//!     applier.advance(millis());                  // starts and reaps renders, writes logs
-//!     let status = applier.status(millis());      // one entry per role, for the HTTP API
+//!     applier.advance(now);                  // starts and reaps renders, writes logs
+//!     let status = applier.status(now);      // one entry per role, for the HTTP API
 //!     let errors = applier.failed().count();      // for pongs and `failed_roles`
-//!     poller.wait(&mut events, applier.deadline(millis()))?;
+//!     poller.wait(&mut events, applier.deadline(now))?;
 //! }
 //! # }
 //! ```
@@ -86,6 +87,7 @@ use super::roles::roles_for_node;
 use super::schedule::{canonical, ClusterSchedule};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::poller::{EpollInterest, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 pub use journal::deployment_id;
 pub use queue::RoleRenderState as RenderState;
@@ -185,7 +187,7 @@ impl ScheduleApplier {
         &mut self,
         schedule: Rc<ClusterSchedule>,
         scheduler_output: Option<String>,
-        now: u64,
+        now: MonotonicTime,
     ) {
         let roles = roles_for_node(
             schedule.data(),
@@ -205,7 +207,7 @@ impl ScheduleApplier {
         schedule: Rc<ClusterSchedule>,
         mut roles: BTreeMap<String, RoleTemplateVariables>,
         scheduler_output: Option<String>,
-        now: u64,
+        now: MonotonicTime,
     ) {
         once::mark(&mut roles, schedule.data());
         self.has_unlogged_schedule = true;
@@ -220,7 +222,7 @@ impl ScheduleApplier {
 
     /// Sets the images that this node has not fully received, each with the fraction received. Roles that
     /// need one of these images wait for it.
-    pub fn set_incomplete_images(&mut self, images: BTreeMap<String, f64>, now: u64) {
+    pub fn set_incomplete_images(&mut self, images: BTreeMap<String, f64>, now: MonotonicTime) {
         if self.images.set(images) {
             self.rescan(now);
         }
@@ -228,7 +230,7 @@ impl ScheduleApplier {
 
     /// Queues a render of each role whose variables or templates have changed since its last render. This
     /// function also runs automatically one second after the last template change.
-    pub fn rescan(&mut self, now: u64) {
+    pub fn rescan(&mut self, now: MonotonicTime) {
         let Some(order) = &mut self.target else {
             return;
         };
@@ -258,12 +260,12 @@ impl ScheduleApplier {
     }
 
     /// Renders all roles again, in a new deployment.
-    pub fn force_render_all(&mut self, now: u64) {
+    pub fn force_render_all(&mut self, now: MonotonicTime) {
         self.queue.force_all(now);
     }
 
     /// Renders `role` again from the current schedule. Fails if the role is not scheduled on this node.
-    pub fn render(&mut self, role: &str, now: u64) -> Result<(), String> {
+    pub fn render(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         self.variables(role)?;
         self.sources.clear_restored(role);
         self.rescan(now);
@@ -276,7 +278,7 @@ impl ScheduleApplier {
     /// change, or when the operator requests a render of the role.
     ///
     /// Fails if the role is not scheduled on this node or has no earlier input.
-    pub fn restore_previous(&mut self, role: &str, now: u64) -> Result<(), String> {
+    pub fn restore_previous(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
         let order = self.target.as_ref().ok_or("there is no schedule yet")?;
         self.sources
@@ -295,7 +297,7 @@ impl ScheduleApplier {
     }
 
     /// Reaps finished renders, checks for drift and template changes, and starts the renders that are due.
-    pub fn advance(&mut self, now: u64) {
+    pub fn advance(&mut self, now: MonotonicTime) {
         self.journal.retry_if_due(now);
         self.reap(now);
         for role in self.drift.check_if_due(now) {
@@ -317,8 +319,8 @@ impl ScheduleApplier {
         self.close_finished_deployments();
     }
 
-    /// Returns the time in milliseconds at which `advance` must be called even if no event occurs.
-    pub fn deadline(&self, now: u64) -> Option<u64> {
+    /// Returns the time at which `advance` must be called even if no event occurs.
+    pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let tasks = self.tasks.values().map(|task| task.process.deadline(now));
         tasks
             .chain(self.queue.deadline(now))
@@ -361,13 +363,13 @@ impl ScheduleApplier {
     }
 
     /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
-    pub fn status(&self, now: u64) -> Vec<RoleStatus> {
+    pub fn status(&self, now: MonotonicTime) -> Vec<RoleStatus> {
         status::role_statuses(self, now)
     }
 
     /// Starts a new deployment, which is a batch of renders with one ID in the logs. The deployment includes
     /// every role that is due to be rendered or removed.
-    fn begin_deployment(&mut self, now: u64) {
+    fn begin_deployment(&mut self, now: MonotonicTime) {
         let Some(order) = &self.target else {
             return;
         };
@@ -398,7 +400,7 @@ impl ScheduleApplier {
         }
     }
 
-    fn start(&mut self, role: &str, goal: &RoleDeploymentState, now: u64) {
+    fn start(&mut self, role: &str, goal: &RoleDeploymentState, now: MonotonicTime) {
         let is_removal = *goal == RoleDeploymentState::Removed;
         if is_removal && !self.records.contains(role) {
             // The operator has deleted the role's on-disk record. The role then counts as removed, and its
@@ -430,7 +432,12 @@ impl ScheduleApplier {
     }
 
     /// Starts the render or removal of `role`. If this fails, no process has been started.
-    fn spawn_task(&mut self, role: &str, is_removal: bool, now: u64) -> Result<RoleRenderTask, String> {
+    fn spawn_task(
+        &mut self,
+        role: &str,
+        is_removal: bool,
+        now: MonotonicTime,
+    ) -> Result<RoleRenderTask, String> {
         if !is_role_name(role) {
             return Err(format!("invalid role name {role:?}; rename it in the scheduler"));
         }
@@ -510,7 +517,7 @@ impl ScheduleApplier {
         Ok(input.into_bytes())
     }
 
-    fn reap(&mut self, now: u64) {
+    fn reap(&mut self, now: MonotonicTime) {
         let mut finished = Vec::new();
         for (role, task) in &mut self.tasks {
             finished.extend(task.process.poll(now).map(|result| (role.clone(), result)));
@@ -550,14 +557,14 @@ impl ScheduleApplier {
     ///
     /// This happens when a role is renamed. Both names use the same files, and the old name is removed after
     /// the new name is rendered.
-    fn repair_after_removal(&mut self, removed: &str, now: u64) {
+    fn repair_after_removal(&mut self, removed: &str, now: MonotonicTime) {
         for role in self.drift.check_now() {
             log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
             self.queue.force_role(&role, now);
         }
     }
 
-    fn finish_role(&mut self, role: &str, result: Result<(), RoleRenderFailure>, now: u64) {
+    fn finish_role(&mut self, role: &str, result: Result<(), RoleRenderFailure>, now: MonotonicTime) {
         if is_role_name(role) {
             self.journal
                 .role_finished(&self.deployment_of(role), role, &result);

@@ -7,12 +7,14 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 #[cfg(test)]
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use super::queue::RoleRenderFailure;
 use super::ScheduleApplierSettings;
 use crate::sys::handover;
 use crate::sys::pidfd;
 use crate::sys::process::{kill, kill_group, name_of_signal};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::render::exit;
 use crate::verwalter::render::report::RenderedFileState;
 
@@ -20,9 +22,9 @@ use crate::verwalter::render::report::RenderedFileState;
 const RENDERER_NAME: &str = "verwalter_render";
 /// Extra time that a renderer gets after its time limit, to stop its commands and exit. The renderer then
 /// receives SIGTERM. If it is still running after a second period of this length, it receives SIGKILL.
-const KILL_GRACE_PERIOD_MS: u64 = 5_000;
+const KILL_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Interval for checking whether the renderer has exited, on systems without pidfd support.
-const EXIT_POLL_INTERVAL_MS: u64 = 100;
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Size limit for the renderer's standard error output.
 const MAX_STDERR_BYTES: u64 = 4096;
 /// Size limit for the renderer's report of written files.
@@ -77,8 +79,8 @@ pub struct RendererProcess {
     pidfd: Option<OwnedFd>,
     stderr: File,
     report: File,
-    /// The time in milliseconds at which the next termination signal is sent.
-    kill_at: u64,
+    /// The time at which the next termination signal is sent.
+    kill_at: MonotonicTime,
     signals_sent: u32,
 }
 
@@ -91,7 +93,7 @@ impl RendererProcess {
         settings: &ScheduleApplierSettings,
         variables: &[u8],
         options: RendererInvocationOptions,
-        now: u64,
+        now: MonotonicTime,
     ) -> io::Result<RendererProcess> {
         let mut input = handover::data(c"variables", variables)?;
         input.rewind()?;
@@ -105,10 +107,7 @@ impl RendererProcess {
             .args(["--vars-file", "-", "--config-dir"])
             .arg(&settings.config_dir);
         command.arg("--log-dir").arg(&settings.log_dir);
-        command.args([
-            "--time-limit",
-            &(settings.time_limit_ms / 1000).max(1).to_string(),
-        ]);
+        command.args(["--time-limit", &settings.time_limit.as_secs().max(1).to_string()]);
         command.args(options.is_removal.then_some("--remove"));
         command.args(options.unfinished.then_some("--unfinished"));
         command.arg("--report");
@@ -126,9 +125,7 @@ impl RendererProcess {
             child,
             stderr,
             report,
-            kill_at: now
-                .saturating_add(settings.time_limit_ms)
-                .saturating_add(KILL_GRACE_PERIOD_MS),
+            kill_at: now + settings.time_limit + KILL_GRACE_PERIOD,
             signals_sent: 0,
         })
     }
@@ -138,11 +135,11 @@ impl RendererProcess {
         self.pidfd.as_ref().map(AsFd::as_fd)
     }
 
-    /// Returns the time in milliseconds at which `poll` must be called even if no event occurs.
-    pub fn deadline(&self, now: u64) -> u64 {
+    /// Returns the time at which `poll` must be called even if no event occurs.
+    pub fn deadline(&self, now: MonotonicTime) -> MonotonicTime {
         match self.pidfd {
             Some(_) => self.kill_at,
-            None => self.kill_at.min(now + EXIT_POLL_INTERVAL_MS),
+            None => self.kill_at.min(now + EXIT_POLL_INTERVAL),
         }
     }
 
@@ -151,7 +148,7 @@ impl RendererProcess {
     ///
     /// A renderer that exceeds its time limit receives SIGTERM, which also stops its commands, and later
     /// SIGKILL.
-    pub fn poll(&mut self, now: u64) -> Option<Result<Vec<RenderedFileState>, RoleRenderFailure>> {
+    pub fn poll(&mut self, now: MonotonicTime) -> Option<Result<Vec<RenderedFileState>, RoleRenderFailure>> {
         match self.child.try_wait() {
             Ok(None) => {}
             Ok(Some(status)) => return Some(self.result(status)),
@@ -164,7 +161,7 @@ impl RendererProcess {
         }
         if now >= self.kill_at {
             self.terminate();
-            self.kill_at = now.saturating_add(KILL_GRACE_PERIOD_MS);
+            self.kill_at = now + KILL_GRACE_PERIOD;
         }
         None
     }

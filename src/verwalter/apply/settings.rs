@@ -1,6 +1,7 @@
 //! The daemon's settings for applying schedules.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::queue::RenderQueueLimits;
 use super::renderer::RendererProgram;
@@ -22,7 +23,7 @@ pub struct ScheduleApplierSettings {
     /// If set, commands are printed instead of run, logs go to standard output, and no records are written.
     pub dry_run: bool,
     /// Time limit for rendering one role.
-    pub time_limit_ms: u64,
+    pub time_limit: Duration,
     /// The concurrency limit and the retry backoff.
     pub queue_limits: RenderQueueLimits,
     /// The retention limits for the deployment logs.
@@ -44,7 +45,7 @@ impl ScheduleApplierSettings {
             storage_dir: storage_dir.into(),
             program: RendererProgram::CurrentExe,
             dry_run: false,
-            time_limit_ms: 180_000,
+            time_limit: Duration::from_secs(180),
             queue_limits: RenderQueueLimits::default(),
             logs: LogRetentionLimits::default(),
         }

@@ -1,13 +1,13 @@
 //! The status of this node's roles, as reported to the operator.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use serde_derive::Serialize;
 
 use super::queue::{RenderQueueEntry, RoleRenderState};
 use super::ScheduleApplier;
+use crate::cluster::ClockReading;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
-/// The status of one role on this node. Times are in milliseconds since the Unix epoch.
+/// The status of one role on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RoleStatus {
     /// The name of the role.
@@ -19,11 +19,11 @@ pub struct RoleStatus {
     /// The error of the last attempt. It remains set during a retry.
     pub error: Option<String>,
     /// The time at which the role entered `state`.
-    pub since: u64,
+    pub since: UnixTime,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The time of the next retry.
-    pub retry_at: Option<u64>,
+    pub retry_at: Option<UnixTime>,
     /// The ID of the last deployment that included the role, as it appears in the logs.
     pub deployment: Option<String>,
     /// The files that were changed outside verwalter since the role was rendered.
@@ -43,10 +43,12 @@ impl RoleRenderState {
 }
 
 /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
-pub fn role_statuses(applier: &ScheduleApplier, now: u64) -> Vec<RoleStatus> {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let clock = clock.as_millis() as u64;
-    let to_wall_time = |at: u64| clock.saturating_add(at).saturating_sub(now);
+pub fn role_statuses(applier: &ScheduleApplier, now: MonotonicTime) -> Vec<RoleStatus> {
+    let clock = ClockReading {
+        wall: UnixTime::now(),
+        monotonic: now,
+    };
+    let to_wall_time = |at| clock.to_wall_time(at);
     let status = |(name, role): (&String, &RenderQueueEntry)| RoleStatus {
         role: name.clone(),
         state: role.state(),

@@ -3,13 +3,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
 
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
-use crate::sys::monotonic::millis;
 use crate::sys::poller::EpollEventBuffer;
+use crate::sys::time::UnixTime;
 
 const FAKE_RENDERER: &str = r#"#!/bin/sh
 cd "${0%/*}"
@@ -28,7 +29,7 @@ struct ScheduleApplierTestNode {
     poller: EpollPoller,
     applier: ScheduleApplier,
     /// Offset that is added to the clock, so that tests do not have to wait for retries.
-    clock_offset_ms: u64,
+    clock_offset: Duration,
 }
 
 fn settings(dir: &Path) -> ScheduleApplierSettings {
@@ -53,33 +54,40 @@ impl ScheduleApplierTestNode {
             temp: t,
             poller,
             applier,
-            clock_offset_ms: 0,
+            clock_offset: Duration::ZERO,
         }
     }
 
-    fn now(&self) -> u64 {
-        millis() + self.clock_offset_ms
+    fn now(&self) -> MonotonicTime {
+        MonotonicTime::now() + self.clock_offset
     }
 
     fn set_schedule(&mut self, version: &str, roles: Value) {
         let data = json!({"changes": ["web: new", 5], "x": version, "nodes": {"h": {"roles": roles}}});
         let Value::Object(data) = data else { panic!() };
         let origin = "0123456789abcdef0123456789abcdef".parse().unwrap();
-        self.applier
-            .set_schedule(Rc::new(ClusterSchedule::new(data, 5, origin)), None, self.now());
+        self.applier.set_schedule(
+            Rc::new(ClusterSchedule::new(data, UnixTime::from_millis(5), origin)),
+            None,
+            self.now(),
+        );
     }
 
     /// Runs the daemon's event loop until no render is running or due.
     fn run(&mut self) {
-        let end = millis() + 20_000;
+        let end = MonotonicTime::now() + Duration::from_secs(20);
         let mut events = EpollEventBuffer::new();
         loop {
             self.applier.advance(self.now());
             if self.applier.tasks.is_empty() {
                 return;
             }
-            assert!(millis() < end, "{:?}", self.applier.status(self.now()));
-            let deadline = self.applier.deadline(self.now()).unwrap() - self.clock_offset_ms;
+            assert!(
+                MonotonicTime::now() < end,
+                "{:?}",
+                self.applier.status(self.now())
+            );
+            let deadline = self.applier.deadline(self.now()).unwrap() - self.clock_offset;
             self.poller.wait(&mut events, Some(deadline.min(end))).unwrap();
         }
     }
@@ -169,14 +177,16 @@ fn detects_template_changes_after_debounce() {
     let mut change = |path: &str, role: &str| {
         let path = m.temp.0.join("conf/templates").join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, format!("{role} {}", m.clock_offset_ms)).unwrap();
+        fs::write(path, format!("{role} {:?}", m.clock_offset)).unwrap();
         let mut events = EpollEventBuffer::new();
-        m.poller.wait(&mut events, Some(millis() + 5_000)).unwrap();
+        m.poller
+            .wait(&mut events, Some(MonotonicTime::now() + Duration::from_secs(5)))
+            .unwrap();
         assert!(events.iter().any(|event| event.token == 5), "{role}");
         m.run();
         assert_eq!(m.take_calls(), [""; 0], "not yet");
         assert!(m.applier.deadline(m.now()).is_some());
-        m.clock_offset_ms += 1_000;
+        m.clock_offset += Duration::from_secs(1);
         m.run();
         assert_eq!(m.take_calls(), [role]);
         assert_eq!(m.applier.deadline(m.now()), None);
@@ -218,7 +228,7 @@ fn removes_unscheduled_roles_even_after_restart() {
         "the way out is named"
     );
     fs::remove_file(m.temp.0.join("fail.web")).unwrap();
-    m.clock_offset_ms += 5_000;
+    m.clock_offset += Duration::from_secs(5);
     m.run();
     assert_eq!(m.states(), [("db".into(), RoleRenderState::Applied)]);
     assert_eq!(m.applier.records.roles().unwrap(), ["db"]);
@@ -238,14 +248,14 @@ fn retries_failed_roles_without_blocking_others() {
         error.starts_with("exit code 10, ") && error.ends_with(": broken: web"),
         "{error}"
     );
-    assert!(status.retry_at.unwrap() >= status.since + 5_000);
+    assert!(status.retry_at.unwrap() >= status.since + Duration::from_secs(5));
     assert_eq!(
         m.applier.records.roles().unwrap(),
         ["db"],
         "nothing was changed for the others"
     );
     fs::remove_file(m.temp.0.join("fail.web")).unwrap();
-    m.clock_offset_ms += 5_000;
+    m.clock_offset += Duration::from_secs(5);
     m.run();
     assert_eq!(m.applier.failed().collect::<Vec<_>>(), ["a/b"]);
     m.set_schedule("2", json!({}));
@@ -259,8 +269,8 @@ fn kills_renderer_that_exceeds_time_limit() {
     let mut m = ScheduleApplierTestNode::new();
     fs::write(m.temp.0.join("hang.web"), "").unwrap();
     m.set_schedule("1", json!({"web": {}, "db": {}}));
-    m.applier.advance(millis());
-    let later = millis() + m.applier.settings.time_limit_ms + 5_001;
+    m.applier.advance(MonotonicTime::now());
+    let later = MonotonicTime::now() + m.applier.settings.time_limit + Duration::from_millis(5_001);
     m.applier.advance(later);
     // SIGTERM kills the shell. The second signal goes to the process group and kills the shell's child.
     m.applier
@@ -342,7 +352,7 @@ fn reports_drift_and_corrects_it_where_configured() {
     m.set_schedule("1", json!({"web": {}, "db": {}}));
     m.run();
     assert_eq!(m.take_calls(), ["db", "web"]);
-    m.clock_offset_ms += 60_000;
+    m.clock_offset += Duration::from_secs(60);
     m.run();
     assert_eq!(m.take_calls(), [""; 0]);
     files.iter().for_each(|file| fs::write(file, "by hand").unwrap());
@@ -351,7 +361,7 @@ fn reports_drift_and_corrects_it_where_configured() {
         status.iter().map(|role| role.drift.len()).collect()
     };
     assert_eq!(drift(&m), [0, 0]);
-    m.clock_offset_ms += 60_000;
+    m.clock_offset += Duration::from_secs(60);
     m.applier.advance(m.now());
     assert_eq!(drift(&m), [0, 1], "the one is being rendered, the other is shown");
     m.run();

@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::config::document::normalize_relative;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollInterest, EpollPoller};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::template::directory;
 
 /// Time without further template changes after which the templates are rescanned. The delay is needed because
 /// an update writes its files one after another.
-const DEBOUNCE_MS: u64 = 1_000;
+const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum delay between the first change and the rescan, even if changes continue.
-const MAX_DEBOUNCE_MS: u64 = 10_000;
+const MAX_DEBOUNCE_DELAY: Duration = Duration::from_secs(10);
 
 /// Watches the template directories that are in use.
 #[derive(Debug)]
@@ -22,8 +24,8 @@ pub struct TemplateDirWatcher {
     poller: EpollPoller,
     token: u64,
     watch: Option<InotifyWatcher>,
-    /// The times of the first and last unprocessed change, in milliseconds.
-    changed: Option<(u64, u64)>,
+    /// The times of the first and last unprocessed change.
+    changed: Option<(MonotonicTime, MonotonicTime)>,
 }
 
 impl TemplateDirWatcher {
@@ -81,7 +83,7 @@ impl TemplateDirWatcher {
     }
 
     /// Reads pending change events and returns whether the templates should be rescanned now.
-    pub fn is_due(&mut self, now: u64) -> bool {
+    pub fn is_due(&mut self, now: MonotonicTime) -> bool {
         if self
             .watch
             .as_mut()
@@ -93,10 +95,10 @@ impl TemplateDirWatcher {
         self.deadline().is_some_and(|at| at <= now)
     }
 
-    /// Returns the time of the next rescan in milliseconds, if a change is pending.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time of the next rescan, if a change is pending.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.changed
-            .map(|(first, last)| (last + DEBOUNCE_MS).min(first + MAX_DEBOUNCE_MS))
+            .map(|(first, last)| (last + DEBOUNCE_DELAY).min(first + MAX_DEBOUNCE_DELAY))
     }
 }
 

@@ -12,7 +12,6 @@ mod setup;
 mod show;
 
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Map, Value};
 
@@ -24,6 +23,7 @@ use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
 use crate::cluster::{auth, ClusterSecretKey, KEY_FILE};
+use crate::sys::time::UnixTime;
 
 /// Error message for commands that cannot run without the cluster key.
 const MISSING_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
@@ -117,7 +117,7 @@ impl VerwalterClient {
     /// Creates a client for the node that `--node` names, or for the local node. Fails if the node is
     /// unknown.
     fn from_args(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<VerwalterClient, String> {
-        let mut remote = DaemonApiClient::new(load_cluster_key(parsed)?, remote::REQUEST_TIMEOUT_MS)?;
+        let mut remote = DaemonApiClient::new(load_cluster_key(parsed)?, remote::REQUEST_TIMEOUT)?;
         let local = SocketAddr::from(([127, 0, 0, 1], remote::DEFAULT_PORT));
         let address = match parsed.last(VerwalterCtlOption::Node) {
             None => local,
@@ -405,8 +405,7 @@ fn run_role_command(
 
 fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     let key = load_cluster_key(parsed)?.ok_or(MISSING_KEY_MESSAGE)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let page = auth::login_url(&key, client.address, now.as_secs());
+    let page = auth::login_url(&key, client.address, UnixTime::now());
     print(&format!("{page}\n")).map_err(stdout_error)?;
     Ok(0)
 }

@@ -25,7 +25,7 @@ use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinInfo;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
-use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT_MS};
+use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 
 const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
 const CANTAL_PORT: u16 = 22682;
@@ -80,7 +80,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
     if install(&files)? {
-        let mut remote = DaemonApiClient::new(None, REQUEST_TIMEOUT_MS)?;
+        let mut remote = DaemonApiClient::new(None, REQUEST_TIMEOUT)?;
         wait_for("verwalter is not responding", || {
             remote.get(local_daemon_address(), "/v1/status").ok()
         })?;
@@ -103,7 +103,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
         ));
     }
     let key = ClusterSecretKey::read(KEY_FILE.as_ref())?;
-    let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT_MS)?;
+    let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT)?;
     let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let mut candidates = resolve_addresses(other)?;
     candidates.sort_by_key(|address| is_public(address.ip()));

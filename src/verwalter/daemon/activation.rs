@@ -1,19 +1,21 @@
 //! Watches the scheduler and the roles after a configuration is installed, for `verwalter_ctl deploy --configuration`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::active_schedule::ActiveScheduleManager;
 use super::network::ClusterProtocolDriver;
 use super::scheduling::SchedulerDriver;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{RenderState, RoleStatus};
 use crate::verwalter::distribution::ipc::ConfigActivationReport;
 
 /// Delay between installing a configuration and first reporting its effects. The event loop needs this time
 /// to read the inotify events that the installation caused.
-const FIRST_REPORT_DELAY_MS: u64 = 100;
+const FIRST_REPORT_DELAY: Duration = Duration::from_millis(100);
 /// Time for which the effects of a newly installed configuration are reported. The time is limited because
 /// every change of the report is sent to all nodes.
-const REPORT_PERIOD_MS: u64 = 300_000;
+const REPORT_PERIOD: Duration = Duration::from_secs(300);
 /// Number of consecutive render failures after which a role is reported as broken by the new configuration. A
 /// single failure is normal if the new schedule reaches a node before the new files do.
 const FAILURES_TO_REPORT: u32 = 2;
@@ -21,7 +23,7 @@ const FAILURES_TO_REPORT: u32 = 2;
 /// Tracks the effects of the configuration that this node installed most recently.
 pub struct ConfigActivationTracker {
     pub version: String,
-    installed_at: u64,
+    installed_at: MonotonicTime,
     /// Roles that were already failing for other reasons when the configuration was installed.
     already_failing: BTreeSet<String>,
     /// Roles that started to fail because of this or an earlier configuration. A repeated deployment must
@@ -34,7 +36,7 @@ impl ConfigActivationTracker {
         version: String,
         previous: Option<ConfigActivationTracker>,
         active_schedule: &ActiveScheduleManager,
-        now: u64,
+        now: MonotonicTime,
     ) -> ConfigActivationTracker {
         let was_broken = |role: &String| {
             previous
@@ -55,8 +57,8 @@ impl ConfigActivationTracker {
     }
 
     /// Returns whether the configuration was installed too recently to report its effects.
-    pub fn is_new(&self, now: u64) -> bool {
-        now < self.installed_at + FIRST_REPORT_DELAY_MS
+    pub fn is_new(&self, now: MonotonicTime) -> bool {
+        now < self.installed_at + FIRST_REPORT_DELAY
     }
 
     /// Reports the current effects of the configuration. Returns `None` outside of the reporting period.
@@ -65,9 +67,9 @@ impl ConfigActivationTracker {
         network: &ClusterProtocolDriver,
         scheduling: &SchedulerDriver,
         active_schedule: &ActiveScheduleManager,
-        now: u64,
+        now: MonotonicTime,
     ) -> Option<ConfigActivationReport> {
-        if self.is_new(now) || now > self.installed_at + REPORT_PERIOD_MS {
+        if self.is_new(now) || now > self.installed_at + REPORT_PERIOD {
             return None;
         }
         let scheduler = scheduling.scheduler();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -11,6 +12,7 @@ use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResu
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::poller::EpollPoller;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{
     RendererProgram, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
 };
@@ -19,10 +21,10 @@ use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, ClusterSchedule};
 
 /// Delay before retrying to save a schedule.
-const SAVE_RETRY_INTERVAL_MS: u64 = 5000;
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before `query.wasm` is called again after it failed to derive the roles from a schedule. The
 /// operator may have replaced the module by then.
-const QUERY_RETRY_INTERVAL_MS: u64 = 30_000;
+const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Applies schedules on this node.
 pub struct ActiveScheduleManager {
@@ -42,8 +44,8 @@ pub struct ActiveScheduleManager {
     query_module: WasmQueryModule,
     /// The result of `query.wasm` for the active schedule. `None` if there is no query module.
     query_result: Option<Result<WasmQueryAssignedRoles, String>>,
-    /// Time at which a failed `query.wasm` is retried, in monotonic milliseconds.
-    query_retry_at: Option<u64>,
+    /// Time at which a failed `query.wasm` is retried.
+    query_retry_at: Option<MonotonicTime>,
 }
 
 /// A schedule that could not be saved to disk.
@@ -51,7 +53,7 @@ struct UnsavedSchedule {
     schedule: Rc<ClusterSchedule>,
     error: String,
     /// Time of the next attempt to save the schedule.
-    retry_at: u64,
+    retry_at: MonotonicTime,
 }
 
 impl ActiveScheduleManager {
@@ -74,7 +76,7 @@ impl ActiveScheduleManager {
                 RendererProgram::CurrentExe
             },
             dry_run: options.dry_run,
-            time_limit_ms: options.time_limit_ms.unwrap_or(defaults.time_limit_ms),
+            time_limit: options.time_limit.unwrap_or(defaults.time_limit),
             ..defaults
         };
         Ok(ActiveScheduleManager {
@@ -103,14 +105,24 @@ impl ActiveScheduleManager {
         }
     }
 
-    fn start_applying(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>, now: u64) {
+    fn start_applying(
+        &mut self,
+        schedule: &Rc<ClusterSchedule>,
+        scheduler_log: Option<String>,
+        now: MonotonicTime,
+    ) {
         if !self.dry_run {
             self.save(schedule, now);
         }
         self.find_roles(schedule, scheduler_log, now);
     }
 
-    fn find_roles(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>, now: u64) {
+    fn find_roles(
+        &mut self,
+        schedule: &Rc<ClusterSchedule>,
+        scheduler_log: Option<String>,
+        now: MonotonicTime,
+    ) {
         self.query_retry_at = None;
         if !self.query_module.exists() {
             self.query_result = None;
@@ -129,7 +141,7 @@ impl ActiveScheduleManager {
         schedule: &ClusterSchedule,
         path: &str,
         body: Value,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), HttpResponse> {
         self.query_module.start_query(client, schedule, path, body, now)
     }
@@ -140,7 +152,7 @@ impl ActiveScheduleManager {
         schedule: Rc<ClusterSchedule>,
         scheduler_log: Option<String>,
         roles: Result<WasmQueryAssignedRoles, String>,
-        now: u64,
+        now: MonotonicTime,
     ) {
         if self.hash.as_ref() != Some(&schedule.stamp().hash) {
             return;
@@ -154,13 +166,13 @@ impl ActiveScheduleManager {
                 if self.query_error() != Some(reason) {
                     log::error!("{reason}");
                 }
-                self.query_retry_at = Some(now + QUERY_RETRY_INTERVAL_MS);
+                self.query_retry_at = Some(now + QUERY_RETRY_INTERVAL);
             }
         }
         self.query_result = Some(roles);
     }
 
-    fn save(&mut self, schedule: &Rc<ClusterSchedule>, now: u64) {
+    fn save(&mut self, schedule: &Rc<ClusterSchedule>, now: MonotonicTime) {
         let stored = disk::store(&self.storage, schedule)
             .and_then(|()| backup::rotate(&self.storage, schedule, UtcDateTime::now()));
         let before = self.unsaved.take().map(|unsaved| unsaved.error);
@@ -171,7 +183,7 @@ impl ActiveScheduleManager {
             self.unsaved = Some(UnsavedSchedule {
                 schedule: Rc::clone(schedule),
                 error: reason,
-                retry_at: now + SAVE_RETRY_INTERVAL_MS,
+                retry_at: now + SAVE_RETRY_INTERVAL,
             });
         }
     }
@@ -193,7 +205,11 @@ impl ActiveScheduleManager {
 
     /// Stores the transfer progress of the deployed images: the fraction that each node has received, indexed
     /// by image and node. `None` means that the progress is not known yet.
-    pub fn set_images(&mut self, images: Option<&BTreeMap<String, BTreeMap<String, f64>>>, now: u64) {
+    pub fn set_images(
+        &mut self,
+        images: Option<&BTreeMap<String, BTreeMap<String, f64>>>,
+        now: MonotonicTime,
+    ) {
         self.has_image_status = images.is_some();
         let entries = images.into_iter().flatten();
         let local =
@@ -214,25 +230,25 @@ impl ActiveScheduleManager {
     }
 
     /// Renders all roles again with the current templates.
-    pub fn force(&mut self, now: u64) {
+    pub fn force(&mut self, now: MonotonicTime) {
         self.query_retry_at = self.query_retry_at.map(|_| now);
         self.apply.rescan(now);
         self.apply.force_render_all(now);
     }
 
     /// Renders one role according to the schedule. Fails if this node has no such role.
-    pub fn render(&mut self, role: &str, now: u64) -> Result<(), String> {
+    pub fn render(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         self.apply.render(role, now)
     }
 
     /// Restores the previous state of a role. Fails if this node has no such role or the role has no previous
     /// state.
-    pub fn restore_previous(&mut self, role: &str, now: u64) -> Result<(), String> {
+    pub fn restore_previous(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         self.apply.restore_previous(role, now)
     }
 
     /// Advances saving, role queries and rendering. Returns the responses to requests from `submit_query`.
-    pub fn turn(&mut self, now: u64) -> Vec<(HttpConnectionId, HttpResponse)> {
+    pub fn turn(&mut self, now: MonotonicTime) -> Vec<(HttpConnectionId, HttpResponse)> {
         if let Some((schedule, scheduler_log)) = self.pending.take_if(|_| self.has_image_status) {
             self.start_applying(&schedule, scheduler_log, now);
         }
@@ -259,7 +275,7 @@ impl ActiveScheduleManager {
     }
 
     /// Returns the time at which `turn` must be called even if no event occurs.
-    pub fn deadline(&self, now: u64) -> Option<u64> {
+    pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let pending = if self.pending.is_some() && self.has_image_status {
             Some(now)
         } else {
@@ -335,7 +351,7 @@ impl ActiveScheduleManager {
     }
 
     /// Returns the status of each role on this node.
-    pub fn status(&self, now: u64) -> Vec<RoleStatus> {
+    pub fn status(&self, now: MonotonicTime) -> Vec<RoleStatus> {
         self.apply.status(now)
     }
 }
@@ -344,7 +360,7 @@ impl ActiveScheduleManager {
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::monotonic::millis;
+    use crate::sys::time::UnixTime;
     use crate::verwalter::daemon::flags::tests::parse_options;
 
     #[test]
@@ -359,9 +375,13 @@ mod tests {
         ));
         let options = options.unwrap();
         let mut manager = ActiveScheduleManager::new(&options, &EpollPoller::new().unwrap(), 1).unwrap();
-        let schedule = Rc::new(ClusterSchedule::new(serde_json::Map::new(), 7, options.id));
+        let schedule = Rc::new(ClusterSchedule::new(
+            serde_json::Map::new(),
+            UnixTime::from_millis(7),
+            options.id,
+        ));
         manager.adopt(&schedule, None);
-        let now = millis();
+        let now = MonotonicTime::now();
         assert_eq!(manager.deadline(now), None, "images may be missing");
         manager.set_images(Some(&BTreeMap::new()), now);
         assert_eq!(disk::load(&options.storage), Ok(None));

@@ -6,16 +6,18 @@
 //! named after the role.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{json, Map, Value};
 
 use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::sys::time;
 
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// Timeout of a chart query. The cantal agent itself waits up to three seconds for the other nodes.
-const QUERY_TIMEOUT_MS: u64 = 5000;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Length of the time range that the charts show.
-const CHART_SPAN_MS: u64 = 600_000;
+const CHART_SPAN: Duration = Duration::from_secs(600);
 
 /// Builds a cluster-wide query for the local cantal agent. `data` is the content of the schedule.
 pub fn chart_request(
@@ -27,7 +29,7 @@ pub fn chart_request(
     let call = OutgoingHttpRequest::new(HttpMethod::Post, agent, "/v2/cluster/query");
     call.body("application/json", body)
         .max_response_bytes(MAX_RESPONSE_BYTES)
-        .timeout_ms(QUERY_TIMEOUT_MS)
+        .timeout(QUERY_TIMEOUT)
 }
 
 fn rules(role: &str, data: Option<&Map<String, Value>>) -> Map<String, Value> {
@@ -39,7 +41,7 @@ fn rules(role: &str, data: Option<&Map<String, Value>>) -> Map<String, Value> {
             ["RegexLike", "cgroup", cgroup_pattern]
         ]);
         let series = json!({ "source": "Fine", "condition": condition });
-        json!({ "series": series, "extract": ["HistoryByTime", CHART_SPAN_MS], "functions": functions })
+        json!({ "series": series, "extract": ["HistoryByTime", time::millis(CHART_SPAN)], "functions": functions })
     };
     let mut rules = Map::new();
     let cpu_functions = json!([["NonNegativeDerivative"], ["Sum", "Ignore"]]);

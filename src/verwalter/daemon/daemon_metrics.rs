@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::daemon::metric_files::CANTAL_PATH;
 use crate::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
+use crate::sys::time::UnixTime;
 
 /// Index of the counter of operator actions in the daemon's metric files.
 const ACTIONS_INDEX: usize = 0;
@@ -59,14 +60,13 @@ impl VerwalterDaemonMetrics {
     }
 
     /// Publishes a metric with the reason why the schedule is not fully applied: roles have failed, the
-    /// scheduler is failing, or rendering is still in progress. `now` is in milliseconds since the Unix
-    /// epoch.
+    /// scheduler is failing, or rendering is still in progress.
     pub fn set_schedule_state(
         &mut self,
         failed: &[&str],
         scheduler_failing: bool,
         is_settled: bool,
-        now: u64,
+        now: UnixTime,
     ) {
         let text = match (failed, scheduler_failing, is_settled) {
             ([_, ..], ..) => format!("failed: {}", failed.join(" ")),
@@ -78,8 +78,8 @@ impl VerwalterDaemonMetrics {
     }
 
     /// Publishes `text` as the value of the state metric `name`, which must be listed in [`STATES`]. An empty
-    /// text means that there is no problem. `now` is in milliseconds since the Unix epoch.
-    pub fn set_state(&mut self, name: &str, text: String, now: u64) {
+    /// text means that there is no problem.
+    pub fn set_state(&mut self, name: &str, text: String, now: UnixTime) {
         let index = STATES.iter().position(|state| *state == name);
         let (Some(writer), Some(index)) = (&self.writer, index) else {
             return;
@@ -88,7 +88,7 @@ impl VerwalterDaemonMetrics {
             writer.set_state(
                 NUMERIC_METRIC_COUNT,
                 index,
-                if text.is_empty() { 0 } else { now },
+                if text.is_empty() { UnixTime::ZERO } else { now },
                 &text,
             );
             self.states[index] = Some(text);

@@ -9,6 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{json, Map, Value};
 
@@ -18,10 +19,9 @@ use super::flags::VerwalterDaemonOptions;
 use super::instances::InstanceHealthTracker;
 use super::network::ClusterProtocolDriver;
 use super::scheduling::SchedulerDriver;
-use crate::sys::calendar;
-use crate::sys::monotonic::millis;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::verwalter::distribution::ipc::{
@@ -34,17 +34,18 @@ use crate::verwalter::instances::{self, instance_problems, InstancesByRole, Serv
 use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::rollout::RoleRolloutState;
 
-/// Initial and maximum exponential backoff before the distribution process is restarted.
-const RESTART_BACKOFF_MS: (u64, u64) = (1000, 60_000);
+/// Delay before the distribution process is restarted. It doubles with each further failure.
+const INITIAL_RESTART_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Maximum time to wait for the first report of a newly started distribution process.
-const FIRST_REPORT_TIMEOUT_MS: u64 = 10_000;
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between updates to the distribution process. The leader of a large cluster runs its event
 /// loop thousands of times per second.
-const UPDATE_INTERVAL_MS: u64 = 100;
+const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which each new instance must run before a deployment counts as successful. Without a readiness
 /// check, a process counts as ready immediately, but applications often crash at the end of their startup.
-const OBSERVATION_MILLIS: u64 = 20_000;
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
 /// Maximum number of lines of a role's error message that are reported.
 const MAX_ERROR_LINES: usize = 4;
 
@@ -57,21 +58,21 @@ pub struct ImageDistributionSupervisor {
     /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
     files_revision: u64,
     last_inputs: ImageDistributionInputs,
-    next_update_at: u64,
+    next_update_at: MonotonicTime,
     /// Whether the distribution process may not have received the latest state yet.
     update_pending: bool,
     report: ImageDistributionReport,
     configuration: Option<ConfigActivationTracker>,
     /// The reason why the distribution process is not running although `accept.yaml` exists.
     error: Option<String>,
-    start_at: u64,
+    start_at: MonotonicTime,
     failures: u32,
 }
 
 struct ImageDistributionChildProcess {
     /// Whether the process has sent its first report.
     has_reported: bool,
-    started_at: u64,
+    started_at: MonotonicTime,
     child: ChildProcess,
     channel: JsonLineChannel,
 }
@@ -93,19 +94,19 @@ impl ImageDistributionSupervisor {
             process: None,
             files_revision: 0,
             last_inputs: ImageDistributionInputs::default(),
-            next_update_at: 0,
+            next_update_at: MonotonicTime::ZERO,
             update_pending: false,
             report: ImageDistributionReport::default(),
             configuration: None,
             error: None,
-            start_at: 0,
+            start_at: MonotonicTime::ZERO,
             failures: 0,
         }
     }
 
     /// Starts the distribution process if `accept.yaml` exists, and stops it otherwise. Also detects changes
     /// to the deployment rules. Must be called periodically.
-    pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: u64) {
+    pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: MonotonicTime) {
         if options.dry_run || !options.config.join(ACCEPT_FILE).exists() {
             (self.process, self.error, self.files_revision) = (None, None, 0);
             self.report = ImageDistributionReport::default();
@@ -151,7 +152,7 @@ impl ImageDistributionSupervisor {
         })?;
         let running = ImageDistributionChildProcess {
             has_reported: false,
-            started_at: millis(),
+            started_at: MonotonicTime::now(),
             child,
             channel: JsonLineChannel::new(daemon_socket)?,
         };
@@ -174,7 +175,7 @@ impl ImageDistributionSupervisor {
             &SchedulerDriver,
         ),
         is_readable: bool,
-        now: u64,
+        now: MonotonicTime,
     ) -> bool {
         let Some(running) = &mut self.process else {
             return false;
@@ -192,8 +193,8 @@ impl ImageDistributionSupervisor {
                 Ok(None) => {}
                 Err(_) => {
                     self.process = None;
-                    self.start_at =
-                        now + (RESTART_BACKOFF_MS.0 << self.failures.min(6)).min(RESTART_BACKOFF_MS.1);
+                    let backoff = INITIAL_RESTART_BACKOFF * (1 << self.failures.min(6));
+                    self.start_at = now + backoff.min(MAX_RESTART_BACKOFF);
                     self.failures += 1;
                     self.error = Some(
                         "the image distribution process exited; see the verwalter log for the reason".into(),
@@ -219,7 +220,7 @@ impl ImageDistributionSupervisor {
         }
         self.update_pending = now < self.next_update_at;
         if !self.update_pending {
-            self.next_update_at = now + UPDATE_INTERVAL_MS;
+            self.next_update_at = now + UPDATE_INTERVAL;
             let inputs = ImageDistributionInputs {
                 files_revision: self.files_revision,
                 activation: self
@@ -243,7 +244,7 @@ impl ImageDistributionSupervisor {
     }
 
     /// Returns the time at which `turn` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         (self.update_pending && self.process.is_some()).then_some(self.next_update_at)
     }
 
@@ -267,9 +268,9 @@ impl ImageDistributionSupervisor {
 
     /// Returns the fraction of each image that each node has, indexed by image name and node name. Returns
     /// `None` while a newly started distribution process has not sent its first report.
-    pub fn images_if_reported(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
+    pub fn images_if_reported(&self, now: MonotonicTime) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
         let awaits_report = |running: &ImageDistributionChildProcess| {
-            !running.has_reported && now < running.started_at + FIRST_REPORT_TIMEOUT_MS
+            !running.has_reported && now < running.started_at + FIRST_REPORT_TIMEOUT
         };
         (!self.process.as_ref().is_some_and(awaits_report)).then_some(&self.report.images)
     }
@@ -341,9 +342,9 @@ fn collect_inputs(
     network: &ClusterProtocolDriver,
     active_schedule: &ActiveScheduleManager,
     instances: &InstanceHealthTracker,
-    now: u64,
+    now: MonotonicTime,
 ) -> ImageDistributionInputs {
-    let wall_millis = calendar::now().unsigned_abs() * 1000;
+    let wall_time = UnixTime::now();
     let peer_entry = |id| {
         let mut address = network.address(id)?;
         address.set_port(address.port().saturating_add(DISTRIBUTION_PORT_OFFSET));
@@ -369,7 +370,7 @@ fn collect_inputs(
                 status.error,
                 instances.local_instances(),
             );
-            observe(role, instances.local_instances().get(&status.role), wall_millis);
+            observe(role, instances.local_instances().get(&status.role), wall_time);
         }
     }
     let mut needed: BTreeSet<String> = RoleImageUsage::from_variables(scheduled.values()).images;
@@ -434,16 +435,17 @@ fn role_state(
     }
 }
 
-/// Sets `role.is_observed` if an instance of the role has run for less than [`OBSERVATION_MILLIS`], and is
+/// Sets `role.is_observed` if an instance of the role has run for less than [`OBSERVATION_PERIOD`], and is
 /// therefore not yet considered stable. If such an instance has also been restarted after a failure, a
 /// running role is reported as starting.
 fn observe(
     role: &mut RoleImageUsage,
     daemons: Option<&BTreeMap<String, Vec<ServiceInstanceStatus>>>,
-    wall_millis: u64,
+    now: UnixTime,
 ) {
     let instances = daemons.into_iter().flat_map(BTreeMap::values).flatten();
-    for instance in instances.filter(|instance| wall_millis.abs_diff(instance.since) < OBSERVATION_MILLIS) {
+    let is_recent = |since: UnixTime| since < now + OBSERVATION_PERIOD && now < since + OBSERVATION_PERIOD;
+    for instance in instances.filter(|instance| is_recent(instance.since)) {
         role.is_observed = true;
         if instance.restarts > 0 && role.state == RoleHealthLevel::Running {
             role.state = RoleHealthLevel::Starting;

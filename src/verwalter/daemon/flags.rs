@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use crate::cluster::{ClusterKeyring, MachineId, MACHINE_ID};
@@ -160,8 +161,8 @@ pub struct VerwalterDaemonOptions {
     pub cantal: SocketAddr,
     /// The path of lithos's metric files, without the extension.
     pub lithos: PathBuf,
-    /// Timeout in milliseconds for all commands of a role together. `None` selects the default.
-    pub time_limit_ms: Option<u64>,
+    /// Timeout for all commands of a role together. `None` selects the default.
+    pub time_limit: Option<Duration>,
     /// The cluster name. May be empty.
     pub cluster: String,
     /// The cluster keys. If there are none, every client is trusted.
@@ -243,7 +244,7 @@ impl VerwalterDaemonOptions {
             proxy_path: proxy_path.map_err(|e| usage(format!("--proxy-path {e}")))?,
             cantal,
             lithos: path(VerwalterDaemonFlag::Lithos, "/run/lithos/metrics"),
-            time_limit_ms: last(VerwalterDaemonFlag::TimeLimit)
+            time_limit: last(VerwalterDaemonFlag::TimeLimit)
                 .map(parse_time_limit)
                 .transpose()
                 .map_err(usage)?,
@@ -269,9 +270,9 @@ fn validate_zone(text: String) -> Result<String, String> {
     }
 }
 
-fn parse_time_limit(text: String) -> Result<u64, String> {
+fn parse_time_limit(text: String) -> Result<Duration, String> {
     match text.parse::<u64>() {
-        Ok(seconds @ 1..=86_400) => Ok(seconds * 1000),
+        Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
         _ => Err(format!(
             "--time-limit {text}: expected a number of seconds from 1 to 86400"
         )),

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use serde_json::{json, Value};
 
@@ -10,6 +11,7 @@ use crate::cluster::ClockReading;
 use crate::daemon::usage::ResourceUsageMonitor;
 use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
 use crate::http::{HttpConnectionId, WebSocketMessage};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::exchange::ScheduleFetchState;
 use crate::verwalter::schedule::ClusterSchedule;
 
@@ -18,7 +20,7 @@ pub static SCHEMA: LazyLock<GraphqlSchema> =
     LazyLock::new(|| GraphqlSchema::new(include_str!("schema.graphql")));
 
 /// Interval between checks for changes while a client has a subscription.
-const SUBSCRIPTION_POLL_INTERVAL_MS: u64 = 250;
+const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The name of the default frontend in older verwalter versions.
 const LEGACY_DEFAULT_FRONTEND: &str = "common";
@@ -30,7 +32,7 @@ pub struct GraphqlStatusSnapshot {
     /// Whether the client may see the schedule's variables.
     may_read_secrets: bool,
     usage: Rc<ResourceUsageMonitor>,
-    time: u64,
+    time: UnixTime,
 }
 
 impl GraphqlStatusSnapshot {
@@ -142,7 +144,7 @@ pub fn handle_message(
         .handle_message(&mut daemon.server, client, message, &snapshot);
 }
 
-/// Sends changes to subscribers, at most once per `SUBSCRIPTION_POLL_INTERVAL_MS`.
+/// Sends changes to subscribers, at most once per `SUBSCRIPTION_POLL_INTERVAL`.
 pub fn notify_subscribers(daemon: &mut VerwalterDaemon, now: ClockReading) {
     if deadline(daemon).is_some_and(|at| now.monotonic >= at) {
         let snapshot = subscriber_snapshot(daemon, now);
@@ -156,9 +158,8 @@ pub fn notify_subscribers(daemon: &mut VerwalterDaemon, now: ClockReading) {
 }
 
 /// Returns the time at which `notify_subscribers` must be called even if no event occurs.
-pub fn deadline(daemon: &VerwalterDaemon) -> Option<u64> {
-    (!daemon.subscriptions.is_empty())
-        .then_some(daemon.subscribers_notified_at + SUBSCRIPTION_POLL_INTERVAL_MS)
+pub fn deadline(daemon: &VerwalterDaemon) -> Option<MonotonicTime> {
+    (!daemon.subscriptions.is_empty()).then_some(daemon.subscribers_notified_at + SUBSCRIPTION_POLL_INTERVAL)
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::instances::InstanceHealthTracker;
-use super::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD_MS};
+use super::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::cluster::ClockReading;
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
 
@@ -17,8 +18,8 @@ use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
 pub struct ClusterEventRecorder {
     events: ClusterEventLog,
     leader: Option<String>,
-    /// Time since which the cluster has had no leader, in monotonic milliseconds.
-    leaderless_since: Option<u64>,
+    /// Time since which the cluster has had no leader.
+    leaderless_since: Option<MonotonicTime>,
     /// The current cluster problems, indexed by subject. Each value is the affected node and a description.
     /// The descriptions leave out counters that keep changing, so that one problem is recorded only once.
     problems: BTreeMap<String, (String, String)>,
@@ -45,7 +46,7 @@ impl ClusterEventRecorder {
     }
 
     /// Records an event. A write error is logged only when it differs from the previous one.
-    pub fn add(&mut self, time: u64, text: &str) {
+    pub fn add(&mut self, time: UnixTime, text: &str) {
         let error = self.events.add(time, text).err();
         if let Some(reason) = error.as_ref().filter(|_| error != self.error) {
             log::warn!("{reason}");
@@ -91,7 +92,7 @@ impl ClusterEventRecorder {
                 let was_lost = self
                     .leaderless_since
                     .take()
-                    .is_some_and(|since| now.monotonic >= since + ELECTION_GRACE_PERIOD_MS);
+                    .is_some_and(|since| now.monotonic >= since + ELECTION_GRACE_PERIOD);
                 if was_lost || self.leader.as_deref() != Some(name) {
                     self.leader = Some(name.into());
                     self.add(now.wall, &format!("{name} became the leader"));
@@ -99,7 +100,7 @@ impl ClusterEventRecorder {
             }
             None => {
                 let since = *self.leaderless_since.get_or_insert(now.monotonic);
-                if now.monotonic >= since + ELECTION_GRACE_PERIOD_MS && self.leader.take().is_some() {
+                if now.monotonic >= since + ELECTION_GRACE_PERIOD && self.leader.take().is_some() {
                     self.add(now.to_wall_time(since), "the cluster has no leader");
                 }
             }
@@ -187,7 +188,7 @@ mod tests {
             text: "does not answer".into(),
             ..ClusterProblem::default()
         };
-        for (wall, problems) in [
+        for (time, problems) in [
             (1, vec![]),
             (2, vec![problem("is in a crash loop: exit code 1, 2 restarts")]),
             (3, vec![problem("is in a crash loop: exit code 1, 3 restarts")]),
@@ -200,8 +201,8 @@ mod tests {
                 &problems,
                 |name| name == "beta",
                 ClockReading {
-                    wall,
-                    monotonic: wall,
+                    wall: UnixTime::from_millis(time),
+                    monotonic: MonotonicTime::from_millis(time),
                 },
             );
         }

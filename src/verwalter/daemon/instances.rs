@@ -6,13 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use super::network::ClusterProtocolDriver;
-use super::TIMER_SLACK_MS;
+use super::TIMER_SLACK;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::instances::lithos::LithosStateReader;
 use crate::verwalter::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
@@ -23,30 +25,30 @@ use crate::verwalter::schedule::canonical;
 
 /// Maximum interval between scans of lithos's metric files. Scans normally coincide with a heartbeat and run
 /// every 2 seconds.
-const SCAN_INTERVAL_MS: u64 = 2300;
+const SCAN_INTERVAL: Duration = Duration::from_millis(2300);
 /// Delay before fetching a peer's report again after a failure or a digest mismatch.
-const FETCH_RETRY_INTERVAL_MS: u64 = 500;
+const FETCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of report requests that are started at once.
 const MAX_FETCHES_PER_TURN: usize = 20;
 /// Minimum interval between two health reports of the leader, per node in the cluster. All followers fetch
 /// each report at once, so a larger cluster needs a longer interval to limit the load.
-const PUBLISH_DELAY_PER_NODE_MS: u64 = 5;
+const PUBLISH_DELAY_PER_NODE: Duration = Duration::from_millis(5);
 /// Time that a new leader allows for collecting the reports of all followers.
-const NEW_LEADER_GRACE_PERIOD_MS: u64 = 5000;
+const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Maximum size of one node's health report.
 const MAX_REPORT_BYTES: usize = 1 << 20;
 /// Maximum number of problems in a report. Further problems are omitted.
 const MAX_REPORTED_PROBLEMS: usize = 100;
 /// Timeout for fetching a peer's health report.
-const FETCH_TIMEOUT_MS: u64 = 3000;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for which an instance may keep running on a node where it is no longer scheduled, before that counts
 /// as an error. Within this time, lithos must stop the instance or report it as stopping.
-const UNSCHEDULED_GRACE_PERIOD_MS: u64 = 10_000;
+const UNSCHEDULED_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Time that a node may take to apply a schedule before it starts publishing which roles are still unapplied.
 /// Without this delay, the leader would fetch two more reports from every node for every schedule.
-const SLOW_APPLY_MILLIS: u64 = 1000;
+const SLOW_APPLY_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Tracks the health of service instances on this node and across the cluster.
 pub struct InstanceHealthTracker {
@@ -54,12 +56,12 @@ pub struct InstanceHealthTracker {
     lithos: LithosStateReader,
     /// The service instances on this node.
     local_services: InstancesByRole,
-    next_scan_at: u64,
+    next_scan_at: MonotonicTime,
     was_applied: bool,
     /// The roles on this node that have failed or are not applied yet.
     role_progress: RoleApplyProgress,
-    /// The monotonic time at which this node last had its whole schedule applied.
-    last_settled_at: u64,
+    /// The time at which this node last had its whole schedule applied.
+    last_settled_at: MonotonicTime,
     /// The failed and unapplied roles at the time of the last scan of the instances. Both are published
     /// together. A role therefore never appears as applied while the report still lists the instances of its
     /// previous version.
@@ -69,12 +71,12 @@ pub struct InstanceHealthTracker {
     /// The latest report from each peer, with its digest.
     peer_reports: BTreeMap<MachineId, (u64, NodeHealthReport)>,
     /// Peers that have a new report, with the time of the next fetch attempt.
-    pending_fetches: BTreeMap<MachineId, u64>,
+    pending_fetches: BTreeMap<MachineId, MonotonicTime>,
     /// Whether this node is the leader, and the leader's ID. The leader uses the reports of all nodes, and a
     /// follower uses only the leader's report.
     election_role: (bool, Option<MachineId>),
-    /// Time at which `election_role` last changed, in monotonic milliseconds.
-    role_changed_at: u64,
+    /// Time at which `election_role` last changed.
+    role_changed_at: MonotonicTime,
     unreachable_ids: BTreeSet<MachineId>,
     /// Whether this node has errors other than instance failures.
     has_errors: bool,
@@ -85,11 +87,11 @@ pub struct InstanceHealthTracker {
     duplicate_ids: Vec<ClusterProblem>,
     /// A description of the instances that run on this node although they are not scheduled here, and the
     /// time at which they were first seen.
-    unscheduled: Option<(String, u64)>,
+    unscheduled: Option<(String, MonotonicTime)>,
     cluster_problems: Vec<ClusterProblem>,
     /// The digest and the serialized form of the report that peers fetch.
     published_report: (u64, CachedHttpBody),
-    next_publish_at: u64,
+    next_publish_at: MonotonicTime,
     /// Whether the report must be rebuilt and published.
     update_pending: bool,
 }
@@ -101,16 +103,16 @@ impl InstanceHealthTracker {
             hostname: hostname.into(),
             lithos,
             local_services: InstancesByRole::new(),
-            next_scan_at: 0,
+            next_scan_at: MonotonicTime::ZERO,
             was_applied: false,
             role_progress: RoleApplyProgress::default(),
-            last_settled_at: 0,
+            last_settled_at: MonotonicTime::ZERO,
             published_progress: RoleApplyProgress::default(),
             has_role_changes: false,
             peer_reports: BTreeMap::new(),
             pending_fetches: BTreeMap::new(),
             election_role: (false, None),
-            role_changed_at: 0,
+            role_changed_at: MonotonicTime::ZERO,
             unreachable_ids: BTreeSet::new(),
             has_errors: false,
             nodes_with_errors: BTreeSet::new(),
@@ -118,16 +120,16 @@ impl InstanceHealthTracker {
             unscheduled: None,
             cluster_problems: Vec::new(),
             published_report: (0, CachedHttpBody::new("application/json", Vec::new())),
-            next_publish_at: 0,
+            next_publish_at: MonotonicTime::ZERO,
             update_pending: true,
         }
     }
 
     /// Returns the time at which `turn` must be called even if no event occurs.
-    pub fn deadline(&self) -> u64 {
+    pub fn deadline(&self) -> MonotonicTime {
         let publish_at = self.update_pending.then_some(self.next_publish_at);
         let all = self.pending_fetches.values().copied().chain(publish_at);
-        all.fold(self.next_scan_at, u64::min)
+        all.fold(self.next_scan_at, MonotonicTime::min)
     }
 
     /// Returns whether this node may report its schedule as applied. This requires `is_applied`, and a scan
@@ -147,7 +149,7 @@ impl InstanceHealthTracker {
         if self.was_applied {
             self.last_settled_at = now.monotonic;
         }
-        if progress.failed.is_empty() && now.monotonic < self.last_settled_at + SLOW_APPLY_MILLIS {
+        if progress.failed.is_empty() && now.monotonic < self.last_settled_at + SLOW_APPLY_THRESHOLD {
             progress.partial = None;
         }
         if progress != self.published_progress {
@@ -222,8 +224,8 @@ impl InstanceHealthTracker {
         }
         self.pending_fetches
             .extend(changed_peers.into_iter().map(|id| (id, now.monotonic)));
-        if now.monotonic + TIMER_SLACK_MS >= self.next_scan_at {
-            self.next_scan_at = now.monotonic + SCAN_INTERVAL_MS;
+        if now.monotonic + TIMER_SLACK >= self.next_scan_at {
+            self.next_scan_at = now.monotonic + SCAN_INTERVAL;
             self.scan(network, now);
         }
         if self.update_pending && now.monotonic >= self.next_publish_at {
@@ -312,11 +314,11 @@ impl InstanceHealthTracker {
         if digest != self.published_report.0 {
             self.published_report = (digest, CachedHttpBody::new("application/json", text.into_bytes()));
             let follower_count = if self.election_role.0 {
-                members.len() as u64
+                members.len() as u32
             } else {
                 0
             };
-            self.next_publish_at = now.monotonic + follower_count * PUBLISH_DELAY_PER_NODE_MS;
+            self.next_publish_at = now.monotonic + follower_count * PUBLISH_DELAY_PER_NODE;
         }
     }
 
@@ -393,9 +395,9 @@ impl InstanceHealthTracker {
             .pending_fetches
             .iter_mut()
             .filter(|(_, at)| **at <= now.monotonic);
-        let start_fetch = |(id, at): (&MachineId, &mut u64)| {
+        let start_fetch = |(id, at): (&MachineId, &mut MonotonicTime)| {
             let call = report_request(network.address(*id)?);
-            *at = now.monotonic + FETCH_TIMEOUT_MS + FETCH_RETRY_INTERVAL_MS;
+            *at = now.monotonic + FETCH_TIMEOUT + FETCH_RETRY_INTERVAL;
             Some((*id, call))
         };
         due.filter_map(start_fetch).take(MAX_FETCHES_PER_TURN).collect()
@@ -427,18 +429,18 @@ impl InstanceHealthTracker {
             }
             None => drop(
                 self.pending_fetches
-                    .insert(id, now.monotonic + FETCH_RETRY_INTERVAL_MS),
+                    .insert(id, now.monotonic + FETCH_RETRY_INTERVAL),
             ),
         }
     }
 
     /// Returns an error message if instances that are not scheduled on this node are still running after the
     /// grace period.
-    pub fn unscheduled_error(&self, now: u64) -> Option<String> {
+    pub fn unscheduled_error(&self, now: MonotonicTime) -> Option<String> {
         let (text, _) = self
             .unscheduled
             .as_ref()
-            .filter(|(_, since)| now >= since + UNSCHEDULED_GRACE_PERIOD_MS)?;
+            .filter(|(_, since)| now >= *since + UNSCHEDULED_GRACE_PERIOD)?;
         Some(text.clone())
     }
 
@@ -471,7 +473,7 @@ impl InstanceHealthTracker {
     pub fn unreachable_nodes<'a>(
         &'a self,
         network: &'a ClusterProtocolDriver,
-        now: u64,
+        now: MonotonicTime,
     ) -> BTreeSet<&'a str> {
         let reported = self
             .cluster_problems
@@ -492,9 +494,9 @@ impl InstanceHealthTracker {
 
     /// Returns whether the list of known problems covers the whole cluster. Shortly after an election, the
     /// list is incomplete.
-    pub fn is_complete(&self, now: u64) -> bool {
+    pub fn is_complete(&self, now: MonotonicTime) -> bool {
         match self.election_role {
-            (true, _) => now >= self.role_changed_at + NEW_LEADER_GRACE_PERIOD_MS,
+            (true, _) => now >= self.role_changed_at + NEW_LEADER_GRACE_PERIOD,
             (false, Some(leader)) => self.peer_reports.contains_key(&leader),
             (false, None) => false,
         }
@@ -544,7 +546,7 @@ fn has_errors_problem(node: &str) -> ClusterProblem {
 fn report_request(address: SocketAddr) -> OutgoingHttpRequest {
     OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/instances")
         .max_response_bytes(MAX_REPORT_BYTES)
-        .timeout_ms(FETCH_TIMEOUT_MS)
+        .timeout(FETCH_TIMEOUT)
 }
 
 /// Returns the first 64 bits of the hash of `text`. Never returns 0, which means that there is no report.

@@ -5,28 +5,30 @@
 //! status message.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use serde_derive::Deserialize;
 use serde_json::Value;
 
 use super::network::ClusterProtocolDriver;
 use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::instances::ClusterProblem;
 
 /// Interval between two status requests.
-const PROBE_INTERVAL_MS: u64 = 3000;
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time for which the diagnosed reason for this node's isolation stays valid. It covers several status
 /// requests, because some requests may go to nodes that no longer exist.
-const DIAGNOSIS_TTL_MS: u64 = 30_000;
+const DIAGNOSIS_TTL: Duration = Duration::from_secs(30);
 
 /// Probes the status of peers to find out why this node is isolated from the cluster.
 #[derive(Debug, Default)]
 pub struct NodeIsolationProbe {
-    next_probe_at: u64,
+    next_probe_at: MonotonicTime,
     /// Number of probes so far, used to select peers round-robin.
     probe_count: usize,
     /// The diagnosed reason for the isolation, and the time of the diagnosis.
-    diagnosis: Option<(String, u64)>,
+    diagnosis: Option<(String, MonotonicTime)>,
 }
 
 #[derive(Deserialize)]
@@ -41,7 +43,7 @@ impl NodeIsolationProbe {
     pub fn next_request(
         &mut self,
         network: &ClusterProtocolDriver,
-        now: u64,
+        now: MonotonicTime,
     ) -> Option<(SocketAddr, OutgoingHttpRequest)> {
         let Some(unreachable) = network.unreachable_while_leaderless(now) else {
             self.diagnosis = None;
@@ -50,7 +52,7 @@ impl NodeIsolationProbe {
         if now < self.next_probe_at {
             return None;
         }
-        (self.next_probe_at, self.probe_count) = (now + PROBE_INTERVAL_MS, self.probe_count.wrapping_add(1));
+        (self.next_probe_at, self.probe_count) = (now + PROBE_INTERVAL, self.probe_count.wrapping_add(1));
         let name = unreachable.get(self.probe_count.checked_rem(unreachable.len())?)?;
         let peers = network.peers().values();
         let address = peers
@@ -63,7 +65,7 @@ impl NodeIsolationProbe {
     }
 
     /// Evaluates the status response from the node at `peer`. `local_ip` is this node's listen address.
-    pub fn handle_response(&mut self, status: &[u8], peer: SocketAddr, local_ip: IpAddr, now: u64) {
+    pub fn handle_response(&mut self, status: &[u8], peer: SocketAddr, local_ip: IpAddr, now: MonotonicTime) {
         let local_ip = if local_ip.is_unspecified() {
             source_address(peer)
         } else {
@@ -75,11 +77,11 @@ impl NodeIsolationProbe {
 
     /// Returns the reason why this node is isolated from the cluster, if one was found recently. The status
     /// shows this reason instead of the generic "no leader" message.
-    pub fn reason(&self, now: u64) -> Option<String> {
+    pub fn reason(&self, now: MonotonicTime) -> Option<String> {
         let (message, _) = self
             .diagnosis
             .as_ref()
-            .filter(|(_, at)| now < at + DIAGNOSIS_TTL_MS)?;
+            .filter(|(_, at)| now < *at + DIAGNOSIS_TTL)?;
         Some(message.clone())
     }
 }
@@ -120,9 +122,14 @@ mod tests {
         let reason_for = |local_ip: &str, status: Value| {
             let mut probe = NodeIsolationProbe::default();
             let other = "10.1.0.1:8379".parse().unwrap();
-            probe.handle_response(status.to_string().as_bytes(), other, local_ip.parse().unwrap(), 0);
-            assert_eq!(probe.reason(DIAGNOSIS_TTL_MS), None);
-            probe.reason(1).unwrap_or_default()
+            probe.handle_response(
+                status.to_string().as_bytes(),
+                other,
+                local_ip.parse().unwrap(),
+                MonotonicTime::ZERO,
+            );
+            assert_eq!(probe.reason(MonotonicTime::ZERO + DIAGNOSIS_TTL), None);
+            probe.reason(MonotonicTime::from_millis(1)).unwrap_or_default()
         };
         let troubles = json!([{"node": "beta", "kind": "copy", "address": "10.1.0.4"}]);
         let status = json!({"leader": {}, "troubles": troubles});

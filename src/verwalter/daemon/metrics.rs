@@ -5,16 +5,18 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{json, Map, Value};
 
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::sys::time::MonotonicTime;
 
 /// Interval between two polls of the agents.
-const POLL_INTERVAL_MS: u64 = 10_000;
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Age at which a node's metrics are considered stale.
-const MAX_SAMPLE_AGE_MS: u64 = 30_000;
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(30);
 /// Size limit for the response of one agent.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
@@ -22,10 +24,9 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct SchedulerInputMetrics {
     rules: Map<String, Value>,
-    /// The latest results of each node, with the monotonic time of their arrival in milliseconds.
-    responses: BTreeMap<MachineId, (u64, Value)>,
-    /// Monotonic time of the next poll, in milliseconds.
-    next_poll_at: u64,
+    /// The latest results of each node, with the time of their arrival.
+    responses: BTreeMap<MachineId, (MonotonicTime, Value)>,
+    next_poll_at: MonotonicTime,
     /// The error of the latest request, if that request failed.
     error: Option<String>,
 }
@@ -45,8 +46,8 @@ impl SchedulerInputMetrics {
         }
     }
 
-    /// Returns the monotonic time of the next poll in milliseconds, or `None` if there are no rules.
-    pub fn deadline(&self) -> Option<u64> {
+    /// Returns the time of the next poll, or `None` if there are no rules.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         (!self.rules.is_empty()).then_some(self.next_poll_at)
     }
 
@@ -59,7 +60,7 @@ impl SchedulerInputMetrics {
         if self.deadline().is_none_or(|at| now.monotonic < at) {
             return Vec::new();
         }
-        self.next_poll_at = now.monotonic + POLL_INTERVAL_MS;
+        self.next_poll_at = now.monotonic + POLL_INTERVAL;
         let body = json!({ "rules": self.rules }).to_string();
         let call = |address| {
             let call = OutgoingHttpRequest::new(HttpMethod::Post, address, "/query.json")
@@ -99,7 +100,7 @@ impl SchedulerInputMetrics {
         let fresh = self
             .responses
             .iter()
-            .filter(|(_, (at, _))| now.monotonic < at + MAX_SAMPLE_AGE_MS);
+            .filter(|(_, (at, _))| now.monotonic < *at + MAX_SAMPLE_AGE);
         fresh
             .map(|(id, (_, values))| (id.to_string(), values.clone()))
             .collect()
@@ -110,7 +111,7 @@ impl SchedulerInputMetrics {
         let all_stale = self
             .responses
             .values()
-            .all(|(at, _)| now.monotonic >= at + MAX_SAMPLE_AGE_MS);
+            .all(|(at, _)| now.monotonic >= *at + MAX_SAMPLE_AGE);
         if all_stale {
             self.error.as_deref()
         } else {
@@ -163,15 +164,16 @@ fn to_dataset(response: &Value, is_sum: bool) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::time::UnixTime;
 
     const NOW: ClockReading = ClockReading {
-        monotonic: 5,
-        wall: 7,
+        monotonic: MonotonicTime::from_millis(5),
+        wall: UnixTime::from_millis(7),
     };
 
-    fn later(ms: u64) -> ClockReading {
+    fn later(delay: Duration) -> ClockReading {
         ClockReading {
-            monotonic: NOW.monotonic + ms,
+            monotonic: NOW.monotonic + delay,
             ..NOW
         }
     }
@@ -186,7 +188,7 @@ mod tests {
         metrics.update_rules(rules.as_object());
         assert_eq!(metrics.due_requests(agents(), NOW).len(), 1);
         assert!(metrics
-            .due_requests(agents(), later(POLL_INTERVAL_MS - 1))
+            .due_requests(agents(), later(POLL_INTERVAL - Duration::from_millis(1)))
             .is_empty());
         let response = json!({"values": {
             "a": {"times": [9, 8], "series": [{"key": {"x": "y"}, "values": [1, null]}]},
@@ -200,10 +202,10 @@ mod tests {
         }});
         metrics.update_rules(rules.as_object());
         assert_eq!(metrics.state(NOW), expected);
-        assert_eq!(metrics.state(later(MAX_SAMPLE_AGE_MS)), json!({}));
+        assert_eq!(metrics.state(later(MAX_SAMPLE_AGE)), json!({}));
         metrics.handle_response(id, Err("no rule".into()), NOW);
         assert_eq!(
-            (metrics.error(NOW), metrics.error(later(MAX_SAMPLE_AGE_MS))),
+            (metrics.error(NOW), metrics.error(later(MAX_SAMPLE_AGE))),
             (None, Some("no rule"))
         );
         metrics.update_rules(None);

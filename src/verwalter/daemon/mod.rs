@@ -53,6 +53,7 @@ mod web_ui;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use self::active_schedule::ActiveScheduleManager;
 use self::daemon_metrics::VerwalterDaemonMetrics;
@@ -78,6 +79,7 @@ use crate::graphql::GraphqlSubscriptions;
 use crate::http::{self, HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 const PACKETS_TOKEN: u64 = 1;
 const SIGNALS_TOKEN: u64 = 2;
@@ -87,11 +89,11 @@ const DISTRIBUTION_TOKEN: u64 = 5;
 const SERVER_POLLER_ID: u8 = 1;
 const CLIENT_POLLER_ID: u8 = 2;
 /// Interval for polling cantal's node list while cantal fails to respond or the election is unstable.
-const FAST_PEER_POLL_INTERVAL_MS: u64 = 1000;
-const PEER_POLL_INTERVAL_MS: u64 = 5000;
+const FAST_PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const PEER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time by which a periodic task may run early. The task can then share a wake-up of the event loop
 /// with an election heartbeat.
-const TIMER_SLACK_MS: u64 = 420;
+const TIMER_SLACK: Duration = Duration::from_millis(420);
 const EXIT_STARTUP_FAILED: i32 = 3;
 const EXIT_HTTP_BIND_FAILED: i32 = 81;
 
@@ -113,10 +115,9 @@ struct VerwalterDaemon {
     instances: InstanceHealthTracker,
     history: ClusterEventRecorder,
     /// Time of the next request for cantal's node list.
-    next_peer_poll_at: u64,
-    /// The time at which cantal last returned its node list, in milliseconds since the Unix epoch, or the
-    /// error of the last request.
-    cantal: Result<u64, String>,
+    next_peer_poll_at: MonotonicTime,
+    /// The time at which cantal last returned its node list, or the error of the last request.
+    cantal: Result<UnixTime, String>,
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
     challenges: AuthChallengeIssuer,
@@ -124,8 +125,8 @@ struct VerwalterDaemon {
     started: ClockReading,
     schedule_response_cache: api::ScheduleResponseCache,
     subscriptions: GraphqlSubscriptions,
-    /// Time of the last update to GraphQL subscribers, in monotonic milliseconds.
-    subscribers_notified_at: u64,
+    /// Time of the last update to GraphQL subscribers.
+    subscribers_notified_at: MonotonicTime,
     usage: Rc<ResourceUsageMonitor>,
 }
 
@@ -238,7 +239,7 @@ impl VerwalterDaemon {
             started: now,
             schedule_response_cache: api::ScheduleResponseCache::default(),
             subscriptions: GraphqlSubscriptions::new(&graphql::SCHEMA),
-            subscribers_notified_at: 0,
+            subscribers_notified_at: MonotonicTime::ZERO,
             usage: Rc::default(),
         })
     }
@@ -274,8 +275,7 @@ impl VerwalterDaemon {
             if events.iter().any(|event| event.token == PACKETS_TOKEN) {
                 self.network.receive(now.monotonic);
             }
-            let is_routine =
-                may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK_MS < due;
+            let is_routine = may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK < due;
             if !(is_routine && self.network.heartbeat(now.monotonic)) {
                 return Ok(now);
             }
@@ -283,8 +283,8 @@ impl VerwalterDaemon {
     }
 
     /// Returns the earliest deadline of all components except the network layer.
-    fn deadline(&self) -> u64 {
-        let now = monotonic::millis();
+    fn deadline(&self) -> MonotonicTime {
+        let now = MonotonicTime::now();
         let all = [
             self.distribution.deadline(),
             Some(self.instances.deadline()),
@@ -295,7 +295,9 @@ impl VerwalterDaemon {
             self.active_schedule.deadline(now),
             graphql::deadline(self),
         ];
-        all.into_iter().flatten().fold(self.next_peer_poll_at, u64::min)
+        all.into_iter()
+            .flatten()
+            .fold(self.next_peer_poll_at, MonotonicTime::min)
     }
 
     fn turn(&mut self, events: &EpollEventBuffer, now: ClockReading) {
@@ -362,7 +364,7 @@ impl VerwalterDaemon {
     fn errors(&self, now: ClockReading) -> BTreeMap<DaemonErrorSubject, String> {
         let mut errors = self.scheduling.errors();
         // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
-        let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL_MS;
+        let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL;
         if let (false, Err(reason)) = (is_starting, &self.cantal) {
             errors.insert(
                 DaemonErrorSubject::Cantal,

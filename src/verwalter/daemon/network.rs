@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
 use std::rc::Rc;
+use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
@@ -13,6 +14,7 @@ use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
 use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec,
     ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachability,
@@ -31,7 +33,7 @@ const MAX_PACKETS_PER_POLL: usize = 1000;
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// Time for which a cluster may be without a leader before that is reported as an error.
-pub const ELECTION_GRACE_PERIOD_MS: u64 = 10_000;
+pub const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The status that a node includes in each of its election packets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,10 +74,10 @@ pub struct ClusterProtocolDriver {
     legacy_peers: BTreeSet<MachineId>,
     last_vote: ElectionVoteFile,
     local_report: NodeStatusReport,
-    /// Monotonic time of each peer's latest packet, in milliseconds.
-    last_seen_at: BTreeMap<MachineId, u64>,
-    /// Monotonic time since which the cluster has had no leader, in milliseconds.
-    leaderless_since: Option<u64>,
+    /// Time of each peer's latest packet.
+    last_seen_at: BTreeMap<MachineId, MonotonicTime>,
+    /// Time since which the cluster has had no leader.
+    leaderless_since: Option<MonotonicTime>,
     /// The latest revision number that each peer has announced for its instance health report.
     service_revisions: BTreeMap<MachineId, u64>,
     /// Peers that have announced a new instance health report since the last call of `take_changed_peers`.
@@ -106,7 +108,7 @@ impl ClusterProtocolDriver {
         saved_schedule: Option<Rc<ClusterSchedule>>,
         poller: &EpollPoller,
         token: u64,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<ClusterProtocolDriver, String> {
         let socket_error = |e: io::Error| format!("{} (UDP): {e}", options.address);
         let socket = listen(options.address).map_err(socket_error)?;
@@ -210,7 +212,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Returns one problem for each machine ID that two hosts are using, as happens when a disk is cloned.
-    pub fn clone_problems(&self, now: u64) -> Vec<ClusterProblem> {
+    pub fn clone_problems(&self, now: MonotonicTime) -> Vec<ClusterProblem> {
         let clones = self.gate.duplicate_ids(now).filter_map(|clones| {
             let (copy, resident) = (clones.rejected_address, clones.accepted_address);
             let text = format!(
@@ -246,14 +248,14 @@ impl ClusterProtocolDriver {
     }
 
     /// Returns the hostnames of unreachable peers, but only if the cluster has had no leader for longer than
-    /// `ELECTION_GRACE_PERIOD_MS`.
-    pub fn unreachable_while_leaderless(&self, now: u64) -> Option<Vec<&str>> {
+    /// `ELECTION_GRACE_PERIOD`.
+    pub fn unreachable_while_leaderless(&self, now: MonotonicTime) -> Option<Vec<&str>> {
         self.leaderless_since
-            .filter(|since| now >= since + ELECTION_GRACE_PERIOD_MS)?;
+            .filter(|since| now >= *since + ELECTION_GRACE_PERIOD)?;
         let is_unreachable = |id: &MachineId| {
             self.last_seen_at
                 .get(id)
-                .is_none_or(|at| now >= at + ELECTION_GRACE_PERIOD_MS)
+                .is_none_or(|at| now >= *at + ELECTION_GRACE_PERIOD)
         };
         let unreachable = self.peers().iter().filter(|(id, _)| is_unreachable(id));
         Some(unreachable.map(|(_, peer)| &*peer.hostname).collect())
@@ -261,10 +263,10 @@ impl ClusterProtocolDriver {
 
     /// Returns a status message about an election that is in progress and has not yet lasted long enough to
     /// count as an error.
-    pub fn election_progress(&self, now: u64) -> Option<String> {
+    pub fn election_progress(&self, now: MonotonicTime) -> Option<String> {
         let since = self
             .leaderless_since
-            .filter(|since| now < since + ELECTION_GRACE_PERIOD_MS)?;
+            .filter(|since| now < *since + ELECTION_GRACE_PERIOD)?;
         let known = self.election.cluster_size();
         let quorum = known / 2 + 1;
         let mut text = format!("no leader has been elected yet; the quorum is {quorum} of {known} nodes");
@@ -278,8 +280,8 @@ impl ClusterProtocolDriver {
     }
 
     /// Explains why there is no leader, if the cluster has had none for longer than
-    /// `ELECTION_GRACE_PERIOD_MS`.
-    pub fn no_leader_error(&self, now: u64) -> Option<String> {
+    /// `ELECTION_GRACE_PERIOD`.
+    pub fn no_leader_error(&self, now: MonotonicTime) -> Option<String> {
         let unreachable = self.unreachable_while_leaderless(now)?;
         let known = self.peers().len() + 1;
         let up_count = known - unreachable.len();
@@ -327,12 +329,12 @@ impl ClusterProtocolDriver {
     }
 
     /// Returns the time at which `poll` must be called even if no packet arrives.
-    pub fn deadline(&self) -> u64 {
+    pub fn deadline(&self) -> MonotonicTime {
         self.election.deadline().min(self.exchange.deadline())
     }
 
     /// Reads and handles the packets that are waiting on the socket.
-    pub fn receive(&mut self, now: u64) {
+    pub fn receive(&mut self, now: MonotonicTime) {
         // One extra byte, so that an oversized packet is not truncated to a valid length.
         let mut buffer = [0; MAX_PACKET_BYTES + 1];
         for _ in 0..MAX_PACKETS_PER_POLL {
@@ -353,7 +355,7 @@ impl ClusterProtocolDriver {
         }
     }
 
-    fn handle_packet(&mut self, packet: &ElectionPacket, from: SocketAddr, now: u64) {
+    fn handle_packet(&mut self, packet: &ElectionPacket, from: SocketAddr, now: MonotonicTime) {
         if self.peers().contains_key(&packet.id) {
             self.source_addresses.insert(packet.id, from);
             self.last_seen_at.insert(packet.id, now);
@@ -396,7 +398,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Updates the cluster membership from cantal's peer list.
-    pub fn update_peers(&mut self, list: CantalPeerList, now: u64) {
+    pub fn update_peers(&mut self, list: CantalPeerList, now: MonotonicTime) {
         self.last_vote.retry();
         self.peers.update(list, now);
         let peers = self.peers.all();
@@ -417,7 +419,12 @@ impl ClusterProtocolDriver {
     }
 
     /// Handles a finished schedule download. `schedule` is `None` if the download failed.
-    pub fn on_schedule_fetched(&mut self, from: MachineId, schedule: Option<Rc<ClusterSchedule>>, now: u64) {
+    pub fn on_schedule_fetched(
+        &mut self,
+        from: MachineId,
+        schedule: Option<Rc<ClusterSchedule>>,
+        now: MonotonicTime,
+    ) {
         self.step_exchange(exchange::ScheduleExchangeEvent::Fetched(from, schedule), now);
     }
 
@@ -427,7 +434,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Publishes a schedule from the local scheduler. If its hash is new, the peers are notified immediately.
-    pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: u64) {
+    pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
         let hash = |stamp: &super::super::schedule::ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
         self.step_exchange(exchange::ScheduleExchangeEvent::Computed(schedule), now);
@@ -438,7 +445,7 @@ impl ClusterProtocolDriver {
 
     /// Steps down so that another node can become the leader, if there is one. Called when the local
     /// scheduler keeps failing.
-    pub fn resign(&mut self, now: u64) {
+    pub fn resign(&mut self, now: MonotonicTime) {
         self.step_election(ElectionEvent::Resign, now);
     }
 
@@ -448,7 +455,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Runs the timers and returns the pending actions of the schedule exchange.
-    pub fn poll(&mut self, now: u64) -> Vec<exchange::ScheduleExchangeAction> {
+    pub fn poll(&mut self, now: MonotonicTime) -> Vec<exchange::ScheduleExchangeAction> {
         self.election_snapshot = self.tick(now);
         std::mem::take(&mut self.actions)
     }
@@ -456,7 +463,7 @@ impl ClusterProtocolDriver {
     /// Runs only the election and exchange timers, without a full iteration of the event loop. Returns `true`
     /// if the daemon can stay idle: the cluster has a leader, and nothing relevant has changed since the last
     /// call of `poll`.
-    pub fn heartbeat(&mut self, now: u64) -> bool {
+    pub fn heartbeat(&mut self, now: MonotonicTime) -> bool {
         let is_same = self
             .tick(now)
             .is_some_and(|election_snapshot| Some(election_snapshot) == self.election_snapshot);
@@ -464,7 +471,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Runs the election and exchange timers. Returns `None` if there is no leader.
-    fn tick(&mut self, now: u64) -> Option<ElectionSnapshot> {
+    fn tick(&mut self, now: MonotonicTime) -> Option<ElectionSnapshot> {
         self.step_election(ElectionEvent::Timer, now);
         let status = self.status();
         self.leaderless_since = (!status.is_stable).then(|| self.leaderless_since.unwrap_or(now));
@@ -479,11 +486,11 @@ impl ClusterProtocolDriver {
         self.election.status()
     }
 
-    fn step_exchange(&mut self, event: exchange::ScheduleExchangeEvent<'_>, now: u64) {
+    fn step_exchange(&mut self, event: exchange::ScheduleExchangeEvent<'_>, now: MonotonicTime) {
         self.exchange.step(event, now, &mut self.actions);
     }
 
-    fn step_election(&mut self, event: ElectionEvent<'_>, now: u64) {
+    fn step_election(&mut self, event: ElectionEvent<'_>, now: MonotonicTime) {
         let mut actions = Vec::new();
         self.election.step(event, now, &mut actions);
         for action in actions {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use flate2::read::GzDecoder;
 
-use super::{peers, VerwalterDaemon, FAST_PEER_POLL_INTERVAL_MS, PEER_POLL_INTERVAL_MS, TIMER_SLACK_MS};
+use super::{peers, VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
 use crate::cluster::{api_client, auth, ClockReading, MachineId};
 use crate::http::{
     self, HttpConnectionId, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse,
@@ -31,12 +31,12 @@ pub(super) enum OutgoingRequestKind {
 impl VerwalterDaemon {
     /// Requests the peer list from cantal and runs the other periodic checks, if they are due.
     pub(super) fn poll_peers(&mut self, now: ClockReading) {
-        if now.monotonic + TIMER_SLACK_MS < self.next_peer_poll_at {
+        if now.monotonic + TIMER_SLACK < self.next_peer_poll_at {
             return;
         }
         let interval = match self.cantal.is_ok() && self.network.status().is_stable {
-            true => PEER_POLL_INTERVAL_MS,
-            false => FAST_PEER_POLL_INTERVAL_MS,
+            true => PEER_POLL_INTERVAL,
+            false => FAST_PEER_POLL_INTERVAL,
         };
         self.next_peer_poll_at = now.monotonic + interval;
         self.reload_keys();

@@ -2,22 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_derive::Deserialize;
 use serde_json::Value;
 
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
-use crate::verwalter::election::timing::MEMBERSHIP_RETENTION_MS;
+use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::election::timing::MEMBERSHIP_RETENTION;
 
 /// Maximum change in the cantal agent's reported start time that does not count as a restart of the agent.
 /// The reported time shifts slightly when the system clock is adjusted.
-const AGENT_START_TOLERANCE_MS: u64 = 100;
+const AGENT_START_TOLERANCE: Duration = Duration::from_millis(100);
 
 /// A peer counts as up if cantal has received a report from it within this time.
-const PEER_ALIVE_WINDOW_MS: u64 = 30_000;
+const PEER_ALIVE_WINDOW: Duration = Duration::from_secs(30);
 
-/// Another node of the cluster. Times are in milliseconds since the Unix epoch.
+/// Another node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveredPeer {
     /// The address of the peer's verwalter daemon, or `None` if cantal has no address for the peer.
@@ -29,17 +31,17 @@ pub struct DiscoveredPeer {
     /// The key that identifies the peer in schedules.
     pub hostname: String,
     /// The time at which cantal discovered the peer.
-    pub known_since: u64,
+    pub known_since: UnixTime,
     /// The time of the last report that cantal received directly from the peer.
-    pub last_report_direct: Option<u64>,
+    pub last_report_direct: Option<UnixTime>,
 }
 
 /// A parsed peer list from the local cantal agent.
 #[derive(Debug)]
 pub struct CantalPeerList {
     peers: BTreeMap<MachineId, DiscoveredPeer>,
-    /// The agent's start time, or 0 if the agent is too old to report it.
-    agent_started: u64,
+    /// The agent's start time, or zero if the agent is too old to report it.
+    agent_started: UnixTime,
     has_key: Option<bool>,
     /// Addresses that the agent was asked to join and that have not responded.
     pending_joins: Vec<String>,
@@ -55,15 +57,15 @@ pub struct ClusterPeerTable {
     all: BTreeMap<MachineId, DiscoveredPeer>,
     /// The names that peers have announced for use in schedules. Cantal only knows their system hostnames.
     hostnames: BTreeMap<MachineId, String>,
-    agent_started: u64,
+    agent_started: UnixTime,
     /// Whether the agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
     pending_joins: Vec<String>,
     /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
     /// yet.
     unlisted: BTreeSet<MachineId>,
-    /// Monotonic time at which peers are dropped if the restarted cantal agent has still not listed them.
-    unlisted_expire_at: u64,
+    /// Time at which peers are dropped if the restarted cantal agent has still not listed them.
+    unlisted_expire_at: MonotonicTime,
 }
 
 impl ClusterPeerTable {
@@ -120,14 +122,17 @@ impl ClusterPeerTable {
     }
 
     /// Replaces the peers with a new list from the agent.
-    pub fn update(&mut self, list: CantalPeerList, now: u64) {
+    pub fn update(&mut self, list: CantalPeerList, now: MonotonicTime) {
         let before = std::mem::replace(&mut self.all, list.peers);
         self.agent_has_key = list.has_key;
         self.pending_joins = list.pending_joins;
-        if list.agent_started.abs_diff(self.agent_started) > AGENT_START_TOLERANCE_MS {
-            self.agent_started = list.agent_started;
+        let started = list.agent_started;
+        if started > self.agent_started + AGENT_START_TOLERANCE
+            || started < self.agent_started - AGENT_START_TOLERANCE
+        {
+            self.agent_started = started;
             self.unlisted = before.keys().copied().collect();
-            self.unlisted_expire_at = now + MEMBERSHIP_RETENTION_MS;
+            self.unlisted_expire_at = now + MEMBERSHIP_RETENTION;
         }
         if now >= self.unlisted_expire_at {
             self.unlisted.clear();
@@ -149,11 +154,11 @@ impl ClusterPeerTable {
 pub fn duplicate_hostname_error(
     peers: &BTreeMap<MachineId, DiscoveredPeer>,
     local_node: (&str, SocketAddr),
-    now: u64,
+    now: UnixTime,
 ) -> Option<String> {
     let is_alive = |peer: &&DiscoveredPeer| {
         peer.last_report_direct
-            .is_some_and(|at| now < at + PEER_ALIVE_WINDOW_MS)
+            .is_some_and(|at| now < at + PEER_ALIVE_WINDOW)
     };
     let others = peers.values().filter(is_alive);
     let mut known = BTreeMap::from([(local_node.0, Some(local_node.1))]);
@@ -192,7 +197,7 @@ pub fn public_address_warning(peers: &BTreeMap<MachineId, DiscoveredPeer>) -> Op
 struct AllPeersResponse {
     peers: Vec<Value>,
     #[serde(default)]
-    startup_time: u64,
+    startup_time: UnixTime,
     has_cluster_key: Option<bool>,
     #[serde(default)]
     pending: Vec<Value>,
@@ -205,8 +210,8 @@ struct AllPeersEntry {
     hostname: Option<String>,
     name: Option<String>,
     #[serde(default)]
-    known_since: u64,
-    last_report_direct: Option<u64>,
+    known_since: UnixTime,
+    last_report_direct: Option<UnixTime>,
 }
 
 /// Parses the response to `GET /all_peers.json`, skipping invalid entries and the node `local_id`. `port` is
@@ -277,7 +282,10 @@ mod tests {
         let all: Vec<_> = list.peers.values().collect();
         assert_eq!(all.len(), 2);
         assert_eq!(all[0].address, Some(([10, 1, 0, 2], 8379).into()));
-        assert_eq!((all[0].known_since, all[0].last_report_direct), (5, Some(7)));
+        assert_eq!(
+            (all[0].known_since, all[0].last_report_direct),
+            (UnixTime::from_millis(5), Some(UnixTime::from_millis(7)))
+        );
         assert_eq!((all[1].address, all[1].hostname.len()), (None, 32));
         let me = MachineId::from_bytes(&LOCAL_ID).unwrap();
         assert!(parse_peer_list(b"{}", me, 1).unwrap_err().contains("peers"));
@@ -288,7 +296,7 @@ mod tests {
         let response = r#"{"peers": [{"id": "11111111111111111111111111111111", "hostname": "system"}]}"#;
         let id = MachineId::from_bytes(&[0x11; 16]).unwrap();
         let mut peers = ClusterPeerTable::default();
-        peers.update(list(response), 0);
+        peers.update(list(response), MonotonicTime::ZERO);
         for (announced, expected) in [
             ("", "system"),
             ("shop1", "shop1"),
@@ -297,7 +305,7 @@ mod tests {
         ] {
             peers.set_hostname(id, announced);
             assert_eq!(peers.all()[&id].hostname, expected);
-            peers.update(list(response), 0);
+            peers.update(list(response), MonotonicTime::ZERO);
             assert_eq!(peers.all()[&id].hostname, expected);
         }
     }
@@ -306,7 +314,7 @@ mod tests {
     fn reports_isolation_when_no_join_address_responds() {
         let mut peers = ClusterPeerTable::default();
         let mut isolation_error = |response: &str| {
-            peers.update(list(response), 0);
+            peers.update(list(response), MonotonicTime::ZERO);
             peers.isolation_error(|| true)
         };
         let pending = r#""pending": [{"addr": "10.1.0.2:22682", "attempts": 5}]"#;
@@ -338,8 +346,13 @@ mod tests {
             {"id": "11111111111111111111111111111111", "hostname": "a", "primary_addr": "10.1.0.2:22682", "last_report_direct": 50000},
             {"id": "22222222222222222222222222222222", "hostname": "b", "primary_addr": "10.1.0.3:22682", "last_report_direct": 9000}]}"#;
         let peers = list(response).peers;
-        let duplicate_error =
-            |name, now| duplicate_hostname_error(&peers, (name, ([10, 1, 0, 1], 8379).into()), now);
+        let duplicate_error = |name, now| {
+            duplicate_hostname_error(
+                &peers,
+                (name, ([10, 1, 0, 1], 8379).into()),
+                UnixTime::from_millis(now),
+            )
+        };
         let message = duplicate_error("a", 51_000).unwrap();
         assert!(
             message.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
@@ -355,13 +368,13 @@ mod tests {
     #[test]
     fn agent_restart_does_not_shrink_the_cluster() {
         let mut peers = ClusterPeerTable::default();
-        let mut now = 0;
+        let mut now = MonotonicTime::ZERO;
         let mut check_update = |started: u64, ids: &str, expected: &str| {
             let listed = ids
                 .chars()
                 .map(|c| format!("{{\"id\": \"{}\"}}", c.to_string().repeat(32)));
             let listed = listed.collect::<Vec<_>>().join(",");
-            now += 1000;
+            now += Duration::from_secs(1);
             peers.update(
                 list(&format!("{{\"peers\": [{listed}], \"startup_time\": {started}}}")),
                 now,
@@ -379,7 +392,7 @@ mod tests {
         check_update(90_000, "14", "124");
         // Once the restarted agent has listed a peer, dropping that peer from the list removes it as usual.
         check_update(90_000, "4", "24");
-        now += MEMBERSHIP_RETENTION_MS;
+        now += MEMBERSHIP_RETENTION;
         let empty = list("{\"peers\": [], \"startup_time\": 90000}");
         peers.update(empty, now);
         assert!(peers.all().is_empty());

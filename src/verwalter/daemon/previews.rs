@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::cluster::ClockReading;
 use crate::http::{HttpConnectionId, HttpResponse};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerInput, SchedulerRunner};
 
 const MAX_QUEUED_PREVIEWS: usize = 20;
@@ -42,10 +43,10 @@ impl ActionPreviewQueue {
     }
 
     /// Returns the time at which `poll` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         match &self.running {
             Some((_, preview)) => Some(preview.deadline()),
-            None => self.waiting.front().map(|_| 0),
+            None => self.waiting.front().map(|_| MonotonicTime::ZERO),
         }
     }
 

@@ -10,6 +10,7 @@ use serde_json::{json, Value};
 
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{deployment_id, RoleTemplateVariables};
 use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::query::{WasmQueryRequest, WasmQueryRunner};
@@ -82,7 +83,7 @@ impl WasmQueryModule {
         &mut self,
         schedule: &Rc<ClusterSchedule>,
         scheduler_output: Option<String>,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), String> {
         self.last_requested = Some(Rc::clone(schedule));
         let previous = self.previous.as_ref().map(|schedule| envelope(schedule));
@@ -114,7 +115,7 @@ impl WasmQueryModule {
         schedule: &ClusterSchedule,
         path: &str,
         body: Value,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), HttpResponse> {
         if !self.exists() {
             return Err(HttpResponse::error(
@@ -144,7 +145,7 @@ impl WasmQueryModule {
     }
 
     /// Returns the next finished query. Call this repeatedly until it returns `None`.
-    pub fn next_result(&mut self, now: u64) -> Option<WasmQueryResult> {
+    pub fn next_result(&mut self, now: MonotonicTime) -> Option<WasmQueryResult> {
         let (purpose, response) = self.queries.next_response(now)?;
         Some(match purpose {
             WasmQueryPurpose::Client(client) => WasmQueryResult::ClientResponse(
@@ -167,7 +168,7 @@ impl WasmQueryModule {
     }
 
     /// Returns the time at which `next_result` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.queries.deadline()
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -16,6 +17,7 @@ use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::ClusterSchedule;
@@ -25,7 +27,7 @@ use crate::verwalter::scheduler::{
 };
 
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
-const RESIGN_AFTER_FAILING_MS: u64 = 300_000;
+const RESIGN_AFTER_FAILING: Duration = Duration::from_secs(300);
 
 /// The daemon components that supply the scheduler's input: metrics, instance health and deployed images. The
 /// rest of the input comes from election packets.
@@ -156,7 +158,7 @@ impl SchedulerDriver {
         let became_unloadable = self.scheduler.has_load_failed() && !self.is_last_resort;
         self.epoch.is_some()
             && (became_unloadable
-                || failing.is_some_and(|since| now.monotonic >= since + RESIGN_AFTER_FAILING_MS))
+                || failing.is_some_and(|since| now.monotonic >= since + RESIGN_AFTER_FAILING))
     }
 
     /// Returns the scheduler's errors by subject.
@@ -168,7 +170,7 @@ impl SchedulerDriver {
     }
 
     /// Returns the time at which `poll` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let deadlines = [self.scheduler.deadline(), self.previews.deadline()];
         deadlines.into_iter().flatten().min()
     }

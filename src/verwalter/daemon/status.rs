@@ -7,6 +7,7 @@ use serde_json::{json, Value};
 
 use super::{access, VerwalterDaemon};
 use crate::cluster::ClockReading;
+use crate::sys::time;
 use crate::verwalter::election::ElectionStatus;
 use crate::verwalter::exchange::{ScheduleExchangeStateMachine, ScheduleFetchState};
 use crate::verwalter::render::VERSION;
@@ -72,7 +73,7 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
         "debug_force_leader": options.force_leader,
         "has_key": !options.keys.all().is_empty(),
         "metrics": {
-            "scheduling_time": counts.last_duration_ms,
+            "scheduling_time": time::millis(counts.last_duration),
             "scheduler_succeeded": counts.succeeded,
             "scheduler_failed": counts.failed,
         },
@@ -157,11 +158,8 @@ fn unreachable_zones(daemon: &VerwalterDaemon, now: ClockReading) -> Vec<(String
 /// Returns the response of `/v1/election`.
 pub fn election(status: &ElectionStatus, now: ClockReading) -> Value {
     let mut value = json!(status);
-    for key in ["deadline", "last_stable_timestamp"] {
-        if let Some(at) = value.get(key).and_then(Value::as_u64) {
-            value[key] = now.to_wall_time(at).into();
-        }
-    }
+    value["deadline"] = json!(now.to_wall_time(status.deadline));
+    value["last_stable_timestamp"] = json!(status.last_stable_timestamp.map(|at| now.to_wall_time(at)));
     value
 }
 

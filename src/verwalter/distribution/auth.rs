@@ -6,6 +6,8 @@
 //!
 //! Responses to other nodes carry a MAC computed with the cluster key. See `add_response_mac`.
 
+use std::time::Duration;
+
 use rustc_serialize::hex::ToHex;
 
 use super::accept::{AuthorizedSigner, DeployAcceptanceRules};
@@ -14,34 +16,33 @@ use crate::cluster::ClusterSecretKey;
 use crate::http::HttpRequest;
 use crate::image::layout::block_digest;
 use crate::secrets::{base64, openssh, Ed25519PrivateKey};
+use crate::sys::time::UnixTime;
 
 pub(super) const AUTH_SCHEME: &str = "Deploy ";
 /// Lifetime of a request signature.
-const SIGNATURE_LIFETIME_SECS: u64 = 60;
+const SIGNATURE_LIFETIME: Duration = Duration::from_secs(60);
 
-fn signing_input(method: &str, path: &str, until: u64, body: &[u8]) -> Vec<u8> {
+fn signing_input(method: &str, path: &str, until_secs: u64, body: &[u8]) -> Vec<u8> {
     format!(
-        "verwalter-deploy-v1\n{method} {path}\n{until}\n{}",
+        "verwalter-deploy-v1\n{method} {path}\n{until_secs}\n{}",
         block_digest(body).to_hex()
     )
     .into_bytes()
 }
 
 /// Returns the value of the `Authorization` header for a request, or `None` if the key is invalid.
-///
-/// `now` is in seconds since the Unix epoch.
 pub fn sign_request(
     key: &Ed25519PrivateKey,
     method: &str,
     path: &str,
     body: &[u8],
-    now: u64,
+    now: UnixTime,
 ) -> Option<String> {
-    let until = now + SIGNATURE_LIFETIME_SECS;
-    let signature = key.sign(&signing_input(method, path, until, body))?;
+    let until_secs = (now + SIGNATURE_LIFETIME).as_secs();
+    let signature = key.sign(&signing_input(method, path, until_secs, body))?;
     let fingerprint = openssh::fingerprint(key.public());
     Some(format!(
-        "{AUTH_SCHEME}{fingerprint} {until} {}",
+        "{AUTH_SCHEME}{fingerprint} {until_secs} {}",
         base64::encode(&signature)
     ))
 }
@@ -50,7 +51,7 @@ pub fn sign_request(
 pub fn authenticate<'a>(
     rules: &'a DeployAcceptanceRules,
     request: &HttpRequest,
-    now: u64,
+    now: UnixTime,
 ) -> Result<&'a AuthorizedSigner, String> {
     let header = request
         .headers
@@ -66,11 +67,16 @@ pub fn authenticate<'a>(
             configuration"
         )
     })?;
-    let until: u64 = until.parse().map_err(|_| {
+    let until_secs: u64 = until.parse().map_err(|_| {
         "the Authorization header of the request is malformed; send the request with `verwalter deploy`"
     })?;
     let signature = base64::decode(signature).and_then(|bytes| bytes.as_slice().try_into().ok());
-    let signed = signing_input(&request.method.to_string(), &request.path, until, &request.body);
+    let signed = signing_input(
+        &request.method.to_string(),
+        &request.path,
+        until_secs,
+        &request.body,
+    );
     if !signature.is_some_and(|signature| signer.key.verify_signature(&signed, &signature)) {
         return Err(
             "invalid signature: the request was modified in transit or signed with another key; if a \
@@ -78,17 +84,27 @@ pub fn authenticate<'a>(
                 .into(),
         );
     }
-    if let Some(end) = signer.expires_at.filter(|end| end.to_seconds() <= now as i64) {
+    if let Some(end) = signer
+        .expires_at
+        .filter(|end| end.to_seconds() <= now.as_secs() as i64)
+    {
         return Err(format!(
             "key {} expired at {end}; use another key, or ask an owner to change `until` in keys/",
             signer.name
         ));
     }
-    match (until >= now, until <= now + 2 * SIGNATURE_LIFETIME_SECS) {
+    match (
+        until_secs >= now.as_secs(),
+        until_secs <= (now + 2 * SIGNATURE_LIFETIME).as_secs(),
+    ) {
         (true, true) => Ok(signer),
         _ => Err(format!(
             "the clocks of the client and the node differ by {}; synchronize them",
-            units::seconds((until - SIGNATURE_LIFETIME_SECS.min(until)).abs_diff(now))
+            units::seconds(
+                until_secs
+                    .saturating_sub(SIGNATURE_LIFETIME.as_secs())
+                    .abs_diff(now.as_secs())
+            )
         )),
     }
 }
@@ -152,7 +168,7 @@ mod tests {
         let t = TestTempDir::new();
         let rules = load_rules(&t.0, "").unwrap().unwrap();
         let keys = keys();
-        let verify = |header: &str, path: &str, body: &[u8], now| {
+        let verify = |header: &str, path: &str, body: &[u8], now_secs| {
             let request = HttpRequest {
                 method: HttpMethod::Put,
                 path: path.into(),
@@ -160,9 +176,9 @@ mod tests {
                 headers: headers(&[("Authorization", header)]),
                 body: body.into(),
             };
-            authenticate(&rules, &request, now).map(|signer| signer.name.clone())
+            authenticate(&rules, &request, UnixTime::from_secs(now_secs)).map(|signer| signer.name.clone())
         };
-        let header = sign_request(&keys[0], "PUT", "/v1/x", b"5", 1000).unwrap();
+        let header = sign_request(&keys[0], "PUT", "/v1/x", b"5", UnixTime::from_secs(1000)).unwrap();
         assert_eq!(verify(&header, "/v1/x", b"5", 1000), Ok("test-key".into()));
         assert_eq!(verify(&header, "/v1/x", b"5", 1060), Ok("test-key".into()));
         assert!(verify(&header, "/v1/x", b"6", 1000)
@@ -178,7 +194,7 @@ mod tests {
         assert!(verify(&header, "/v1/x", b"5", 800)
             .unwrap_err()
             .contains("differ by 3m20s"));
-        let other = sign_request(&keys[1], "PUT", "/v1/x", b"5", 1000).unwrap();
+        let other = sign_request(&keys[1], "PUT", "/v1/x", b"5", UnixTime::from_secs(1000)).unwrap();
         assert!(verify(&other, "/v1/x", b"5", 1000)
             .unwrap_err()
             .contains("an owner must add it"));

@@ -13,11 +13,13 @@ mod peer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use self::peer::ImageDistributionPeer;
 use super::manifest::application_of;
 use super::messages::NodeReleaseAnnouncement;
 use crate::cluster::SeededRng;
+use crate::sys::time::MonotonicTime;
 
 /// Number of concurrent block requests to peers in the same zone.
 const SAME_ZONE_SHARDS: usize = 3;
@@ -27,7 +29,7 @@ pub const BLOCKS_PER_STRIPE: usize = 32;
 const MAX_MANIFEST_REQUESTS: usize = 8;
 /// Time without download progress after which a node stops waiting for its own zone and asks other zones for
 /// all missing blocks.
-const ZONE_STALL_TIMEOUT_MS: u64 = 10_000;
+const ZONE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request to a peer, whose name is the first field of each variant.
 ///
@@ -111,7 +113,7 @@ pub trait MissingImageDataLookup {
 struct ImageDownloadProgress {
     /// Time at which the download started or last received blocks. When a download stalls, the node requests
     /// all missing blocks from other zones. Blocks from that fallback do not update this time.
-    last_progress_at: u64,
+    last_progress_at: MonotonicTime,
     /// Peers in this node's zone that have none of the missing blocks, according to their responses.
     ///
     /// `None` once blocks have arrived from another zone. All peers in this node's zone are then assumed to
@@ -129,9 +131,9 @@ pub struct ImageExchangeStateMachine {
     downloads: BTreeMap<String, ImageDownloadProgress>,
     in_flight: Vec<ImageDistributionRequest>,
     /// Time before which no blocks are requested.
-    paused_until: u64,
+    paused_until: MonotonicTime,
     random: SeededRng,
-    now: u64,
+    now: MonotonicTime,
 }
 
 impl ImageExchangeStateMachine {
@@ -143,9 +145,9 @@ impl ImageExchangeStateMachine {
             revision: 0,
             downloads: BTreeMap::new(),
             in_flight: Vec::new(),
-            paused_until: 0,
+            paused_until: MonotonicTime::ZERO,
             random: SeededRng::new(seed),
-            now: 0,
+            now: MonotonicTime::ZERO,
         }
     }
 
@@ -161,7 +163,8 @@ impl ImageExchangeStateMachine {
                 .or_insert(ImageDistributionPeer::new(*address));
             peer.may_have_new_releases = true;
             if peer.unreachable_count > 0 {
-                (peer.acked_revision, peer.next_announce_at, peer.next_request_at) = (0, 0, 0);
+                (peer.acked_revision, peer.next_announce_at, peer.next_request_at) =
+                    (0, MonotonicTime::ZERO, MonotonicTime::ZERO);
             }
         }
     }
@@ -194,14 +197,14 @@ impl ImageExchangeStateMachine {
     pub fn receive_announcement(&mut self, announcement: NodeReleaseAnnouncement) {
         if let Some(peer) = self.peers.get_mut(&announcement.node) {
             if peer.unreachable_count > 0 {
-                peer.next_announce_at = 0;
+                peer.next_announce_at = MonotonicTime::ZERO;
             }
             peer.may_have_new_releases |= peer.announcement.versions != announcement.versions;
             (
                 peer.next_request_at,
                 peer.unreachable_count,
                 peer.not_available_count,
-            ) = (0, 0, 0);
+            ) = (MonotonicTime::ZERO, 0, 0);
             peer.announcement = announcement;
         }
     }
@@ -245,7 +248,7 @@ impl ImageExchangeStateMachine {
     }
 
     /// Suspends block requests until the time `until`.
-    pub fn pause_downloads(&mut self, until: u64) {
+    pub fn pause_downloads(&mut self, until: MonotonicTime) {
         self.paused_until = until;
     }
 
@@ -253,7 +256,7 @@ impl ImageExchangeStateMachine {
     pub fn next_requests(
         &mut self,
         local_store: &dyn MissingImageDataLookup,
-        now: u64,
+        now: MonotonicTime,
     ) -> Vec<ImageDistributionRequest> {
         self.now = now;
         for peer in self.peers.values_mut() {
@@ -287,18 +290,18 @@ impl ImageExchangeStateMachine {
     }
 
     /// Returns the time at which `next_requests` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let peer_deadlines = |peer: &ImageDistributionPeer| {
             [
                 peer.next_announce_at,
                 peer.next_request_at,
-                peer.ban.map_or(0, |(until, _)| until),
+                peer.ban.map_or(MonotonicTime::ZERO, |(until, _)| until),
             ]
         };
         let stall_deadlines = self
             .downloads
             .values()
-            .map(|download| download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
+            .map(|download| download.last_progress_at + ZONE_STALL_TIMEOUT);
         let times = self
             .peers
             .values()
@@ -398,7 +401,7 @@ impl ImageExchangeStateMachine {
     fn cross_zone_shard(&mut self, image: &str) -> Option<ImageBlockShard> {
         let download = self.downloads.get_mut(image)?;
         let is_cross_zone = true;
-        if self.now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS {
+        if self.now >= download.last_progress_at + ZONE_STALL_TIMEOUT {
             return Some(ImageBlockShard {
                 index: 0,
                 count: 1,
@@ -478,20 +481,25 @@ impl ImageExchangeStateMachine {
         &mut self,
         request: &ImageDistributionRequest,
         outcome: PeerRequestOutcome,
-        now: u64,
+        now: MonotonicTime,
     ) {
         self.in_flight.retain(|pending| pending != request);
         self.record_progress(request, outcome, now);
         let is_progressing = self
             .downloads
             .values()
-            .any(|download| now < download.last_progress_at + ZONE_STALL_TIMEOUT_MS);
+            .any(|download| now < download.last_progress_at + ZONE_STALL_TIMEOUT);
         if let Some(peer) = self.peers.get_mut(request.peer_name()) {
             peer.record_outcome(request, outcome, &mut self.random, is_progressing, now);
         }
     }
 
-    fn record_progress(&mut self, request: &ImageDistributionRequest, outcome: PeerRequestOutcome, now: u64) {
+    fn record_progress(
+        &mut self,
+        request: &ImageDistributionRequest,
+        outcome: PeerRequestOutcome,
+        now: MonotonicTime,
+    ) {
         let ImageDistributionRequest::Blocks(node, image, shard) = request else {
             return;
         };
@@ -508,7 +516,7 @@ impl ImageExchangeStateMachine {
         // After a stall, this node requests all missing blocks from other zones. Receiving those blocks does
         // not count as progress, because it does not show that the peers in this zone have recovered.
         if outcome == PeerRequestOutcome::Success
-            && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT_MS)
+            && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT)
         {
             download.last_progress_at = now;
         }

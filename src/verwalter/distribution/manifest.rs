@@ -52,7 +52,7 @@ pub struct ReleaseManifest {
     pub key: String,
     /// Signing time in seconds since the Unix epoch.
     #[serde(rename = "signed")]
-    pub signed_at: u64,
+    pub signed_at_secs: u64,
     /// Whether this release replaces all earlier releases, regardless of how their version names sort.
     ///
     /// The field is false for releases that were deployed with verwalter 0.10. Otherwise, upgrading verwalter
@@ -156,7 +156,7 @@ impl SignedReleaseManifest {
 
     /// Returns a sort key that is greater for newer releases: the signing time, then the version name.
     pub fn recency(&self) -> (u64, &str) {
-        (self.manifest.signed_at, &self.manifest.version)
+        (self.manifest.signed_at_secs, &self.manifest.version)
     }
 
     /// Returns whether this release contains configuration directories rather than an application image.
@@ -177,7 +177,7 @@ impl SignedReleaseManifest {
         let digest = block_digest(self.text.as_bytes()).to_hex();
         format!(
             "{:016x}{}",
-            self.manifest.signed_at,
+            self.manifest.signed_at_secs,
             digest.get(..16).unwrap_or_default()
         )
     }
@@ -332,7 +332,7 @@ pub(super) mod tests {
             directories: Vec::new(),
             ids: None,
             key: "SHA256:x".into(),
-            signed_at: 100,
+            signed_at_secs: 100,
             supersedes: true,
         }
     }

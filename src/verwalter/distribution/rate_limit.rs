@@ -1,9 +1,13 @@
 //! Limits the transfer rate by waiting after each batch for as long as the batch takes at that rate.
 
-/// A bandwidth limiter. All times are monotonic milliseconds.
+use std::time::Duration;
+
+use crate::sys::time::MonotonicTime;
+
+/// A bandwidth limiter.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct TransferRateLimiter {
-    free_at: u64,
+    free_at: MonotonicTime,
 }
 
 impl TransferRateLimiter {
@@ -15,15 +19,15 @@ impl TransferRateLimiter {
     }
 
     /// Records a transfer of `bytes`. `rate` is the limit in bytes per second, if there is one.
-    pub fn record_transfer(&mut self, bytes: usize, rate: Option<u64>, now: u64) {
+    pub fn record_transfer(&mut self, bytes: usize, rate: Option<u64>, now: MonotonicTime) {
         if let Some(rate) = rate {
-            self.free_at = self.free_at.max(now) + bytes as u64 * 1000 / rate.max(1);
+            self.free_at = self.free_at.max(now) + Duration::from_millis(bytes as u64 * 1000 / rate.max(1));
         }
     }
 
-    /// Returns the number of milliseconds to wait before the next batch.
-    pub fn delay_ms(self, now: u64) -> u64 {
-        self.free_at.saturating_sub(now)
+    /// Returns the time to wait before the next batch.
+    pub fn delay(self, now: MonotonicTime) -> Duration {
+        self.free_at.duration_since(now)
     }
 }
 
@@ -33,13 +37,14 @@ mod tests {
 
     #[test]
     fn delays_accumulate_and_idle_time_earns_no_credit() {
+        let at = MonotonicTime::from_millis;
         let mut limiter = TransferRateLimiter::default();
-        limiter.record_transfer(5000, None, 70);
-        assert_eq!(limiter.delay_ms(70), 0);
-        limiter.record_transfer(5000, Some(10_000), 1000);
-        limiter.record_transfer(5000, Some(10_000), 1100);
-        assert_eq!(limiter.delay_ms(1100), 900);
-        limiter.record_transfer(5000, Some(10_000), 60_000);
-        assert_eq!(limiter.delay_ms(60_000), 500);
+        limiter.record_transfer(5000, None, at(70));
+        assert_eq!(limiter.delay(at(70)), Duration::ZERO);
+        limiter.record_transfer(5000, Some(10_000), at(1000));
+        limiter.record_transfer(5000, Some(10_000), at(1100));
+        assert_eq!(limiter.delay(at(1100)), Duration::from_millis(900));
+        limiter.record_transfer(5000, Some(10_000), at(60_000));
+        assert_eq!(limiter.delay(at(60_000)), Duration::from_millis(500));
     }
 }

@@ -1,7 +1,10 @@
 //! Tracks the cluster members that this node knows, and which of them respond to pings.
 
-use super::timing::{MEMBERSHIP_RETENTION_MS, PEER_TIMEOUT_MS};
+use std::time::Duration;
+
+use super::timing::{MEMBERSHIP_RETENTION, PEER_TIMEOUT};
 use crate::cluster::MachineId;
+use crate::sys::time::MonotonicTime;
 
 /// A peer that takes part in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -9,11 +12,10 @@ pub struct ElectionMember {
     pub id: MachineId,
     /// Whether the peer responds to pings. Only meaningful on the leader.
     pub is_up: bool,
-    /// Monotonic time in milliseconds at which `is_up` last changed. It is reset when this node becomes the
-    /// leader.
-    pub since: u64,
+    /// The time at which `is_up` last changed. It is reset when this node becomes the leader.
+    pub since: MonotonicTime,
     /// The send time of the newest ping that the peer has acknowledged.
-    pub(super) last_acked_ping: u64,
+    pub(super) last_acked_ping: MonotonicTime,
 }
 
 /// The election peers sorted by ID, and the cluster size from before the daemon's restart.
@@ -21,25 +23,25 @@ pub struct ElectionMember {
 pub struct ElectionMembership {
     list: Vec<ElectionMember>,
     /// The time at which the latest peer list arrived.
-    updated_at: Option<u64>,
+    updated_at: Option<MonotonicTime>,
     /// The cluster size that was saved before the daemon restarted. It counts towards the quorum while the
     /// peers are being rediscovered. 0 once the saved size no longer applies.
     previous_size: u32,
     /// The time at which the cluster size from before the daemon's restart stops being used.
-    previous_size_expires_at: u64,
+    previous_size_expires_at: MonotonicTime,
 }
 
 impl ElectionMembership {
-    pub(super) fn new(previous_size: u32, now: u64) -> ElectionMembership {
+    pub(super) fn new(previous_size: u32, now: MonotonicTime) -> ElectionMembership {
         ElectionMembership {
             previous_size,
-            previous_size_expires_at: now + MEMBERSHIP_RETENTION_MS,
+            previous_size_expires_at: now + MEMBERSHIP_RETENTION,
             ..ElectionMembership::default()
         }
     }
 
     /// Replaces the peer list. Peers that remain in the list keep their state.
-    pub(super) fn replace(&mut self, ids: &[MachineId], local_id: MachineId, now: u64) {
+    pub(super) fn replace(&mut self, ids: &[MachineId], local_id: MachineId, now: MonotonicTime) {
         let mut ids: Vec<_> = ids.iter().copied().filter(|id| *id != local_id).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -69,9 +71,9 @@ impl ElectionMembership {
         &self.list
     }
 
-    /// Returns whether a peer list has arrived within the last `ms` milliseconds.
-    pub(super) fn updated_within(&self, ms: u64, now: u64) -> bool {
-        self.updated_at.is_some_and(|at| now < at + ms)
+    /// Returns whether a peer list has arrived within the last `period`.
+    pub(super) fn updated_within(&self, period: Duration, now: MonotonicTime) -> bool {
+        self.updated_at.is_some_and(|at| now < at + period)
     }
 
     pub(super) fn get(&self, id: MachineId) -> Option<&ElectionMember> {
@@ -93,16 +95,16 @@ impl ElectionMembership {
 
     /// Resets the peers when this node becomes the leader. The peers for which `alive` returns `true` count
     /// as up until they time out.
-    pub(super) fn begin_leadership(&mut self, alive: impl Fn(MachineId) -> bool, now: u64) {
+    pub(super) fn begin_leadership(&mut self, alive: impl Fn(MachineId) -> bool, now: MonotonicTime) {
         for member in &mut self.list {
             member.is_up = alive(member.id);
             member.since = now;
-            member.last_acked_ping = if member.is_up { now } else { 0 };
+            member.last_acked_ping = if member.is_up { now } else { MonotonicTime::ZERO };
         }
     }
 
     /// Records that peer `id` has acknowledged the ping that was sent at `sent`.
-    pub(super) fn record_ack(&mut self, id: MachineId, sent: u64, now: u64) {
+    pub(super) fn record_ack(&mut self, id: MachineId, sent: MonotonicTime, now: MonotonicTime) {
         let Ok(at) = self.list.binary_search_by_key(&id, |m| m.id) else {
             return;
         };
@@ -115,7 +117,7 @@ impl ElectionMembership {
     }
 
     /// Restarts all timeouts after a period in which this node could not receive packets.
-    pub(super) fn reset_timeouts(&mut self, now: u64) {
+    pub(super) fn reset_timeouts(&mut self, now: MonotonicTime) {
         self.updated_at = self.updated_at.map(|_| now);
         for member in self.list.iter_mut().filter(|m| m.is_up) {
             member.last_acked_ping = now;
@@ -123,18 +125,19 @@ impl ElectionMembership {
     }
 
     /// Marks the peers that have timed out as down.
-    pub(super) fn expire(&mut self, now: u64) {
+    pub(super) fn expire(&mut self, now: MonotonicTime) {
         for member in &mut self.list {
-            if member.is_up && now >= member.last_acked_ping + PEER_TIMEOUT_MS {
+            if member.is_up && now >= member.last_acked_ping + PEER_TIMEOUT {
                 (member.is_up, member.since) = (false, now);
             }
         }
     }
 
     /// Returns the number of nodes, including this one, that have acknowledged a ping sent within the last
-    /// `ms` milliseconds.
-    pub(super) fn reached_within(&self, ms: u64, now: u64) -> u32 {
-        let reached = |m: &&ElectionMember| m.last_acked_ping > 0 && now < m.last_acked_ping + ms;
+    /// `period`.
+    pub(super) fn reached_within(&self, period: Duration, now: MonotonicTime) -> u32 {
+        let reached =
+            |m: &&ElectionMember| m.last_acked_ping > MonotonicTime::ZERO && now < m.last_acked_ping + period;
         1 + self.list.iter().filter(reached).count() as u32
     }
 

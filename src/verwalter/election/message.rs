@@ -1,6 +1,7 @@
 //! The messages of the leader election protocol.
 
 use crate::cluster::MachineId;
+use crate::sys::time::MonotonicTime;
 
 /// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -8,9 +9,9 @@ pub struct ElectionMessage {
     /// The election epoch that the message refers to. In a reply that rejects a request, this is the newest
     /// epoch that the sender knows.
     pub epoch: u64,
-    /// In a request, the sender's monotonic time in milliseconds. A reply echoes that value, so that replayed
+    /// In a request, the sender's monotonic time. A reply echoes that value, so that replayed
     /// packets can be ignored.
-    pub sent: u64,
+    pub sent: MonotonicTime,
     /// The message type and its fields.
     pub body: ElectionMessageBody,
 }

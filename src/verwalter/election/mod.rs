@@ -11,7 +11,7 @@
 //!
 //! # Driving the state machine
 //!
-//! Every `now` is `sys::monotonic::millis()`. In each iteration of the event loop, handle all datagrams
+//! Every `now` is `MonotonicTime::now()`. In each iteration of the event loop, handle all datagrams
 //! before the timer. A daemon that was suspended then receives the new leader's pings before the old leader
 //! times out.
 //!
@@ -19,15 +19,16 @@
 //! # use std::net::{IpAddr, UdpSocket};
 //! # use orchestration::cluster::{MachineId, SeededRng};
 //! # use orchestration::verwalter::election::*;
-//! # fn wait(_: u64) -> u64 { 0 }
+//! # use orchestration::sys::time::MonotonicTime;
+//! # fn wait(_: MonotonicTime) -> MonotonicTime { todo!() }
 //! # fn load() -> DurableElectionState { DurableElectionState::default() }
 //! # fn store(_: DurableElectionState) -> std::io::Result<()> { Ok(()) }
 //! # fn address(_: MachineId) -> std::net::SocketAddr { todo!() }
 //! # fn run(id: MachineId, socket: UdpSocket, codec: ElectionPacketCodec) -> std::io::Result<()> {
-//! let mut now = wait(0);
+//! let mut now = MonotonicTime::now();
 //! let settings = ElectionSettings { id, allow_minority: false, force_leader: false };
 //! let mut filter = ElectionPacketFilter::new(codec.clone());
-//! let mut election = LeaderElection::new(settings, load(), SeededRng::new(7), now);
+//! let mut election = LeaderElectionStateMachine::new(settings, load(), SeededRng::new(7), now);
 //! loop {
 //!     now = wait(election.deadline());
 //!     let mut actions = Vec::new();

@@ -8,6 +8,7 @@ use minicbor::{Decoder, Encoder};
 
 use super::message::{ElectionMessage, ElectionMessageBody};
 use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::facts::NodeZoneAndResources;
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
@@ -138,7 +139,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) 
     e.str("type")?.str(kind)?;
     e.str("id")?.bytes(packet.id.as_bytes())?;
     e.str("epoch")?.u64(epoch)?;
-    e.str("sent")?.u64(sent)?;
+    e.str("sent")?.u64(sent.as_millis())?;
     match body {
         ElectionMessageBody::Ping { minority } => write_flag(e, "minority", minority)?,
         ElectionMessageBody::Pong => {}
@@ -161,7 +162,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) 
         Some(stamp) => e
             .map(3)?
             .str("timestamp")?
-            .u64(stamp.timestamp)?
+            .u64(stamp.timestamp.as_millis())?
             .str("hash")?
             .str(&stamp.hash)?
             .str("origin")?
@@ -217,7 +218,7 @@ struct RawElectionPacket<'a> {
     applied: bool,
     granted: Option<bool>,
     target: Option<MachineId>,
-    stamp: Option<(u64, &'a str, MachineId)>,
+    stamp: Option<(UnixTime, &'a str, MachineId)>,
     cluster: &'a str,
     hostname: &'a str,
     zone: &'a str,
@@ -276,7 +277,7 @@ impl<'a> RawElectionPacket<'a> {
             id: self.id?,
             message: ElectionMessage {
                 epoch: self.epoch,
-                sent: self.sent,
+                sent: MonotonicTime::from_millis(self.sent),
                 body,
             },
             schedule: self.stamp.map(|(timestamp, hash, origin)| ScheduleIdentityStamp {
@@ -323,7 +324,7 @@ fn read_machine_id(d: &mut Decoder<'_>) -> Option<MachineId> {
 }
 
 /// Reads a schedule stamp or null. The outer `None` means that the input is malformed.
-fn read_stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(u64, &'a str, MachineId)>> {
+fn read_stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(UnixTime, &'a str, MachineId)>> {
     if d.datatype().ok()? == Type::Null {
         d.null().ok()?;
         return Some(None);
@@ -331,7 +332,7 @@ fn read_stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(u64, &'a str, MachineId
     let (mut timestamp, mut hash, mut origin) = (None, None, None);
     for_each_entry(d, |d, key| {
         match key {
-            "timestamp" => timestamp = Some(d.u64().ok()?),
+            "timestamp" => timestamp = Some(UnixTime::from_millis(d.u64().ok()?)),
             "hash" => hash = Some(d.str().ok()?),
             "origin" => origin = Some(read_machine_id(d)?),
             _ => d.skip().ok()?,

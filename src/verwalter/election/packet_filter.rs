@@ -3,19 +3,23 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::packet::{ElectionPacket, ElectionPacketCodec, ElectionPacketError};
-use super::timing::SLOW_ATTEMPT_TIMEOUT_RANGE_MS;
+use super::timing::SLOW_ATTEMPT_TIMEOUT_RANGE;
 use crate::cluster::{ClusterKeyring, MachineId};
+use crate::sys::time::MonotonicTime;
 
 /// Minimum interval between two warnings about the same kind of rejection.
-const WARNING_INTERVAL_MS: u64 = 60_000;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time after a node's last packet during which packets with the same machine ID from another address are
 /// rejected. This is longer than any gap between the packets of an active node.
-const ADDRESS_BINDING_MS: u64 = SLOW_ATTEMPT_TIMEOUT_RANGE_MS.1 + 1000;
+const ADDRESS_BINDING_TIMEOUT: Duration = SLOW_ATTEMPT_TIMEOUT_RANGE
+    .1
+    .saturating_add(Duration::from_secs(1));
 /// Time without packets from a host with a duplicate machine ID, after which the duplicate is no longer
 /// reported.
-const CLONE_EXPIRY_MS: u64 = 3 * ADDRESS_BINDING_MS;
+const CLONE_EXPIRY: Duration = ADDRESS_BINDING_TIMEOUT.saturating_mul(3);
 /// Maximum number of tracked senders. This is far more than the size of any cluster.
 const MAX_SENDERS: usize = 10_000;
 
@@ -33,13 +37,13 @@ pub struct ElectionPacketFilter {
 struct SenderAddressBinding {
     /// The address from which packets with this machine ID are accepted.
     address: IpAddr,
-    last_seen_at: u64,
+    last_seen_at: MonotonicTime,
     /// Another address that has used the same machine ID, and the time of its last packet.
-    other: Option<(IpAddr, u64)>,
+    other: Option<(IpAddr, MonotonicTime)>,
     /// The time of the last rejected packet from a second address with the same machine ID. It is only set if
     /// the accepted address has sent a packet afterwards. That order indicates two hosts, because a node that
     /// has merely changed its address never uses the old address again.
-    clone_seen_at: Option<u64>,
+    clone_seen_at: Option<MonotonicTime>,
 }
 
 /// Two hosts with the same machine ID, typically because a disk was cloned.
@@ -56,7 +60,7 @@ pub struct DuplicateMachineId {
 #[derive(Debug)]
 struct RejectionWarningThrottle {
     reason: ElectionPacketError,
-    logged_at: u64,
+    logged_at: MonotonicTime,
     suppressed_count: u32,
 }
 
@@ -85,7 +89,7 @@ impl ElectionPacketFilter {
         &mut self,
         datagram: &[u8],
         source: IpAddr,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<ElectionPacket, Option<String>> {
         let packet = self.codec.decode(datagram).and_then(|packet| {
             self.check_sender(packet.id, source, now)?;
@@ -102,7 +106,7 @@ impl ElectionPacketFilter {
         &mut self,
         id: MachineId,
         source: IpAddr,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), ElectionPacketError> {
         if self.senders.len() >= MAX_SENDERS {
             self.senders.clear();
@@ -115,7 +119,7 @@ impl ElectionPacketFilter {
         });
         if sender.address == source {
             sender.clone_seen_at = sender.other.map(|(_, at)| at);
-        } else if now >= sender.last_seen_at + ADDRESS_BINDING_MS
+        } else if now >= sender.last_seen_at + ADDRESS_BINDING_TIMEOUT
             || self.listed_addresses.get(&id) == Some(&source)
         {
             (sender.address, sender.other, sender.clone_seen_at) = (source, None, None);
@@ -128,9 +132,9 @@ impl ElectionPacketFilter {
     }
 
     /// Returns the machine IDs that two hosts are currently using.
-    pub fn duplicate_ids(&self, now: u64) -> impl Iterator<Item = DuplicateMachineId> + '_ {
+    pub fn duplicate_ids(&self, now: MonotonicTime) -> impl Iterator<Item = DuplicateMachineId> + '_ {
         self.senders.iter().filter_map(move |(id, sender)| {
-            sender.clone_seen_at.filter(|at| now < at + CLONE_EXPIRY_MS)?;
+            sender.clone_seen_at.filter(|at| now < *at + CLONE_EXPIRY)?;
             Some(DuplicateMachineId {
                 id: *id,
                 accepted_address: sender.address,
@@ -139,10 +143,15 @@ impl ElectionPacketFilter {
         })
     }
 
-    fn throttled_warning(&mut self, reason: ElectionPacketError, source: IpAddr, now: u64) -> Option<String> {
+    fn throttled_warning(
+        &mut self,
+        reason: ElectionPacketError,
+        source: IpAddr,
+        now: MonotonicTime,
+    ) -> Option<String> {
         let existing = self.warnings.iter_mut().find(|c| c.reason == reason);
         let suppressed = match existing {
-            Some(warning) if now < warning.logged_at + WARNING_INTERVAL_MS => {
+            Some(warning) if now < warning.logged_at + WARNING_INTERVAL => {
                 warning.suppressed_count = warning.suppressed_count.saturating_add(1);
                 return None;
             }

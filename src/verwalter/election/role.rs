@@ -1,6 +1,7 @@
 //! The roles that a node can have in the leader election.
 
 use crate::cluster::MachineId;
+use crate::sys::time::MonotonicTime;
 
 /// The role of this node in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -17,7 +18,7 @@ pub enum ElectionRole {
     /// The node is running a pre-vote to find out whether it could win.
     PreCandidate {
         /// The time at which the pre-vote request was sent.
-        requested_at: u64,
+        requested_at: MonotonicTime,
         /// The nodes that would vote for this node.
         votes: Vec<MachineId>,
         /// The largest cluster size that any responding node has reported.
@@ -39,7 +40,7 @@ pub enum ElectionRole {
         /// Whether this node currently lacks a quorum.
         minority: bool,
         /// The time at which this node became the leader.
-        since: u64,
+        since: MonotonicTime,
     },
 }
 
@@ -48,5 +49,5 @@ pub enum ElectionRole {
 pub(super) struct LastAcceptedPing {
     pub leader: MachineId,
     pub epoch: u64,
-    pub sent: u64,
+    pub sent: MonotonicTime,
 }

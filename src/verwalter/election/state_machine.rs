@@ -1,16 +1,19 @@
 //! The leader election as a pure state machine that consumes events and produces actions.
 
+use std::time::Duration;
+
 use serde_derive::{Deserialize, Serialize};
 
 use super::members::{majority, ElectionMembership};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::{ElectionRole, LastAcceptedPing};
 use super::timing::{
-    ATTEMPT_TIMEOUT_RANGE_MS, ELECTION_TIMEOUT_RANGE_MS, HEARTBEAT_INTERVAL_MS, MAX_FAST_ATTEMPTS,
-    MINORITY_LEADER_DELAY_MS, PEER_LIST_MAX_AGE_MS, RESIGN_BACKOFF_MS, SINGLE_NODE_DELAY_MS,
-    SLOW_ATTEMPT_TIMEOUT_RANGE_MS, STEP_DOWN_TIMEOUT_MS, VOTE_LOCK_MS,
+    random_duration, ATTEMPT_TIMEOUT_RANGE, ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, MAX_FAST_ATTEMPTS,
+    MINORITY_LEADER_DELAY, PEER_LIST_MAX_AGE, RESIGN_BACKOFF, SINGLE_NODE_DELAY, SLOW_ATTEMPT_TIMEOUT_RANGE,
+    STEP_DOWN_TIMEOUT, VOTE_LOCK,
 };
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::MonotonicTime;
 
 /// The operator's leader election settings for this node.
 #[derive(Debug, Clone, Copy)]
@@ -70,17 +73,17 @@ pub struct LeaderElectionStateMachine {
     pub(super) durable: DurableElectionState,
     pub(super) epoch: u64,
     pub(super) role: ElectionRole,
-    pub(super) deadline: u64,
+    pub(super) deadline: MonotonicTime,
     /// The time until which this node votes only for its current leader.
-    pub(super) vote_locked_until: u64,
+    pub(super) vote_locked_until: MonotonicTime,
     pub(super) last_ping: Option<LastAcceptedPing>,
     /// The last time at which this node was the leader or received a leader's ping.
-    pub(super) last_stable_at: Option<u64>,
+    pub(super) last_stable_at: Option<MonotonicTime>,
     /// The previous leader, if it has timed out.
     pub(super) lost_leader: Option<MachineId>,
     /// The number of election attempts since there was last a leader.
     pub(super) attempts: u32,
-    pub(super) started_at: u64,
+    pub(super) started_at: MonotonicTime,
     /// Whether this node can perform the leader's duties.
     pub(super) eligible: bool,
 }
@@ -92,7 +95,7 @@ impl LeaderElectionStateMachine {
         settings: ElectionSettings,
         durable: DurableElectionState,
         mut random: SeededRng,
-        now: u64,
+        now: MonotonicTime,
     ) -> LeaderElectionStateMachine {
         LeaderElectionStateMachine {
             settings,
@@ -100,8 +103,8 @@ impl LeaderElectionStateMachine {
             durable,
             epoch: durable.epoch,
             role: ElectionRole::Waiting,
-            deadline: now + random.between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1),
-            vote_locked_until: now + VOTE_LOCK_MS,
+            deadline: now + random_duration(&mut random, ELECTION_TIMEOUT_RANGE),
+            vote_locked_until: now + VOTE_LOCK,
             last_ping: None,
             last_stable_at: None,
             lost_leader: None,
@@ -113,7 +116,7 @@ impl LeaderElectionStateMachine {
     }
 
     /// Processes `event` and appends the resulting actions to `actions`.
-    pub fn step(&mut self, event: ElectionEvent<'_>, now: u64, actions: &mut Vec<ElectionAction>) {
+    pub fn step(&mut self, event: ElectionEvent<'_>, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         match event {
             ElectionEvent::Timer if now >= self.deadline => self.on_timer(now, actions),
             ElectionEvent::Timer => {}
@@ -131,12 +134,12 @@ impl LeaderElectionStateMachine {
         self.eligible = eligible;
     }
 
-    /// Returns the monotonic time in milliseconds at which the next `ElectionEvent::Timer` is due.
-    pub fn deadline(&self) -> u64 {
+    /// Returns the time at which the next `ElectionEvent::Timer` is due.
+    pub fn deadline(&self) -> MonotonicTime {
         self.deadline
     }
 
-    fn on_peers(&mut self, ids: &[MachineId], now: u64, actions: &mut Vec<ElectionAction>) {
+    fn on_peers(&mut self, ids: &[MachineId], now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         self.members.replace(ids, self.settings.id, now);
         if self.durable.known != self.members.cluster_size() {
             self.durable.known = self.members.cluster_size();
@@ -144,13 +147,13 @@ impl LeaderElectionStateMachine {
         }
     }
 
-    fn on_timer(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
-        if now >= self.deadline + HEARTBEAT_INTERVAL_MS {
+    fn on_timer(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
+        if now >= self.deadline + HEARTBEAT_INTERVAL {
             // This process was suspended, or its clock jumped. The lack of packets during that time does not
             // mean that the peers are down.
             self.members.reset_timeouts(now);
         }
-        if !self.members.updated_within(PEER_LIST_MAX_AGE_MS, now) {
+        if !self.members.updated_within(PEER_LIST_MAX_AGE, now) {
             return self.start_waiting(now);
         }
         match &self.role {
@@ -163,14 +166,14 @@ impl LeaderElectionStateMachine {
                 return self.become_minority_leader(now, actions)
             }
             ElectionRole::Waiting
-                if self.members.cluster_size() == 1 && now < self.started_at + SINGLE_NODE_DELAY_MS =>
+                if self.members.cluster_size() == 1 && now < self.started_at + SINGLE_NODE_DELAY =>
             {
-                self.deadline = self.started_at + SINGLE_NODE_DELAY_MS;
+                self.deadline = self.started_at + SINGLE_NODE_DELAY;
                 return;
             }
             _ => {}
         }
-        let defer_until = self.last_stable_at.unwrap_or(self.started_at) + RESIGN_BACKOFF_MS;
+        let defer_until = self.last_stable_at.unwrap_or(self.started_at) + RESIGN_BACKOFF;
         if !self.eligible && self.members.cluster_size() > 1 && now < defer_until {
             self.role = ElectionRole::Waiting;
             self.deadline = defer_until;
@@ -179,39 +182,36 @@ impl LeaderElectionStateMachine {
         self.start_pre_vote(now, actions);
     }
 
-    fn may_lead_minority(&self, now: u64) -> bool {
+    fn may_lead_minority(&self, now: MonotonicTime) -> bool {
         self.settings.allow_minority
-            && now >= self.last_stable_at.unwrap_or(self.started_at) + MINORITY_LEADER_DELAY_MS
+            && now >= self.last_stable_at.unwrap_or(self.started_at) + MINORITY_LEADER_DELAY
     }
 
     /// Enters the waiting role, without a leader, and sets a randomized election timeout.
-    fn start_waiting(&mut self, now: u64) {
+    fn start_waiting(&mut self, now: MonotonicTime) {
         self.role = ElectionRole::Waiting;
-        self.deadline = now
-            + self
-                .random
-                .between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1);
+        self.deadline = now + random_duration(&mut self.random, ELECTION_TIMEOUT_RANGE);
     }
 
-    fn resign(&mut self, now: u64) {
+    fn resign(&mut self, now: MonotonicTime) {
         if matches!(self.role, ElectionRole::Leader { .. }) && self.members.reachable() > 1 {
             self.role = ElectionRole::Waiting;
-            self.deadline = now + RESIGN_BACKOFF_MS;
+            self.deadline = now + RESIGN_BACKOFF;
         }
     }
 
-    fn next_attempt_timeout(&mut self) -> u64 {
+    fn next_attempt_timeout(&mut self) -> Duration {
         self.attempts = self.attempts.saturating_add(1);
-        let (low, high) = match self.attempts {
-            0..=MAX_FAST_ATTEMPTS => ATTEMPT_TIMEOUT_RANGE_MS,
-            _ => SLOW_ATTEMPT_TIMEOUT_RANGE_MS,
+        let range = match self.attempts {
+            0..=MAX_FAST_ATTEMPTS => ATTEMPT_TIMEOUT_RANGE,
+            _ => SLOW_ATTEMPT_TIMEOUT_RANGE,
         };
-        self.random.between(low, high)
+        random_duration(&mut self.random, range)
     }
 
     /// Starts a pre-vote to find out whether this node could win the next epoch. An isolated node never gets
     /// past this stage.
-    fn start_pre_vote(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+    fn start_pre_vote(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let cluster_size = self.members.cluster_size();
         self.role = ElectionRole::PreCandidate {
             requested_at: now,
@@ -231,7 +231,7 @@ impl LeaderElectionStateMachine {
     }
 
     /// Opens a new epoch, votes for this node and requests the votes of the peers.
-    fn become_candidate(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+    fn become_candidate(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let cluster_size = self.members.cluster_size();
         self.vote(self.epoch + 1, self.settings.id, actions);
         self.role = ElectionRole::Candidate {
@@ -261,7 +261,7 @@ impl LeaderElectionStateMachine {
 
     /// Makes this node the leader of a partition that has no quorum, in a new epoch. The node stays in this
     /// role until a quorum responds to it or a leader with a quorum appears.
-    fn become_minority_leader(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
+    fn become_minority_leader(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let alive = match &mut self.role {
             ElectionRole::PreCandidate { votes, .. } => std::mem::take(votes),
             _ => Vec::new(),
@@ -274,7 +274,7 @@ impl LeaderElectionStateMachine {
         &mut self,
         elected: bool,
         alive: impl Fn(MachineId) -> bool,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         self.members.begin_leadership(alive, now);
@@ -287,13 +287,13 @@ impl LeaderElectionStateMachine {
         self.send_heartbeat(now, actions);
     }
 
-    fn send_heartbeat(&mut self, now: u64, actions: &mut Vec<ElectionAction>) {
-        self.deadline = now + HEARTBEAT_INTERVAL_MS;
+    fn send_heartbeat(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
+        self.deadline = now + HEARTBEAT_INTERVAL;
         self.last_stable_at = Some(now);
         self.ping(now, actions);
     }
 
-    fn ping(&self, now: u64, actions: &mut Vec<ElectionAction>) {
+    fn ping(&self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         if let ElectionRole::Leader { minority, .. } = self.role {
             actions.push(ElectionAction::Broadcast(ElectionMessage {
                 epoch: self.epoch,
@@ -304,10 +304,10 @@ impl LeaderElectionStateMachine {
     }
 
     /// Checks the leader's quorum, then either sends the next heartbeat or steps down.
-    fn on_leader_timer(&mut self, elected: bool, now: u64, actions: &mut Vec<ElectionAction>) {
+    fn on_leader_timer(&mut self, elected: bool, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         self.members.expire(now);
         let has_quorum =
-            self.members.reached_within(STEP_DOWN_TIMEOUT_MS, now) >= majority(self.members.cluster_size());
+            self.members.reached_within(STEP_DOWN_TIMEOUT, now) >= majority(self.members.cluster_size());
         let may_stay = self.settings.allow_minority || self.settings.force_leader;
         match (elected, has_quorum) {
             (false, true) => return self.start_pre_vote(now, actions),
@@ -324,7 +324,7 @@ impl LeaderElectionStateMachine {
         &mut self,
         from: MachineId,
         on_message: ElectionMessage,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let ElectionMessage { epoch, sent, body } = on_message;
@@ -362,7 +362,7 @@ impl LeaderElectionStateMachine {
         &mut self,
         ping: LastAcceptedPing,
         minority: bool,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let reply = |epoch| {
@@ -386,12 +386,9 @@ impl LeaderElectionStateMachine {
             leader: ping.leader,
             minority,
         };
-        self.deadline = now
-            + self
-                .random
-                .between(ELECTION_TIMEOUT_RANGE_MS.0, ELECTION_TIMEOUT_RANGE_MS.1);
+        self.deadline = now + random_duration(&mut self.random, ELECTION_TIMEOUT_RANGE);
         if !minority {
-            self.vote_locked_until = now + VOTE_LOCK_MS;
+            self.vote_locked_until = now + VOTE_LOCK;
         }
         (self.last_stable_at, self.lost_leader, self.attempts) = (Some(now), None, 0);
         actions.push(reply(self.epoch));
@@ -401,7 +398,7 @@ impl LeaderElectionStateMachine {
     ///
     /// A leader with a quorum outranks a minority leader regardless of the epochs. After that, the newer
     /// epoch wins. If two separate clusters merge with equal epochs, the lower machine ID wins.
-    fn prefers(&self, ping: &LastAcceptedPing, minority: bool, now: u64) -> bool {
+    fn prefers(&self, ping: &LastAcceptedPing, minority: bool, now: MonotonicTime) -> bool {
         let (current, current_minority) = match self.role {
             ElectionRole::Leader { minority, .. } => (self.settings.id, minority),
             ElectionRole::Follower { leader, .. } if leader == ping.leader => return true,
@@ -415,8 +412,8 @@ impl LeaderElectionStateMachine {
         &mut self,
         from: MachineId,
         epoch: u64,
-        sent: u64,
-        now: u64,
+        sent: MonotonicTime,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let ElectionRole::Leader { since, .. } = self.role else {
@@ -435,7 +432,7 @@ impl LeaderElectionStateMachine {
     }
 
     /// Returns whether this node may vote for `candidate` in `epoch`.
-    fn would_vote(&self, candidate: MachineId, epoch: u64, now: u64) -> bool {
+    fn would_vote(&self, candidate: MachineId, epoch: u64, now: MonotonicTime) -> bool {
         let vote = self.durable.vote.filter(|_| self.durable.epoch == epoch);
         let is_locked = match self.role {
             ElectionRole::Leader { minority, .. } => !minority,
@@ -449,8 +446,8 @@ impl LeaderElectionStateMachine {
         &mut self,
         from: MachineId,
         epoch: u64,
-        sent: u64,
-        now: u64,
+        sent: MonotonicTime,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let granted = self.would_vote(from, epoch, now);
@@ -470,9 +467,9 @@ impl LeaderElectionStateMachine {
     fn count_pre_vote(
         &mut self,
         from: MachineId,
-        (epoch, sent): (u64, u64),
+        (epoch, sent): (u64, MonotonicTime),
         granted: Option<u32>,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let next = self.epoch + 1;
@@ -508,8 +505,8 @@ impl LeaderElectionStateMachine {
         &mut self,
         from: MachineId,
         epoch: u64,
-        sent: u64,
-        now: u64,
+        sent: MonotonicTime,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         if !self.would_vote(from, epoch, now) {
@@ -530,7 +527,7 @@ impl LeaderElectionStateMachine {
         from: MachineId,
         epoch: u64,
         voter_cluster_size: u32,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ElectionAction>,
     ) {
         let ElectionRole::Candidate {

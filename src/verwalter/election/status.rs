@@ -7,6 +7,7 @@ use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
 use super::state_machine::LeaderElectionStateMachine;
 use crate::cluster::MachineId;
+use crate::sys::time::MonotonicTime;
 
 /// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -17,7 +18,7 @@ pub struct LeaderReachability {
     pub known: u32,
 }
 
-/// A snapshot of the election state on this node. Times are in milliseconds of the monotonic clock.
+/// A snapshot of the election state on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ElectionStatus {
     /// Whether this node is the leader.
@@ -35,9 +36,9 @@ pub struct ElectionStatus {
     /// The newest known epoch, or 0 before the first election.
     pub epoch: u64,
     /// The time at which the election timer fires next.
-    pub deadline: u64,
+    pub deadline: MonotonicTime,
     /// The last time at which the cluster had a leader.
-    pub last_stable_timestamp: Option<u64>,
+    pub last_stable_timestamp: Option<MonotonicTime>,
     /// Whether the leader lacks a quorum.
     pub minority: bool,
     /// The share of the cluster that this node can reach, if it is the leader.

@@ -13,14 +13,15 @@
 //! # use orchestration::cluster::{MachineId, SeededRng};
 //! # use orchestration::verwalter::election::{ElectionPacket, ElectionStatus};
 //! # use orchestration::verwalter::exchange::*;
-//! # use orchestration::verwalter::schedule::Schedule;
-//! # struct Inputs { now: u64, peers: Option<Vec<MachineId>>, packets: Vec<ElectionPacket>,
-//! #     status: ElectionStatus, responses: Vec<(MachineId, Vec<u8>)>, computed: Option<Rc<Schedule>> }
-//! # fn wait(_: u64) -> Inputs { todo!() }
+//! # use orchestration::verwalter::schedule::ClusterSchedule;
+//! # use orchestration::sys::time::MonotonicTime;
+//! # struct Inputs { now: MonotonicTime, peers: Option<Vec<MachineId>>, packets: Vec<ElectionPacket>,
+//! #     status: ElectionStatus, responses: Vec<(MachineId, Vec<u8>)>, computed: Option<Rc<ClusterSchedule>> }
+//! # fn wait(_: MonotonicTime) -> Inputs { todo!() }
 //! # fn get_schedule(_: MachineId) {}
-//! # fn store_and_render(_: Rc<Schedule>) {}
-//! # fn run(from_disk: Option<Rc<Schedule>>) {
-//! let mut exchange = ScheduleExchange::new(from_disk, SeededRng::new(7));
+//! # fn store_and_render(_: Rc<ClusterSchedule>) {}
+//! # fn run(from_disk: Option<Rc<ClusterSchedule>>) {
+//! let mut exchange = ScheduleExchangeStateMachine::new(from_disk, SeededRng::new(7));
 //! loop {
 //!     let Inputs { now, peers, packets, status, responses, computed } = wait(exchange.deadline());
 //!     let mut actions = Vec::new();
@@ -34,7 +35,7 @@
 //!     }
 //!     exchange.step(ScheduleExchangeEvent::Election(&status), now, &mut actions);
 //!     for (peer, body) in responses {
-//!         let schedule = Schedule::read(&body).ok().map(Rc::new);
+//!         let schedule = ClusterSchedule::read(&body).ok().map(Rc::new);
 //!         exchange.step(ScheduleExchangeEvent::Fetched(peer, schedule), now, &mut actions);
 //!     }
 //!     if let Some(schedule) = computed {
@@ -64,6 +65,8 @@ mod parents;
 mod sources;
 mod state_machine;
 
+use std::time::Duration;
+
 pub use parents::ParentSchedules;
 pub use state_machine::{
     ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
@@ -72,29 +75,29 @@ pub use state_machine::{
 /// Time for which a new leader waits for its peers to report their schedules, before it runs the scheduler.
 /// This covers a ping, its reply and one retry of both. A schedule that is reported later becomes an input of
 /// a later scheduler run.
-const REPORT_WAIT_MS: u64 = 600;
+const REPORT_WAIT: Duration = Duration::from_millis(600);
 /// Time after which a new leader continues without the schedules that it could not fetch.
-const COLLECT_TIMEOUT_MS: u64 = 5000;
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a peer's report stays valid. This tolerates two lost pongs.
-const REPORT_MAX_AGE_MS: u64 = 1000;
+const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 /// Time without a response after which a request is also sent to another node that has the same schedule.
-const HEDGE_DELAY_MS: u64 = 500;
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 /// Range of the random delay before a peer is used again after a failed fetch. The delay doubles with each
 /// further failure.
-const FETCH_BACKOFF_RANGE_MS: (u64, u64) = (100, 300);
+const FETCH_BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(300));
 /// Maximum number of times that the delay after a failed schedule fetch doubles. The longest delay is about
 /// 30 to 60 s.
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 /// Time without a ping after which a node must assume that the leader has marked it as down.
-const ABSENCE_THRESHOLD_MS: u64 = 1200;
+const ABSENCE_THRESHOLD: Duration = Duration::from_millis(1200);
 /// Maximum time for which a node that has reconnected keeps its roles while it waits for a new schedule. The
 /// leader's current schedule may assign it no roles, because the leader considered the node down.
 ///
 /// A `once` daemon may run on two nodes during this time. That has already been the case since the node was
 /// marked as down.
-const REJOIN_GRACE_PERIOD_MS: u64 = 3000;
+const REJOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// Interval for checking whether a pending fetch must be retried.
-const FETCH_POLL_INTERVAL_MS: u64 = 100;
+const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests;

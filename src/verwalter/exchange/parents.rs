@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cluster::MachineId;
+use crate::sys::time::UnixTime;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
@@ -18,7 +19,7 @@ pub struct ParentSchedules {
     in_use: Vec<String>,
     /// For each node that has computed schedules, the timestamp of its newest schedule that the local
     /// scheduler has processed.
-    seen: BTreeMap<MachineId, u64>,
+    seen: BTreeMap<MachineId, UnixTime>,
 }
 
 impl ParentSchedules {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{FETCH_BACKOFF_RANGE_MS, HEDGE_DELAY_MS, MAX_BACKOFF_DOUBLINGS, REPORT_MAX_AGE_MS};
+use super::{FETCH_BACKOFF_RANGE, HEDGE_DELAY, MAX_BACKOFF_DOUBLINGS, REPORT_MAX_AGE};
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::election::timing::random_duration;
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// The latest schedule status that a peer has reported.
@@ -17,18 +19,17 @@ pub struct PeerScheduleReport {
     pub applied: bool,
     /// The number of errors and failed roles on the peer.
     pub errors: u32,
-    /// Monotonic time at which the report arrived, in milliseconds.
-    pub received_at: u64,
+    pub received_at: MonotonicTime,
 }
 
 #[derive(Debug, Clone, Default)]
 struct ScheduleSourcePeer {
     report: Option<PeerScheduleReport>,
     /// The hash of the schedule that is being fetched from this peer, and the start time of the request.
-    pending_request: Option<(String, u64)>,
+    pending_request: Option<(String, MonotonicTime)>,
     failures: u32,
     /// The time until which the peer is not used, after a failed fetch.
-    backoff_until: u64,
+    backoff_until: MonotonicTime,
 }
 
 /// The peers from which schedules can be fetched.
@@ -49,7 +50,7 @@ impl ScheduleSourcePeerTable {
         let source = self.0.entry(id).or_default();
         let same = |before: &PeerScheduleReport| {
             let is_unchanged = (&before.schedule, before.is_leader) == (&report.schedule, report.is_leader);
-            is_unchanged && report.received_at < before.received_at + REPORT_MAX_AGE_MS
+            is_unchanged && report.received_at < before.received_at + REPORT_MAX_AGE
         };
         let changed = !source.report.as_ref().is_some_and(same);
         source.report = Some(report);
@@ -61,7 +62,7 @@ impl ScheduleSourcePeerTable {
     }
 
     /// Returns whether every peer other than `except` has reported at or after `since`.
-    pub fn all_reported_since(&self, since: u64, except: Option<MachineId>) -> bool {
+    pub fn all_reported_since(&self, since: MonotonicTime, except: Option<MachineId>) -> bool {
         let has_reported = |s: &ScheduleSourcePeer| s.report.as_ref().is_some_and(|r| r.received_at >= since);
         self.0
             .iter()
@@ -69,19 +70,24 @@ impl ScheduleSourcePeerTable {
     }
 
     /// Returns the schedules that peers have announced recently.
-    pub fn offers(&self, now: u64) -> impl Iterator<Item = &ScheduleIdentityStamp> {
+    pub fn offers(&self, now: MonotonicTime) -> impl Iterator<Item = &ScheduleIdentityStamp> {
         self.0.values().filter_map(move |s| s.offer(now))
     }
 
     /// Picks a peer to fetch the schedule `hash` from, and marks that peer as busy.
     ///
     /// Returns `None` unless some peer has the schedule, is idle, and is not in backoff after a failure. Also
-    /// returns `None` if the same schedule was requested from another peer less than `HEDGE_DELAY_MS` ago.
-    pub fn start_fetch(&mut self, hash: &str, random: &mut SeededRng, now: u64) -> Option<MachineId> {
+    /// returns `None` if the same schedule was requested from another peer less than `HEDGE_DELAY` ago.
+    pub fn start_fetch(
+        &mut self,
+        hash: &str,
+        random: &mut SeededRng,
+        now: MonotonicTime,
+    ) -> Option<MachineId> {
         let is_recent = |s: &ScheduleSourcePeer| {
             s.pending_request
                 .as_ref()
-                .is_some_and(|(h, at)| h == hash && now < at + HEDGE_DELAY_MS)
+                .is_some_and(|(h, at)| h == hash && now < *at + HEDGE_DELAY)
         };
         if self.0.values().any(is_recent) {
             return None;
@@ -96,7 +102,13 @@ impl ScheduleSourcePeerTable {
     }
 
     /// Records the result of a fetch from peer `id`. A failure starts or extends the peer's backoff.
-    pub fn finish_fetch(&mut self, id: MachineId, succeeded: bool, random: &mut SeededRng, now: u64) {
+    pub fn finish_fetch(
+        &mut self,
+        id: MachineId,
+        succeeded: bool,
+        random: &mut SeededRng,
+        now: MonotonicTime,
+    ) {
         let Some(source) = self.0.get_mut(&id) else {
             return;
         };
@@ -104,20 +116,19 @@ impl ScheduleSourcePeerTable {
         if succeeded {
             source.failures = 0;
         } else {
-            source.backoff_until = now
-                + (random.between(FETCH_BACKOFF_RANGE_MS.0, FETCH_BACKOFF_RANGE_MS.1)
-                    << source.failures.min(MAX_BACKOFF_DOUBLINGS));
+            let delay = random_duration(random, FETCH_BACKOFF_RANGE);
+            source.backoff_until = now + delay * 2u32.pow(source.failures.min(MAX_BACKOFF_DOUBLINGS));
             source.failures = source.failures.saturating_add(1);
         }
     }
 }
 
 impl ScheduleSourcePeer {
-    fn offer(&self, now: u64) -> Option<&ScheduleIdentityStamp> {
+    fn offer(&self, now: MonotonicTime) -> Option<&ScheduleIdentityStamp> {
         let report = self
             .report
             .as_ref()
-            .filter(|r| now < r.received_at + REPORT_MAX_AGE_MS)?;
+            .filter(|r| now < r.received_at + REPORT_MAX_AGE)?;
         report.schedule.as_ref()
     }
 }

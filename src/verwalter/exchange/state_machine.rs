@@ -7,10 +7,10 @@ use serde_derive::Serialize;
 use super::parents::ParentSchedules;
 use super::sources::{PeerScheduleReport, ScheduleSourcePeerTable};
 use super::{
-    ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, FETCH_POLL_INTERVAL_MS, REJOIN_GRACE_PERIOD_MS,
-    REPORT_MAX_AGE_MS, REPORT_WAIT_MS,
+    ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE, REPORT_WAIT,
 };
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::{ElectionMessageBody, ElectionPacket, ElectionStatus};
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
@@ -75,7 +75,7 @@ enum ScheduleExchangeRole {
     None,
     Leader {
         epoch: u64,
-        since: u64,
+        since: MonotonicTime,
         /// The previous leader, which has timed out. The new leader does not wait for a schedule report from
         /// that node.
         lost_leader: Option<MachineId>,
@@ -103,15 +103,15 @@ pub struct ScheduleExchangeStateMachine {
     /// The name of this node in schedules.
     hostname: String,
     /// The time of the last ping from a leader.
-    last_ping_at: Option<u64>,
+    last_ping_at: Option<MonotonicTime>,
     /// The end of the grace period that starts when this node reconnects to the leader. Until then, a
     /// schedule without roles for this node is not applied, because the leader may have computed it while
     /// this node was down.
-    rejoin_grace_until: u64,
+    rejoin_grace_until: MonotonicTime,
     /// A schedule that the leader computed while it considered this node down. The schedule is not applied
     /// until the grace period after the reconnect ends. A newer schedule replaces it.
     deferred: Option<Rc<ClusterSchedule>>,
-    deadline: u64,
+    deadline: MonotonicTime,
 }
 
 impl ScheduleExchangeStateMachine {
@@ -126,9 +126,9 @@ impl ScheduleExchangeStateMachine {
             last,
             hostname: String::new(),
             last_ping_at: None,
-            rejoin_grace_until: 0,
+            rejoin_grace_until: MonotonicTime::ZERO,
             deferred: None,
-            deadline: u64::MAX,
+            deadline: MonotonicTime::MAX,
         }
     }
 
@@ -142,7 +142,7 @@ impl ScheduleExchangeStateMachine {
     pub fn step(
         &mut self,
         event: ScheduleExchangeEvent<'_>,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ScheduleExchangeAction>,
     ) {
         let changed = match event {
@@ -166,7 +166,7 @@ impl ScheduleExchangeStateMachine {
         if !changed {
             return;
         }
-        self.deadline = u64::MAX;
+        self.deadline = MonotonicTime::MAX;
         match self.role {
             ScheduleExchangeRole::None => {}
             ScheduleExchangeRole::Leader { .. } => self.collect(now, actions),
@@ -174,9 +174,8 @@ impl ScheduleExchangeStateMachine {
         }
     }
 
-    /// Returns the monotonic time in milliseconds at which the next timer event is due, or `u64::MAX` if none
-    /// is needed.
-    pub fn deadline(&self) -> u64 {
+    /// Returns the time at which the next timer event is due, or `MonotonicTime::MAX` if none is needed.
+    pub fn deadline(&self) -> MonotonicTime {
         self.deadline
     }
 
@@ -242,7 +241,7 @@ impl ScheduleExchangeStateMachine {
     }
 
     /// Updates this node's role from the election status. Returns whether the role has changed.
-    fn update_role(&mut self, status: &ElectionStatus, now: u64) -> bool {
+    fn update_role(&mut self, status: &ElectionStatus, now: MonotonicTime) -> bool {
         let same = match self.role {
             ScheduleExchangeRole::None => !status.is_stable,
             ScheduleExchangeRole::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
@@ -275,7 +274,7 @@ impl ScheduleExchangeStateMachine {
         true
     }
 
-    fn on_packet(&mut self, packet: &ElectionPacket, now: u64) -> bool {
+    fn on_packet(&mut self, packet: &ElectionPacket, now: MonotonicTime) -> bool {
         let report = PeerScheduleReport {
             schedule: packet.schedule.clone(),
             is_leader: matches!(packet.message.body, ElectionMessageBody::Ping { .. }),
@@ -284,11 +283,8 @@ impl ScheduleExchangeStateMachine {
             received_at: now,
         };
         if report.is_leader {
-            if self
-                .last_ping_at
-                .is_none_or(|at| now >= at + ABSENCE_THRESHOLD_MS)
-            {
-                self.rejoin_grace_until = now + REJOIN_GRACE_PERIOD_MS;
+            if self.last_ping_at.is_none_or(|at| now >= at + ABSENCE_THRESHOLD) {
+                self.rejoin_grace_until = now + REJOIN_GRACE_PERIOD;
             }
             self.last_ping_at = Some(now);
         }
@@ -301,7 +297,7 @@ impl ScheduleExchangeStateMachine {
     fn on_fetched(
         &mut self,
         schedule: Rc<ClusterSchedule>,
-        now: u64,
+        now: MonotonicTime,
         actions: &mut Vec<ScheduleExchangeAction>,
     ) -> bool {
         match self.role {
@@ -333,7 +329,7 @@ impl ScheduleExchangeStateMachine {
     /// Returns whether applying `schedule` should be delayed. This is the case if this node has just
     /// reconnected and the schedule removes all of its roles. The leader then computed the schedule while it
     /// considered this node down.
-    fn should_defer(&self, schedule: &ClusterSchedule, now: u64) -> bool {
+    fn should_defer(&self, schedule: &ClusterSchedule, now: MonotonicTime) -> bool {
         let has_roles = |schedule: &ClusterSchedule| {
             let node = schedule
                 .data()
@@ -366,7 +362,7 @@ impl ScheduleExchangeStateMachine {
     ///
     /// The leader keeps doing this throughout its term. When a network partition heals, it thereby obtains
     /// the schedule of the other partition.
-    fn collect(&mut self, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
+    fn collect(&mut self, now: MonotonicTime, actions: &mut Vec<ScheduleExchangeAction>) {
         let mut missing: Vec<&ScheduleIdentityStamp> = self.sources.offers(now).collect();
         missing.retain(|stamp| self.parents.is_new(stamp));
         missing.sort_by_key(|stamp| &stamp.hash);
@@ -385,21 +381,24 @@ impl ScheduleExchangeStateMachine {
         else {
             return;
         };
-        let all_reported = now >= *since + REPORT_WAIT_MS
-            || self
-                .sources
-                .all_reported_since(since.saturating_sub(REPORT_MAX_AGE_MS), *lost);
-        if !*collected && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT_MS) {
+        let all_reported =
+            now >= *since + REPORT_WAIT || self.sources.all_reported_since(*since - REPORT_MAX_AGE, *lost);
+        if !*collected && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT) {
             *collected = true;
             actions.push(ScheduleExchangeAction::ParentsCollected);
         }
         if !*collected || !missing.is_empty() {
-            self.deadline = now + FETCH_POLL_INTERVAL_MS;
+            self.deadline = now + FETCH_POLL_INTERVAL;
         }
     }
 
     /// On a follower, fetches the leader's schedule if its hash differs from the local schedule's hash.
-    fn replicate(&mut self, leader: MachineId, now: u64, actions: &mut Vec<ScheduleExchangeAction>) {
+    fn replicate(
+        &mut self,
+        leader: MachineId,
+        now: MonotonicTime,
+        actions: &mut Vec<ScheduleExchangeAction>,
+    ) {
         let Some(leader_hash) = self.announced_by(leader).map(|s| s.hash.clone()) else {
             return;
         };
@@ -422,7 +421,7 @@ impl ScheduleExchangeStateMachine {
                 *confirmed = false;
                 let from = self.sources.start_fetch(&leader_hash, &mut self.random, now);
                 actions.extend(from.map(ScheduleExchangeAction::Fetch));
-                self.deadline = now + FETCH_POLL_INTERVAL_MS;
+                self.deadline = now + FETCH_POLL_INTERVAL;
             }
         }
     }

@@ -1,18 +1,24 @@
 //! Tests of the schedule exchange on one node, with scripted reports and responses from its peers.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
 use super::{
     ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
 };
-use super::{
-    ABSENCE_THRESHOLD_MS, COLLECT_TIMEOUT_MS, HEDGE_DELAY_MS, REJOIN_GRACE_PERIOD_MS, REPORT_WAIT_MS,
-};
+use super::{ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD, REPORT_WAIT};
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
 use crate::verwalter::schedule::ClusterSchedule;
+
+const START_TIME: MonotonicTime = MonotonicTime::from_millis(10_000);
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
 
 fn id(n: u8) -> MachineId {
     MachineId::from_bytes(&[n; 16]).unwrap()
@@ -21,13 +27,17 @@ fn id(n: u8) -> MachineId {
 fn schedule(origin: u8, timestamp: u64) -> Rc<ClusterSchedule> {
     let mut data = Map::new();
     data.insert(format!("{origin}.{timestamp}"), Value::Null);
-    Rc::new(ClusterSchedule::new(data, timestamp, id(origin)))
+    Rc::new(ClusterSchedule::new(
+        data,
+        UnixTime::from_millis(timestamp),
+        id(origin),
+    ))
 }
 
 /// The node under test, which has ID 1.
 struct ScheduleExchangeTestNode {
     exchange: ScheduleExchangeStateMachine,
-    now: u64,
+    now: MonotonicTime,
 }
 
 impl ScheduleExchangeTestNode {
@@ -35,7 +45,7 @@ impl ScheduleExchangeTestNode {
         let exchange = ScheduleExchangeStateMachine::new(last, SeededRng::new(1));
         let mut node = ScheduleExchangeTestNode {
             exchange,
-            now: 10_000,
+            now: START_TIME,
         };
         node.step(ScheduleExchangeEvent::Peers(&[id(2), id(3), id(4)]));
         node
@@ -57,7 +67,7 @@ impl ScheduleExchangeTestNode {
             num_votes_for_me: None,
             needed_votes: None,
             epoch,
-            deadline: 0,
+            deadline: MonotonicTime::ZERO,
             last_stable_timestamp: None,
             minority: false,
             partition: None,
@@ -75,7 +85,7 @@ impl ScheduleExchangeTestNode {
             id: id(from),
             message: ElectionMessage {
                 epoch: 1,
-                sent: 0,
+                sent: MonotonicTime::ZERO,
                 body,
             },
             schedule: schedule.map(|s| s.stamp().clone()),
@@ -95,11 +105,15 @@ impl ScheduleExchangeTestNode {
         )
     }
 
-    /// Advances the time by `ms`, while the peers in `others` keep reporting their schedules.
-    fn advance(&mut self, ms: u64, others: &[(u8, &Rc<ClusterSchedule>)]) -> Vec<ScheduleExchangeAction> {
+    /// Advances the time by `duration`, while the peers in `others` keep reporting their schedules.
+    fn advance(
+        &mut self,
+        duration: Duration,
+        others: &[(u8, &Rc<ClusterSchedule>)],
+    ) -> Vec<ScheduleExchangeAction> {
         let mut actions = Vec::new();
-        for _ in 0..ms / 100 {
-            self.now += 100;
+        for _ in 0..duration.as_millis() / 100 {
+            self.now += ms(100);
             for (from, schedule) in others {
                 actions.extend(self.receive(*from, ElectionMessageBody::Pong, Some(schedule)));
             }
@@ -142,7 +156,7 @@ fn new_leader_has_parents_once_all_peers_have_reported() {
     );
     assert_eq!(node.exchange.parents(), [new, other, old]);
     assert_eq!(node.exchange.stamp(), None);
-    assert_eq!(node.exchange.deadline(), u64::MAX);
+    assert_eq!(node.exchange.deadline(), MonotonicTime::MAX);
 }
 
 #[test]
@@ -150,8 +164,11 @@ fn new_leader_does_not_wait_for_unreachable_peers() {
     let mut node = ScheduleExchangeTestNode::new(None);
     node.elect(1, 1);
     node.receive(2, ElectionMessageBody::Pong, None);
-    assert_eq!(node.advance(REPORT_WAIT_MS - 100, &[]), []);
-    assert_eq!(node.advance(100, &[]), [ScheduleExchangeAction::ParentsCollected]);
+    assert_eq!(node.advance(REPORT_WAIT - ms(100), &[]), []);
+    assert_eq!(
+        node.advance(ms(100), &[]),
+        [ScheduleExchangeAction::ParentsCollected]
+    );
     assert!(node.exchange.parents().is_empty());
 }
 
@@ -162,8 +179,8 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
     let mut node = ScheduleExchangeTestNode::new(None);
     node.elect(1, 1);
     let slow = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&available)));
-    assert_eq!(fetch_target(&node.advance(100, &others)), id(4));
-    let quick = fetch_target(&node.advance(HEDGE_DELAY_MS - 100, &others));
+    assert_eq!(fetch_target(&node.advance(ms(100), &others)), id(4));
+    let quick = fetch_target(&node.advance(HEDGE_DELAY - ms(100), &others));
     assert_eq!((slow, quick), (id(2), id(3)));
     assert_eq!(node.fetched(quick, Some(&available)), []);
     // Every fetch from node 4 fails.
@@ -173,16 +190,16 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
             node.fetched(id(4), None);
         }
         is_fetching = node
-            .advance(100, &others)
+            .advance(ms(100), &others)
             .contains(&ScheduleExchangeAction::Fetch(id(4)));
         requests += u32::from(is_fetching);
     }
-    assert_eq!(node.now, 10_000 + COLLECT_TIMEOUT_MS);
+    assert_eq!(node.now, START_TIME + COLLECT_TIMEOUT);
     assert!((3..8).contains(&requests), "{requests} requests");
     assert_eq!(node.exchange.parents(), std::slice::from_ref(&available));
     // Node 4 finally delivers its schedule.
     while !is_fetching {
-        is_fetching = node.advance(100, &others) == [ScheduleExchangeAction::Fetch(id(4))];
+        is_fetching = node.advance(ms(100), &others) == [ScheduleExchangeAction::Fetch(id(4))];
     }
     assert_eq!(
         node.fetched(id(4), Some(&unavailable)),
@@ -196,7 +213,7 @@ fn processed_schedule_does_not_become_a_parent_again() {
     let (first, late) = (schedule(2, 100), schedule(3, 200));
     let mut node = ScheduleExchangeTestNode::new(Some(first.clone()));
     node.elect(1, 1);
-    node.advance(REPORT_WAIT_MS, &[(2, &first)]);
+    node.advance(REPORT_WAIT, &[(2, &first)]);
     assert_eq!(node.exchange.parents(), std::slice::from_ref(&first));
     // While the scheduler runs, a node from the other side of a partition reports its own schedule.
     let from = fetch_target(&node.receive(3, ElectionMessageBody::Pong, Some(&late)));
@@ -211,7 +228,10 @@ fn processed_schedule_does_not_become_a_parent_again() {
     let merged = schedule(1, 400);
     node.step(ScheduleExchangeEvent::Computed(merged.clone()));
     let older = schedule(3, 150);
-    assert_eq!(node.advance(3000, &[(2, &first), (3, &late), (4, &older)]), []);
+    assert_eq!(
+        node.advance(ms(3000), &[(2, &first), (3, &late), (4, &older)]),
+        []
+    );
     assert_eq!(node.exchange.parents(), [merged]);
 }
 
@@ -231,7 +251,7 @@ fn follower_accepts_only_the_leaders_schedule() {
         assert_eq!(node.exchange.last(), Some(&old));
         let mut actions = Vec::new();
         while actions.is_empty() {
-            node.now += 100;
+            node.now += ms(100);
             node.ping(2, &new);
             actions = node.step(ScheduleExchangeEvent::Timer);
         }
@@ -242,10 +262,10 @@ fn follower_accepts_only_the_leaders_schedule() {
         [ScheduleExchangeAction::Confirmed(new.clone())]
     );
     for _ in 0..10 {
-        node.now += 400;
+        node.now += ms(400);
         assert_eq!(node.ping(2, &new), []);
     }
-    assert_eq!(node.exchange.deadline(), u64::MAX);
+    assert_eq!(node.exchange.deadline(), MonotonicTime::MAX);
     assert_eq!(node.exchange.stable(), Some(&new));
 }
 
@@ -275,7 +295,7 @@ fn backs_off_from_peer_that_serves_invalid_schedules() {
     node.elect(1, 1);
     let mut requests = 0;
     for _ in 0..36_000 {
-        for action in node.advance(100, &[(2, &invalid)]) {
+        for action in node.advance(ms(100), &[(2, &invalid)]) {
             if let ScheduleExchangeAction::Fetch(from) = action {
                 requests += 1;
                 node.fetched(from, None);
@@ -292,7 +312,11 @@ fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<ClusterSchedule> {
         false => serde_json::json!({"two": {"roles": {"web": {}}}}),
     };
     let data = Map::from_iter([("nodes".to_string(), roles), ("n".to_string(), timestamp.into())]);
-    Rc::new(ClusterSchedule::new(data, timestamp, id(2)))
+    Rc::new(ClusterSchedule::new(
+        data,
+        UnixTime::from_millis(timestamp),
+        id(2),
+    ))
 }
 
 #[test]
@@ -302,26 +326,26 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         schedule_with_role(200, false),
         schedule_with_role(300, true),
     );
-    let away = |ms: u64| {
+    let away = |absence: Duration| {
         let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
         node.exchange = node.exchange.with_hostname("one");
         node.elect(2, 1);
         node.ping(2, &old);
-        for _ in 0..=REJOIN_GRACE_PERIOD_MS / 400 {
-            node.now += 400;
+        for _ in 0..=REJOIN_GRACE_PERIOD.as_millis() / 400 {
+            node.now += ms(400);
             node.ping(2, &old);
         }
-        node.now += ms;
+        node.now += absence;
         let from = fetch_target(&node.ping(2, &without));
         let done = node.fetched(from, Some(&without));
         (node, done)
     };
     // The node was never absent, so the schedule removes its role on purpose.
     assert_eq!(
-        away(ABSENCE_THRESHOLD_MS - 1).1,
+        away(ABSENCE_THRESHOLD - ms(1)).1,
         [ScheduleExchangeAction::Confirmed(without.clone())]
     );
-    let (mut node, done) = away(ABSENCE_THRESHOLD_MS);
+    let (mut node, done) = away(ABSENCE_THRESHOLD);
     assert_eq!(done, []);
     assert_eq!(
         (node.exchange.stable(), node.exchange.stamp()),
@@ -337,10 +361,10 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         [ScheduleExchangeAction::Confirmed(with.clone())]
     );
     // If no newer schedule arrives, the deferred schedule is confirmed after the grace period.
-    let end = other.now + REJOIN_GRACE_PERIOD_MS;
+    let end = other.now + REJOIN_GRACE_PERIOD;
     assert_eq!(other.exchange.deadline(), end);
-    while other.now + 400 < end {
-        other.now += 400;
+    while other.now + ms(400) < end {
+        other.now += ms(400);
         assert_eq!(other.ping(2, &without), []);
     }
     other.now = end;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::kill;
@@ -18,10 +19,11 @@ use crate::metrics::instance::{self, InstanceStateMetric as Known};
 use crate::metrics::reader::RawMetricFiles;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::running_name;
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Time for which the last reported instance states stay valid after lithos stops reporting. The time is long
 /// enough for lithos to rewrite its metric files or to restart.
-const STALE_STATE_GRACE_MS: u64 = 1500;
+const STALE_STATE_GRACE_PERIOD: Duration = Duration::from_millis(1500);
 
 /// A reader for the metric files of lithos that caches the last reported instance states.
 #[derive(Debug)]
@@ -38,10 +40,10 @@ pub struct LithosStateReader {
 #[derive(Debug, Clone, Copy)]
 struct ObservedInstanceState {
     instance: Known,
-    /// The time at which the instance entered this state, in milliseconds since the Unix epoch.
-    since: u64,
-    /// The monotonic time at which this state was first observed, in milliseconds.
-    first_seen_ms: u64,
+    /// The time at which the instance entered this state.
+    since: UnixTime,
+    /// The monotonic time at which this state was first observed.
+    first_seen_at: MonotonicTime,
 }
 
 impl LithosStateReader {
@@ -67,7 +69,7 @@ impl LithosStateReader {
         let mut services = self.services(now);
         if let Some(stale_since) = self
             .stale_since
-            .filter(|stale_since| now.monotonic >= stale_since.monotonic + STALE_STATE_GRACE_MS)
+            .filter(|stale_since| now.monotonic >= stale_since.monotonic + STALE_STATE_GRACE_PERIOD)
         {
             services.retain(|role, _| is_scheduled(role));
             for instance in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
@@ -113,14 +115,16 @@ impl LithosStateReader {
         };
         self.is_legacy = !has_states && metrics.iter().any(has_running_containers);
         let states = metrics.into_iter().filter_map(|(labels, value)| match value {
-            MetricValue::State(since, text) => Some((instance_name(&labels)?, since, text)),
+            MetricValue::State(since, text) => {
+                Some((instance_name(&labels)?, UnixTime::from_millis(since), text))
+            }
             _ => None,
         });
         let mut previous_states = std::mem::take(&mut self.observations);
         for (name, since, text) in states {
             let previous = previous_states.remove(&name);
             // A zero timestamp means that lithos is writing this state right now.
-            let parsed = instance::parse(&text).filter(|_| since > 0);
+            let parsed = instance::parse(&text).filter(|_| since > UnixTime::ZERO);
             let seen = match (parsed, previous) {
                 (Some(instance), Some(previous))
                     if (instance, since) == (previous.instance, previous.since) =>
@@ -130,7 +134,7 @@ impl LithosStateReader {
                 (Some(instance), _) => ObservedInstanceState {
                     instance,
                     since,
-                    first_seen_ms: now.monotonic,
+                    first_seen_at: now.monotonic,
                 },
                 (None, Some(previous)) => previous,
                 (None, None) => continue,
@@ -148,14 +152,14 @@ impl LithosStateReader {
             let ObservedInstanceState {
                 instance,
                 since,
-                first_seen_ms: at,
+                first_seen_at,
             } = *seen;
             // The wall clock may have been changed since lithos wrote the timestamp. The age is therefore at
             // least the monotonic time since this state was first observed.
             let age = now
                 .wall
-                .saturating_sub(since)
-                .max(now.monotonic.saturating_sub(at));
+                .duration_since(since)
+                .max(now.monotonic.duration_since(first_seen_at));
             let instances = services
                 .entry(role.into())
                 .or_default()
@@ -167,7 +171,7 @@ impl LithosStateReader {
                 since,
                 restarts: instance.restarts,
                 cause: instance.cause.map(ReportedInstanceExitCause::Reported),
-                crashes: instance.is_crash_looping(age / 1000),
+                crashes: instance.is_crash_looping(age),
             });
         }
         for instances in services.values_mut().flat_map(BTreeMap::values_mut) {
@@ -199,8 +203,8 @@ mod tests {
 
     fn at(ms: u64) -> ClockReading {
         ClockReading {
-            wall: 1_000_000 + ms,
-            monotonic: ms,
+            wall: UnixTime::from_millis(1_000_000 + ms),
+            monotonic: MonotonicTime::from_millis(ms),
         }
     }
 
@@ -231,7 +235,7 @@ mod tests {
         let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         let crashing = "ready, exit code 1, 3 restarts, every 2 s";
         for (index, text) in ["ready", crashing, "ready", "dances"].iter().enumerate() {
-            writer.set_state(1, index, 1_000_500, text);
+            writer.set_state(1, index, at(500).wall, text);
         }
         let services = lithos.poll(|_| true, at(1000));
         assert_eq!(services.keys().collect::<Vec<_>>(), ["shop"]);
@@ -249,11 +253,11 @@ mod tests {
         );
         // A partially written state is ignored. Later, the instance has run long enough to leave the crash
         // loop, even though the wall clock was set back.
-        writer.set_state(1, 1, 0, "reastarting");
+        writer.set_state(1, 1, UnixTime::ZERO, "reastarting");
         assert!(lithos.poll(|_| true, at(2000))["shop"]["web"][0].crashes);
         let clock_set_back = ClockReading {
-            wall: 5,
-            monotonic: 9000,
+            wall: UnixTime::from_millis(5),
+            monotonic: MonotonicTime::from_millis(9000),
         };
         assert!(!lithos.poll(|_| true, clock_set_back)["shop"]["web"][0].crashes);
     }
@@ -264,7 +268,7 @@ mod tests {
         let mut lithos = LithosStateReader::new(t.0.join("metrics"));
         let metrics = ["shop/web.0", "old/web.0"].map(PublishedMetricSpec::state);
         let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
-        (0..2).for_each(|index| writer.set_state(0, index, 5, "ready"));
+        (0..2).for_each(|index| writer.set_state(0, index, UnixTime::from_millis(5), "ready"));
         let mut states = |ms| {
             let services = lithos.poll(|role| role == "shop", at(ms));
             let instances = services

@@ -16,6 +16,7 @@ use serde_json::{json, Map, Value};
 
 use self::state::{ReportedInstanceExitCause, ServiceInstanceState};
 use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
+use crate::sys::time::UnixTime;
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach, as sent between nodes.
 pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
@@ -32,8 +33,8 @@ pub struct ServiceInstanceStatus {
     pub number: u32,
     /// The lifecycle state of the instance.
     pub state: ServiceInstanceState,
-    /// The time of the last start or exit, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time of the last start or exit.
+    pub since: UnixTime,
     /// The number of restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// The cause of the last exit, such as `exit code 1`.

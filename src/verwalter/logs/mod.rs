@@ -36,6 +36,7 @@ use self::marker::{DeploymentLogMarker, DeploymentLogPosition};
 use crate::sys::calendar::{self, UtcDateTime};
 use crate::sys::fs::{try_lock_file, FileLock};
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::UnixTime;
 
 pub use retention::LogRetentionLimits;
 
@@ -266,7 +267,7 @@ impl DeploymentLogWriter {
     /// limit. The size limit never removes a current segment. Returns the number of removed files.
     pub fn expire(&self, limits: &LogRetentionLimits) -> io::Result<usize> {
         match &self.root {
-            Some(root) => retention::expire(root, limits, calendar::now()),
+            Some(root) => retention::expire(root, limits, UnixTime::now()),
             None => Ok(0),
         }
     }

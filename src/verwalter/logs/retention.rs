@@ -2,16 +2,18 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::time::Duration;
 
 use super::segment;
 use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::UnixTime;
 
 /// Retention limits for all deployment log streams combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRetentionLimits {
-    /// The maximum time since the last write to a file, in seconds.
-    pub max_age_secs: i64,
+    /// The maximum time since the last write to a file.
+    pub max_age: Duration,
     /// The maximum total size of all log files. The current file of each log counts towards the total, but is
     /// not removed to meet this limit.
     pub max_total_bytes: u64,
@@ -21,7 +23,7 @@ impl Default for LogRetentionLimits {
     /// Returns limits of 90 days and 1 GiB.
     fn default() -> LogRetentionLimits {
         LogRetentionLimits {
-            max_age_secs: 90 * 86_400,
+            max_age: Duration::from_secs(90 * 86_400),
             max_total_bytes: 1 << 30,
         }
     }
@@ -29,15 +31,15 @@ impl Default for LogRetentionLimits {
 
 /// A log file that is a candidate for removal.
 struct LogExpiryCandidate {
-    mtime: i64,
+    mtime: UnixTime,
     path: String,
     size: u64,
     /// True if the `latest` symlink points to this file.
     is_latest: bool,
 }
 
-/// Removes log files that exceed `limits` and returns their number. `now` is in seconds since the Unix epoch.
-pub fn expire(root: &ConfinedRootDir, limits: &LogRetentionLimits, now: i64) -> io::Result<usize> {
+/// Removes log files that exceed `limits` and returns their number.
+pub fn expire(root: &ConfinedRootDir, limits: &LogRetentionLimits, now: UnixTime) -> io::Result<usize> {
     let mut files = Vec::new();
     for dir in list_entry_names(root, ".", FileKind::Dir)? {
         collect_candidates(root, &dir, &mut files)?;
@@ -46,7 +48,7 @@ pub fn expire(root: &ConfinedRootDir, limits: &LogRetentionLimits, now: i64) -> 
     let mut total: u64 = files.iter().map(|f| f.size).sum();
     let mut removed = 0;
     for file in files {
-        let is_expired = now - file.mtime > limits.max_age_secs;
+        let is_expired = now.duration_since(file.mtime) > limits.max_age;
         if is_expired || (total > limits.max_total_bytes && !file.is_latest) {
             root.unlink(&file.path)?;
             total -= file.size;
@@ -83,7 +85,7 @@ fn collect_candidates(
         let path = format!("{dir}/{name}");
         let stat = root.lstat(&path)?;
         files.push(LogExpiryCandidate {
-            mtime: stat.mtime.sec,
+            mtime: UnixTime::from_secs(u64::try_from(stat.mtime.sec).unwrap_or(0)),
             size: stat.size,
             is_latest: latest.as_ref() == Some(&name),
             path,

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Read;
 use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -146,7 +147,7 @@ fn expires_by_age_then_by_size_and_keeps_current_segment() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         let file = fs::File::create(path).unwrap();
         file.set_len(size).unwrap();
-        file.set_modified(now - std::time::Duration::from_secs(days * 86_400))
+        file.set_modified(now - Duration::from_secs(days * 86_400))
             .unwrap();
     };
     file("web/log.20200101000000.txt", 100, 5);
@@ -157,7 +158,7 @@ fn expires_by_age_then_by_size_and_keeps_current_segment() {
     file("gone/log.20190101000000.txt", 100, 200);
     symlink("log.20190101000000.txt", t.0.join("gone/latest")).unwrap();
     let limits = LogRetentionLimits {
-        max_age_secs: 100 * 86_400,
+        max_age: Duration::from_secs(100 * 86_400),
         max_total_bytes: 150,
     };
     assert_eq!(logs.expire(&limits).unwrap(), 3);

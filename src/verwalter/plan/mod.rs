@@ -16,6 +16,7 @@ use super::{remote, roles};
 use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cluster::api_client::DaemonApiClient;
 use crate::cluster::ClusterSecretKey;
+use crate::sys::time::UnixTime;
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {
@@ -95,7 +96,7 @@ fn load_runtime_metadata(state: &mut Value, config: &Path) {
     let scan = runtime::read(
         &root,
         &RuntimeMetadataCache::from_tree(previous.unwrap_or_default()),
-        0,
+        UnixTime::ZERO,
     );
     scan.problems
         .iter()
@@ -123,7 +124,7 @@ fn active_schedule(state: &Value) -> Map<String, Value> {
 /// `source`.
 fn load_scheduler_input(source: &str) -> Result<Value, String> {
     if let Some(address) = remote::parse_address(source) {
-        let mut remote = DaemonApiClient::new(ClusterSecretKey::load(None)?, remote::REQUEST_TIMEOUT_MS)?;
+        let mut remote = DaemonApiClient::new(ClusterSecretKey::load(None)?, remote::REQUEST_TIMEOUT)?;
         // Error messages from the server do not include its address.
         let explain = |e: String| match e.starts_with(source) {
             true => remote::add_connection_hint(e),

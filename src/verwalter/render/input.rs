@@ -16,7 +16,7 @@ use crate::verwalter::logs::is_role_name;
 /// The maximum size of a variables file, which may include the whole schedule.
 const MAX_INPUT_BYTES: u64 = 256 << 20;
 /// The default timeout for all commands of a role combined.
-const DEFAULT_TIMEOUT_SECS: u64 = 180;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The validated variables and arguments for rendering one role.
 #[derive(Debug)]
@@ -189,7 +189,7 @@ fn find_template_dir(
 
 fn parse_timeout(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Duration, RoleRenderError> {
     let text = parsed.last(VerwalterRenderFlag::Limit);
-    match text.map_or(Ok(DEFAULT_TIMEOUT_SECS), str::parse) {
+    match text.map_or(Ok(DEFAULT_TIMEOUT.as_secs()), str::parse) {
         Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
         _ => render_error(
             exit::INVALID_ARGUMENTS,

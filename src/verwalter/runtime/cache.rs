@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::sys::fs::replace;
+use crate::sys::time::UnixTime;
 
 /// The time for which a directory must be missing before it counts as removed.
-pub const REMOVAL_DELAY_MS: u64 = 30_000;
+pub const REMOVAL_DELAY: Duration = Duration::from_secs(30);
 
 /// The runtime metadata tree and the directories that it was read from.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -23,8 +25,8 @@ pub struct RuntimeMetadataCache {
     pub tree: Map<String, Value>,
     /// The directories that contain metadata files, indexed by their slash-separated path in the metadata
     /// tree. The value is `None` while a directory exists. Once it is missing, the value is the time of its
-    /// disappearance in milliseconds since the Unix epoch.
-    dirs: BTreeMap<String, Option<u64>>,
+    /// disappearance.
+    dirs: BTreeMap<String, Option<UnixTime>>,
 }
 
 impl RuntimeMetadataCache {
@@ -66,12 +68,12 @@ impl RuntimeMetadataCache {
         self.dirs.extend(descendants.map(|name| (name.clone(), None)));
     }
 
-    /// Keeps the previous metadata of directories whose files disappeared less than `REMOVAL_DELAY_MS` ago.
+    /// Keeps the previous metadata of directories whose files disappeared less than `REMOVAL_DELAY` ago.
     /// Returns a message for each such directory.
     pub(super) fn retain_recently_missing(
         &mut self,
         previous: &RuntimeMetadataCache,
-        now: u64,
+        now: UnixTime,
     ) -> Vec<String> {
         let mut messages = Vec::new();
         let mut handled: Vec<&str> = Vec::new();
@@ -83,7 +85,7 @@ impl RuntimeMetadataCache {
             // Ignore a time of disappearance that lies in the future, because the clock may have been set
             // back.
             let since = since.filter(|since| *since <= now).unwrap_or(now);
-            if now - since >= REMOVAL_DELAY_MS {
+            if now.duration_since(since) >= REMOVAL_DELAY {
                 continue;
             }
             let keys: Vec<String> = dir
@@ -99,7 +101,7 @@ impl RuntimeMetadataCache {
             let descendants = previous.dirs.keys().filter(|name| is_within(name, dir));
             self.dirs
                 .extend(descendants.map(|name| (name.clone(), Some(since))));
-            let (slash, seconds) = (if dir.is_empty() { "" } else { "/" }, REMOVAL_DELAY_MS / 1000);
+            let (slash, seconds) = (if dir.is_empty() { "" } else { "/" }, REMOVAL_DELAY.as_secs());
             messages.push(format!(
                 "runtime{slash}{dir}: all files have disappeared; the previous metadata stays active for \
                  {seconds} s"

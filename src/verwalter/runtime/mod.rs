@@ -20,6 +20,7 @@ use self::cache::RuntimeMetadataCache;
 use self::files::MetadataTreeListing;
 use crate::config::guard::MAX_FILE_BYTES;
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::UnixTime;
 
 /// The supported file extensions and their parsers. These extensions are stripped from keys, as is the `.d`
 /// suffix of a directory.
@@ -61,12 +62,11 @@ pub fn open(config: &Path) -> io::Result<Option<ConfinedRootDir>> {
 /// Reads all metadata under the directory returned by [`open`]. Symlinks that leave the directory are not
 /// followed.
 ///
-/// Unreadable files and recently removed directories keep their values from `previous`. `now` is in
-/// milliseconds since the Unix epoch.
+/// Unreadable files and recently removed directories keep their values from `previous`.
 pub fn read(
     root: &io::Result<Option<ConfinedRootDir>>,
     previous: &RuntimeMetadataCache,
-    now: u64,
+    now: UnixTime,
 ) -> RuntimeMetadataScan {
     let mut runtime = RuntimeMetadataScan::default();
     let (root, listing) = match root {

@@ -20,12 +20,12 @@ fn read_tree(t: &TestTempDir) -> (Value, Vec<String>) {
     (runtime.cache.tree.into(), runtime.problems)
 }
 
-fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now: u64) -> RuntimeMetadataScan {
+fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now_millis: u64) -> RuntimeMetadataScan {
     let root = match t.0.exists() {
         true => ConfinedRootDir::open(&t.0).map(Some),
         false => Ok(None),
     };
-    read(&root, previous, now)
+    read(&root, previous, UnixTime::from_millis(now_millis))
 }
 
 #[test]
@@ -218,12 +218,16 @@ fn unreadable_file_keeps_cached_value() {
         [["shop", "v1"].to_vec(), ["shop", "v1", "more"].to_vec()]
     );
     // The `runtime` directory itself is unreadable.
-    let denied = read(&Err(io::ErrorKind::PermissionDenied.into()), &good.cache, 0);
+    let denied = read(
+        &Err(io::ErrorKind::PermissionDenied.into()),
+        &good.cache,
+        UnixTime::ZERO,
+    );
     assert_eq!((denied.cache, denied.problems.len()), (good.cache, 1));
     let unknown = read(
         &Err(io::ErrorKind::PermissionDenied.into()),
         &RuntimeMetadataCache::default(),
-        0,
+        UnixTime::ZERO,
     );
     assert_eq!(unknown.unread, [Vec::<String>::new()]);
 }

@@ -130,11 +130,12 @@ fn format_week(now: UtcDateTime) -> String {
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::time::UnixTime;
     use std::io::Read;
 
     fn schedule() -> ClusterSchedule {
         let id = "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap();
-        ClusterSchedule::new(serde_json::Map::new(), 7, id)
+        ClusterSchedule::new(serde_json::Map::new(), UnixTime::from_millis(7), id)
     }
 
     #[test]

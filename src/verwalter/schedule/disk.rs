@@ -94,11 +94,16 @@ pub fn load(storage: &Path) -> Result<Option<ClusterSchedule>, String> {
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::time::UnixTime;
     use serde_json::json;
 
     fn schedule(n: u64) -> ClusterSchedule {
         let data = json!({ "n": n, "x": 0.1 }).as_object().cloned().unwrap();
-        ClusterSchedule::new(data, n, "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap())
+        ClusterSchedule::new(
+            data,
+            UnixTime::from_millis(n),
+            "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap(),
+        )
     }
 
     #[test]

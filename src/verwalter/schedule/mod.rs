@@ -13,6 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cluster::MachineId;
+use crate::sys::time::UnixTime;
 
 /// The maximum size of a serialized schedule, including the JSON envelope that holds its timestamp, hash and
 /// origin.
@@ -24,8 +25,8 @@ pub const MAX_SCHEDULE_VALUES: usize = 1 << 20;
 /// The identity of a schedule, as sent in cluster packets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleIdentityStamp {
-    /// The time at which the leader started computing the schedule, in milliseconds since the Unix epoch.
-    pub timestamp: u64,
+    /// The time at which the leader started computing the schedule.
+    pub timestamp: UnixTime,
     /// The SHA-1 hash of the schedule data, as 40 hexadecimal digits.
     pub hash: String,
     /// The leader that computed the schedule.
@@ -45,7 +46,7 @@ pub struct ClusterSchedule {
 /// The format in which a schedule is sent and stored.
 #[derive(Deserialize)]
 struct ScheduleEnvelope {
-    timestamp: u64,
+    timestamp: UnixTime,
     hash: String,
     data: Map<String, Value>,
     origin: MachineId,
@@ -53,8 +54,8 @@ struct ScheduleEnvelope {
 
 impl ClusterSchedule {
     /// Creates a schedule from the result of a scheduler run on the leader `origin`. `timestamp` is the start
-    /// of the run, in milliseconds since the Unix epoch.
-    pub fn new(data: Map<String, Value>, timestamp: u64, origin: MachineId) -> ClusterSchedule {
+    /// of the run.
+    pub fn new(data: Map<String, Value>, timestamp: UnixTime, origin: MachineId) -> ClusterSchedule {
         let text = canonical::to_json(&data);
         ClusterSchedule {
             stamp: ScheduleIdentityStamp {
@@ -122,6 +123,7 @@ impl ClusterSchedule {
             origin,
         } = &self.stamp;
         let data = &self.text;
+        let timestamp = timestamp.as_millis();
         format!(r#"{{"timestamp":{timestamp},"hash":"{hash}","data":{data},"origin":"{origin}"}}"#)
     }
 }
@@ -158,7 +160,11 @@ mod tests {
     #[test]
     fn reads_compact_and_pretty_printed_envelopes() {
         let data = serde_json::json!({"b": [1, 0.1], "a": {}});
-        let schedule = ClusterSchedule::new(data.as_object().unwrap().clone(), 7, origin());
+        let schedule = ClusterSchedule::new(
+            data.as_object().unwrap().clone(),
+            UnixTime::from_millis(7),
+            origin(),
+        );
         let text = schedule.to_json();
         assert!(text.starts_with(r#"{"timestamp":7,"hash":""#), "{text}");
         assert!(
@@ -172,7 +178,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_envelopes_with_reason() {
-        let good = ClusterSchedule::new(Map::new(), 7, origin()).to_json();
+        let good = ClusterSchedule::new(Map::new(), UnixTime::from_millis(7), origin()).to_json();
         let deep = format!("{{\"x\":{}{}}}", "[".repeat(200), "]".repeat(200));
         let many = format!("[{}0]", "0,".repeat(MAX_SCHEDULE_VALUES));
         for (bad, reason) in [

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
 
+use crate::sys::time::UnixTime;
+
 /// The maximum number of pending actions.
 pub const MAX_PENDING: usize = 1000;
 /// The maximum number of rejected actions that are retained.
@@ -57,14 +59,14 @@ pub struct SchedulerActionQueue {
 }
 
 impl SchedulerActionQueue {
-    /// Queues an action and returns its ID, which is `now` (milliseconds since the Unix epoch) or the next
-    /// free number. Returns `None` if [`MAX_PENDING`] actions are already queued.
-    pub fn register(&mut self, action: Value, now: u64) -> Option<u64> {
+    /// Queues an action and returns its ID, which is `now` in milliseconds or the next free number.
+    /// Returns `None` if [`MAX_PENDING`] actions are already queued.
+    pub fn register(&mut self, action: Value, now: UnixTime) -> Option<u64> {
         if self.pending.len() >= MAX_PENDING {
             return None;
         }
         let taken = |id: &u64| self.pending.contains_key(id) || self.rejected.iter().any(|a| a.id == *id);
-        let id = (now..).find(|id| !taken(id))?;
+        let id = (now.as_millis()..).find(|id| !taken(id))?;
         self.pending
             .insert(id, PendingSchedulerAction { action, failures: 0 });
         Some(id)
@@ -203,7 +205,10 @@ mod tests {
     fn queue_with(ids: &[u64]) -> SchedulerActionQueue {
         let mut actions = SchedulerActionQueue::default();
         for id in ids {
-            assert_eq!(actions.register(Value::Null, *id), Some(*id));
+            assert_eq!(
+                actions.register(Value::Null, UnixTime::from_millis(*id)),
+                Some(*id)
+            );
         }
         actions
     }
@@ -217,7 +222,7 @@ mod tests {
         assert_eq!(actions.pending().count(), 0);
         assert_eq!(actions.rejected().next().unwrap().error, "boom");
         assert_eq!(
-            actions.register(Value::Null, 2),
+            actions.register(Value::Null, UnixTime::from_millis(2)),
             Some(3),
             "its number stays taken"
         );
@@ -250,7 +255,7 @@ mod tests {
         let mut actions = queue_with(&[1]);
         let batch = actions.next_batch();
         actions.record_failure(&batch, "boom");
-        actions.register(Value::Null, 5).unwrap();
+        actions.register(Value::Null, UnixTime::from_millis(5)).unwrap();
         let (runs, rejected) = run(&mut actions, |ids| ids.is_empty());
         assert_eq!(runs, [vec![], vec![1], vec![5], vec![5], vec![]]);
         assert_eq!(rejected, [1, 5]);
@@ -260,10 +265,16 @@ mod tests {
     fn limits_number_of_pending_actions() {
         let mut actions = SchedulerActionQueue::default();
         for n in 0..MAX_PENDING as u64 {
-            assert_eq!(actions.register(Value::Null, 7000), Some(7000 + n));
+            assert_eq!(
+                actions.register(Value::Null, UnixTime::from_millis(7000)),
+                Some(7000 + n)
+            );
         }
-        assert_eq!(actions.register(Value::Null, 7000), None);
+        assert_eq!(actions.register(Value::Null, UnixTime::from_millis(7000)), None);
         assert_eq!(actions.clear().len(), MAX_PENDING);
-        assert_eq!(actions.register(Value::Null, 7000), Some(7000));
+        assert_eq!(
+            actions.register(Value::Null, UnixTime::from_millis(7000)),
+            Some(7000)
+        );
     }
 }

@@ -23,16 +23,16 @@ use serde_json::{Map, Value};
 
 use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 use crate::cluster::MachineId;
+use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::ipc::DeploymentMetadata;
 use crate::verwalter::facts::NodeZoneAndResources;
 use crate::verwalter::instances::roles::NodeRoleHealthFields;
 
-/// The state of the cluster at the start of a scheduler run. All times are in milliseconds since the Unix
-/// epoch.
+/// The state of the cluster at the start of a scheduler run.
 #[derive(Debug, Clone)]
 pub struct SchedulerInput {
     /// The current time. Schedulers have no other clock.
-    pub now: u64,
+    pub now: UnixTime,
     /// The short hostname of this node, which is the leader.
     pub current_host: String,
     /// The machine ID of this node.
@@ -78,14 +78,14 @@ pub struct SchedulerInputPeer {
     pub name: String,
     /// The short hostname of the peer, which is its key in the `nodes` of a schedule.
     pub hostname: String,
-    /// The time at which the peer was discovered, in milliseconds since the Unix epoch.
-    pub known_since: u64,
-    /// The time of the last packet received directly from the peer, in milliseconds since the Unix epoch.
-    pub last_report_direct: Option<u64>,
+    /// The time at which the peer was discovered.
+    pub known_since: UnixTime,
+    /// The time of the last packet received directly from the peer.
+    pub last_report_direct: Option<UnixTime>,
     /// True if the peer is reachable.
     pub alive: bool,
-    /// The time at which `alive` last changed, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time at which `alive` last changed.
+    pub since: UnixTime,
     /// The zone and the resources of the peer.
     #[serde(flatten)]
     pub facts: NodeZoneAndResources,
@@ -107,7 +107,7 @@ pub struct SchedulerInputPeer {
 /// appended afterwards.
 #[derive(Serialize)]
 struct SerializableSchedulerInput<'a> {
-    now: u64,
+    now: UnixTime,
     current_host: &'a str,
     current_id: MachineId,
     #[serde(flatten)]
@@ -226,10 +226,10 @@ pub(super) mod tests {
             addr: Some(([10, 1, 0, 2], 8379).into()),
             name: format!("{hostname}.example.net"),
             hostname: hostname.into(),
-            known_since: 1_900_000_000_000,
+            known_since: UnixTime::from_millis(1_900_000_000_000),
             last_report_direct: None,
             alive,
-            since: 1_900_000_100_000,
+            since: UnixTime::from_millis(1_900_000_100_000),
             facts: NodeZoneAndResources::default(),
             schedule: None,
             errors: 0,
@@ -241,7 +241,7 @@ pub(super) mod tests {
 
     pub fn state() -> SchedulerInput {
         SchedulerInput {
-            now: 1_900_000_205_000,
+            now: UnixTime::from_millis(1_900_000_205_000),
             current_host: "alpha".into(),
             current_id: id('1'),
             facts: NodeZoneAndResources::default(),
@@ -263,7 +263,7 @@ pub(super) mod tests {
     fn json_has_expected_fields_and_newest_parent_first() {
         let parent = |n: u64| {
             let data = json!({ "n": n }).as_object().cloned().unwrap();
-            Rc::new(ClusterSchedule::new(data, n, id('2')))
+            Rc::new(ClusterSchedule::new(data, UnixTime::from_millis(n), id('2')))
         };
         let mut state = state();
         state.parents = vec![parent(1), parent(3), parent(2)];

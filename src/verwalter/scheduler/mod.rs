@@ -13,19 +13,19 @@
 //! with the event loop's poller.
 //!
 //! In each iteration of the event loop, wait at most until `deadline`, then call `poll` until it returns
-//! `None`. `poll` never blocks, regardless of what woke the loop. All `now` arguments are milliseconds on the
-//! same monotonic clock. The scheduler input carries its own wall-clock time.
+//! `None`. `poll` never blocks, regardless of what woke the loop.
 //!
 //! ```no_run
 //! # use std::path::Path;
-//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerInput, SchedulerLimits, SchedulerRunner};
+//! # use orchestration::sys::time::MonotonicTime;
+//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerInput, SchedulerResourceLimits, SchedulerRunner};
 //! # fn input() -> SchedulerInput { todo!() }
-//! # fn wait<P>(_: &P, _: Option<u64>) -> u64 { 0 }
+//! # fn wait<P>(_: &P, _: Option<MonotonicTime>) -> MonotonicTime { todo!() }
 //! # fn run() {
 //! # let poller = todo!();
 //! let (config, storage) = (Path::new("/etc/verwalter"), Path::new("/var/lib/verwalter"));
-//! let mut scheduler = SchedulerRunner::new(config, storage, SchedulerLimits::default(), &poller, 3);
-//! let mut now = 0;
+//! let mut scheduler = SchedulerRunner::new(config, storage, SchedulerResourceLimits::default(), &poller, 3);
+//! let mut now = MonotonicTime::now();
 //! // Call this after winning the election and collecting the parent schedules.
 //! scheduler.become_leader(now);
 //! loop {
@@ -61,6 +61,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -75,6 +76,7 @@ use super::schedule::ClusterSchedule;
 use crate::cluster::MachineId;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollInterest, EpollPoller};
+use crate::sys::time::{MonotonicTime, UnixTime};
 
 pub use self::input::{SchedulerInput, SchedulerInputPeer};
 pub use self::one_shot::OneShotSchedulerWorker;
@@ -83,18 +85,13 @@ pub use self::worker::SchedulerResourceLimits;
 /// Grace period before an unresponsive worker process is killed. The wall-clock timeout is this period plus
 /// the CPU time limit multiplied by `BUSY_NODE_SLOWDOWN`. Normally the interpreter reaches its CPU time limit
 /// first and reports the current source line.
-const KILL_GRACE_MS: u64 = 1_000;
+const KILL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The assumed ratio of wall-clock time to CPU time on a busy node.
-const BUSY_NODE_SLOWDOWN: u64 = 3;
+const BUSY_NODE_SLOWDOWN: u32 = 3;
 
 /// Returns the wall-clock timeout for loading the scheduler or for one run.
-fn timeout_ms(limits: SchedulerResourceLimits) -> u64 {
-    BUSY_NODE_SLOWDOWN * limits.time.as_millis() as u64 + KILL_GRACE_MS
-}
-
-/// Returns the wall-clock timeout in seconds, for error messages.
-fn timeout_secs(limits: SchedulerResourceLimits) -> f64 {
-    timeout_ms(limits) as f64 / 1000.0
+fn timeout(limits: SchedulerResourceLimits) -> Duration {
+    limits.time * BUSY_NODE_SLOWDOWN + KILL_GRACE_PERIOD
 }
 
 /// An event that the scheduler runner reports to the daemon.
@@ -120,16 +117,16 @@ pub struct SchedulerRunStats {
     /// The number of runs that failed.
     pub failed: u64,
     /// The duration of the last run.
-    pub last_duration_ms: u64,
+    pub last_duration: Duration,
 }
 
 /// A scheduler run that is in progress.
 #[derive(Debug)]
 struct ActiveSchedulerRun {
     submitted_actions: BTreeMap<u64, Value>,
-    timestamp: u64,
+    timestamp: UnixTime,
     origin: MachineId,
-    started_at: u64,
+    started_at: MonotonicTime,
 }
 
 /// Loads the operator's scheduler in a worker process and runs it while this node is the leader.
@@ -146,7 +143,7 @@ pub struct SchedulerRunner {
     timing: SchedulerTimers,
     actions: SchedulerActionQueue,
     /// The worker that is loading the files, and its start time.
-    loading: Option<(SchedulerWorkerProcess, u64)>,
+    loading: Option<(SchedulerWorkerProcess, MonotonicTime)>,
     /// The worker that has loaded the files. It is either idle or executing a run.
     loaded: Option<SchedulerWorkerProcess>,
     run: Option<ActiveSchedulerRun>,
@@ -196,7 +193,7 @@ impl SchedulerRunner {
     }
 
     /// Starts scheduling on this node. Loads the files and runs the scheduler as soon as they are loaded.
-    pub fn become_leader(&mut self, now: u64) {
+    pub fn become_leader(&mut self, now: MonotonicTime) {
         if !self.is_leader {
             self.is_leader = true;
             self.status.failing_since = Some(now);
@@ -222,23 +219,23 @@ impl SchedulerRunner {
         pending_ids
     }
 
-    /// Queues an operator action and returns its ID, which is `time` (milliseconds since the Unix epoch) or
-    /// slightly greater. Returns `None` if [`actions::MAX_PENDING`] actions are already queued.
-    pub fn submit_action(&mut self, action: Value, now: u64, time: u64) -> Option<u64> {
+    /// Queues an operator action and returns its ID, which is `time` in milliseconds or slightly greater.
+    /// Returns `None` if [`actions::MAX_PENDING`] actions are already queued.
+    pub fn submit_action(&mut self, action: Value, now: MonotonicTime, time: UnixTime) -> Option<u64> {
         let id = self.actions.register(action, time)?;
         self.timing.request_run(now);
         Some(id)
     }
 
     /// Requests a run because a peer went up or down, or was added or removed.
-    pub fn peers_changed(&mut self, now: u64) {
+    pub fn peers_changed(&mut self, now: MonotonicTime) {
         if self.is_leader {
             self.timing.request_run(now);
         }
     }
 
     /// Requests a run because a node applied its schedule or its errors changed.
-    pub fn node_progressed(&mut self, now: u64) {
+    pub fn node_progressed(&mut self, now: MonotonicTime) {
         if self.is_leader {
             self.timing.request_batched_run(now);
         }
@@ -300,38 +297,39 @@ impl SchedulerRunner {
         self.status.stats
     }
 
-    /// Returns the monotonic time in milliseconds since which this leader has been failing to produce a
-    /// schedule. Returns `None` if the last run succeeded.
+    /// Returns the time since which this leader has been failing to produce a schedule. Returns `None` if the
+    /// last run succeeded.
     ///
     /// If the failure lasts a few minutes, this node should resign, because the scheduler may work on another
     /// node.
-    pub fn failing_since(&self) -> Option<u64> {
+    pub fn failing_since(&self) -> Option<MonotonicTime> {
         self.status.failing_since
     }
 
     /// Returns the latest time at which `poll` must be called.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let loading = self
             .loading
             .as_ref()
-            .map(|(_, started_at)| started_at + timeout_ms(self.limits));
-        let running = self
-            .run
-            .as_ref()
-            .map(|run| run.started_at + timeout_ms(self.limits));
+            .map(|(_, started_at)| *started_at + timeout(self.limits));
+        let running = self.run.as_ref().map(|run| run.started_at + timeout(self.limits));
         let next = match (&self.loading, &self.run) {
             (None, None) => self.timing.run_at(),
             _ => None,
         };
         let reading = self.timing.reload_at().filter(|_| self.loading.is_none());
-        let initial_load = (!self.load_started).then_some(0);
+        let initial_load = (!self.load_started).then_some(MonotonicTime::ZERO);
         let deadlines = [loading, running, next, reading, initial_load].into_iter();
         deadlines.flatten().min()
     }
 
     /// Performs all pending work without blocking. `state` is called to build the input when a run starts.
     /// Call this repeatedly until it returns `None`.
-    pub fn poll(&mut self, now: u64, state: &mut dyn FnMut() -> SchedulerInput) -> Option<SchedulerEvent> {
+    pub fn poll(
+        &mut self,
+        now: MonotonicTime,
+        state: &mut dyn FnMut() -> SchedulerInput,
+    ) -> Option<SchedulerEvent> {
         if !self.load_started {
             self.load(now);
         }
@@ -363,7 +361,7 @@ impl SchedulerRunner {
     }
 
     /// Starts a worker that loads the files. The previous worker stays in use until loading succeeds.
-    fn load(&mut self, now: u64) {
+    fn load(&mut self, now: MonotonicTime) {
         self.load_started = true;
         self.timing.reload_started();
         let watch = self.watch.take().map_or_else(|| self.create_watch(), Ok);
@@ -391,15 +389,15 @@ impl SchedulerRunner {
         Ok(watch)
     }
 
-    fn poll_loading(&mut self, now: u64) {
+    fn poll_loading(&mut self, now: MonotonicTime) {
         while let Some((process, started_at)) = &mut self.loading {
             let started_at = *started_at;
             let message = process.next_message();
-            let timed_out = now >= started_at + timeout_ms(self.limits);
+            let timed_out = now >= started_at + timeout(self.limits);
             match message {
                 Ok(Some(frame)) => self.handle_load_message(now, frame),
                 Ok(None) if timed_out => {
-                    let limit = timeout_secs(self.limits);
+                    let limit = timeout(self.limits).as_secs_f64();
                     self.handle_load_failure(
                         now,
                         format!(
@@ -415,7 +413,7 @@ impl SchedulerRunner {
         }
     }
 
-    fn handle_load_message(&mut self, now: u64, frame: SchedulerWorkerMessage) {
+    fn handle_load_message(&mut self, now: MonotonicTime, frame: SchedulerWorkerMessage) {
         match frame.kind {
             SchedulerWorkerMessageKind::Problems => {
                 if !frame.text.is_empty() {
@@ -470,7 +468,7 @@ impl SchedulerRunner {
     }
 
     /// Handles a load failure that may be transient.
-    fn handle_load_failure(&mut self, now: u64, error: String) {
+    fn handle_load_failure(&mut self, now: MonotonicTime, error: String) {
         // Schedule another attempt to load the scheduler, because nothing else would trigger one. The files
         // did not cause the failure, so they will not change. A follower also has no scheduler runs that
         // would trigger a reload.
@@ -481,7 +479,7 @@ impl SchedulerRunner {
         self.timing.record_failure(now);
     }
 
-    fn start_run(&mut self, now: u64, state: &SchedulerInput) {
+    fn start_run(&mut self, now: MonotonicTime, state: &SchedulerInput) {
         let Some(process) = &mut self.loaded else { return };
         let submitted_actions = self.actions.next_batch();
         let text = state.to_json(&submitted_actions, &self.status.runtime);
@@ -500,14 +498,14 @@ impl SchedulerRunner {
         }
     }
 
-    fn poll_run(&mut self, now: u64) -> Option<SchedulerEvent> {
+    fn poll_run(&mut self, now: MonotonicTime) -> Option<SchedulerEvent> {
         let process = self.loaded.as_mut()?;
         let message = process.next_message();
         let started_at = self.run.as_ref().map(|run| run.started_at);
         let error = match message {
             Ok(Some(frame)) => return self.handle_run_result(now, &frame),
-            Ok(None) if started_at.is_some_and(|started_at| now >= started_at + timeout_ms(self.limits)) => {
-                let limit = timeout_secs(self.limits);
+            Ok(None) if started_at.is_some_and(|started_at| now >= started_at + timeout(self.limits)) => {
+                let limit = timeout(self.limits).as_secs_f64();
                 format!(
                     "the scheduler timed out after {limit} s and was killed; check it for an infinite loop"
                 )
@@ -521,7 +519,11 @@ impl SchedulerRunner {
         event
     }
 
-    fn handle_run_result(&mut self, now: u64, frame: &SchedulerWorkerMessage) -> Option<SchedulerEvent> {
+    fn handle_run_result(
+        &mut self,
+        now: MonotonicTime,
+        frame: &SchedulerWorkerMessage,
+    ) -> Option<SchedulerEvent> {
         let report: SchedulerRunReport = match serde_json::from_str(&frame.text) {
             Ok(report) => report,
             Err(e) => {
@@ -542,7 +544,7 @@ impl SchedulerRunner {
         self.awaits_first_run = false;
         self.status.stats.succeeded += 1;
         self.status.failing_since = None;
-        self.status.stats.last_duration_ms = now.saturating_sub(run.started_at);
+        self.status.stats.last_duration = now.duration_since(run.started_at);
         self.status.set_error(DaemonErrorSubject::Scheduler, None);
         let schedule = ClusterSchedule::new(data, run.timestamp, run.origin);
         let hash = &schedule.stamp().hash;
@@ -564,12 +566,12 @@ impl SchedulerRunner {
         })
     }
 
-    fn handle_run_failure(&mut self, now: u64, error: &str) -> Option<SchedulerEvent> {
+    fn handle_run_failure(&mut self, now: MonotonicTime, error: &str) -> Option<SchedulerEvent> {
         let run = self.run.take()?;
         self.awaits_first_run = false;
         self.status.stats.failed += 1;
         self.status.failing_since.get_or_insert(now);
-        self.status.stats.last_duration_ms = now.saturating_sub(run.started_at);
+        self.status.stats.last_duration = now.duration_since(run.started_at);
         self.status
             .set_error(DaemonErrorSubject::Scheduler, Some(error.to_string()));
         self.status.log.push_str(error);

@@ -6,9 +6,10 @@ use std::os::fd::AsFd;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
-use super::{timeout_ms, timeout_secs, SchedulerResourceLimits};
+use super::{timeout, SchedulerResourceLimits};
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::EpollPoller;
+use crate::sys::time::MonotonicTime;
 
 /// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]
@@ -17,7 +18,7 @@ pub struct OneShotSchedulerWorker {
     /// The name of the code that the worker runs, for error messages.
     name: &'static str,
     limits: SchedulerResourceLimits,
-    started_at: u64,
+    started_at: MonotonicTime,
 }
 
 impl OneShotSchedulerWorker {
@@ -29,7 +30,7 @@ impl OneShotSchedulerWorker {
         (poller, token): (&EpollPoller, u64),
         (name, limits): (&'static str, SchedulerResourceLimits),
         (kind, request): (SchedulerWorkerMessageKind, &str),
-        now: u64,
+        now: MonotonicTime,
     ) -> io::Result<OneShotSchedulerWorker> {
         // The worker expects an inotify descriptor. Give it one that is never read, because this worker exits
         // too soon for file changes to matter.
@@ -45,13 +46,13 @@ impl OneShotSchedulerWorker {
     }
 
     /// Returns the latest time at which `poll` must be called.
-    pub fn deadline(&self) -> u64 {
-        self.started_at + timeout_ms(self.limits)
+    pub fn deadline(&self) -> MonotonicTime {
+        self.started_at + timeout(self.limits)
     }
 
     /// Processes the worker's messages without blocking. Returns the JSON result or an error, or `None` if
     /// the worker has not finished.
-    pub fn poll(&mut self, now: u64) -> Option<Result<String, String>> {
+    pub fn poll(&mut self, now: MonotonicTime) -> Option<Result<String, String>> {
         loop {
             return match self.process.next_message() {
                 Ok(Some(frame)) => match frame.kind {
@@ -60,7 +61,7 @@ impl OneShotSchedulerWorker {
                     _ => continue,
                 },
                 Ok(None) if now >= self.deadline() => {
-                    let (name, limit) = (self.name, timeout_secs(self.limits));
+                    let (name, limit) = (self.name, timeout(self.limits).as_secs_f64());
                     Some(Err(format!(
                         "{name} timed out after {limit} s and was killed; check its code for an \
                          infinite loop, and check the load on this node"

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::frame::SchedulerWorkerMessageKind;
 use super::one_shot::OneShotSchedulerWorker;
 use super::{SchedulerInput, SchedulerRunner};
+use crate::sys::time::MonotonicTime;
 
 impl SchedulerRunner {
     /// Starts a worker that computes the changes that `action` would cause in `state`.
@@ -18,9 +19,9 @@ impl SchedulerRunner {
         &self,
         action: Value,
         state: &SchedulerInput,
-        now: u64,
+        now: MonotonicTime,
     ) -> io::Result<OneShotSchedulerWorker> {
-        let actions = BTreeMap::from([(state.now, action)]);
+        let actions = BTreeMap::from([(state.now.as_millis(), action)]);
         let text = state.to_json(&actions, &self.status.runtime);
         OneShotSchedulerWorker::start(
             &self.command,

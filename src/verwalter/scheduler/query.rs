@@ -11,6 +11,7 @@ use super::process::SchedulerWorkerCommand;
 use super::worker::query::QUERY_MODULE_FILE;
 use super::SchedulerResourceLimits;
 use crate::sys::poller::EpollPoller;
+use crate::sys::time::MonotonicTime;
 
 pub use super::worker::query::WasmQueryRequest;
 
@@ -67,7 +68,12 @@ impl<T> WasmQueryRunner<T> {
     }
 
     /// Starts a query. Fails if the worker process cannot be started.
-    pub fn start_query(&mut self, context: T, request: &WasmQueryRequest, now: u64) -> Result<(), String> {
+    pub fn start_query(
+        &mut self,
+        context: T,
+        request: &WasmQueryRequest,
+        now: MonotonicTime,
+    ) -> Result<(), String> {
         let text = serde_json::to_string(request).map_err(|e| e.to_string())?;
         let started = OneShotSchedulerWorker::start(
             &self.command,
@@ -86,7 +92,7 @@ impl<T> WasmQueryRunner<T> {
     }
 
     /// Returns the result of the next finished query. Call this repeatedly until it returns `None`.
-    pub fn next_response(&mut self, now: u64) -> Option<(T, Result<Value, String>)> {
+    pub fn next_response(&mut self, now: MonotonicTime) -> Option<(T, Result<Value, String>)> {
         let mut workers = self.running.iter_mut().enumerate();
         let (index, response) =
             workers.find_map(|(index, (_, process))| Some((index, process.poll(now)?)))?;
@@ -100,7 +106,7 @@ impl<T> WasmQueryRunner<T> {
     }
 
     /// Returns the latest time at which `next_response` must be called, even without any event.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.running.iter().map(|(_, process)| process.deadline()).min()
     }
 }

@@ -11,11 +11,11 @@ use serde_json::Value;
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use super::worker::SchedulerRunReport;
-use super::{timeout_ms, SchedulerResourceLimits};
+use super::{timeout, SchedulerResourceLimits};
 use crate::cli::output::{print, print_stderr};
 use crate::sys::inotify::InotifyWatcher;
-use crate::sys::monotonic::millis;
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
+use crate::sys::time::MonotonicTime;
 
 /// Runs the scheduler in `config` with the input in `file`, or with standard input if `file` is `-`.
 ///
@@ -122,8 +122,8 @@ impl StandaloneScheduler {
 
     /// Waits for the next message of the given `kind` and returns its payload.
     fn wait_for_message(&mut self, kind: SchedulerWorkerMessageKind) -> Result<String, String> {
-        let limit_ms = timeout_ms(self.limits);
-        let deadline = millis() + limit_ms;
+        let limit = timeout(self.limits);
+        let deadline = MonotonicTime::now() + limit;
         loop {
             match self.process.next_message()? {
                 Some(frame) if frame.kind == kind => return Ok(frame.text),
@@ -133,11 +133,11 @@ impl StandaloneScheduler {
                     self.problems = frame.text
                 }
                 Some(_) => {}
-                None if millis() >= deadline => {
+                None if MonotonicTime::now() >= deadline => {
                     return Err(format!(
                         "the scheduler timed out after {} s and was killed; check it for an infinite \
                          loop or too much input data",
-                        limit_ms / 1000
+                        limit.as_secs()
                     ));
                 }
                 None => (self.poller.wait(&mut EpollEventBuffer::new(), Some(deadline)))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::SchedulerRunStats;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::error_subject::DaemonErrorSubject;
 
 /// The scheduler's errors, statistics, and last input and output.
@@ -14,7 +15,7 @@ pub struct SchedulerStatusInfo {
     pub log: String,
     pub hash: String,
     pub stats: SchedulerRunStats,
-    pub failing_since: Option<u64>,
+    pub failing_since: Option<MonotonicTime>,
 }
 
 impl SchedulerStatusInfo {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::input::tests::{peer, state};
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
-use crate::sys::monotonic::millis;
 use crate::sys::poller::EpollEventBuffer;
 use serde_json::json;
 
@@ -54,7 +53,7 @@ fn test_worker_command(config: &Path, env: &[(&str, &str)]) -> SchedulerWorkerCo
 struct SchedulerTestDaemon {
     files: TestTempDir,
     scheduler: SchedulerRunner,
-    start: u64,
+    start: MonotonicTime,
     state: SchedulerInput,
 }
 
@@ -73,15 +72,15 @@ impl SchedulerTestDaemon {
         let mut daemon = SchedulerTestDaemon {
             files,
             scheduler: SchedulerRunner::with_command(command, LIMITS, &EpollPoller::new().unwrap(), 1),
-            start: millis(),
+            start: MonotonicTime::now(),
             state: state(),
         };
-        daemon.scheduler.become_leader(0);
+        daemon.scheduler.become_leader(MonotonicTime::ZERO);
         daemon
     }
 
-    fn now(&self) -> u64 {
-        millis() - self.start
+    fn now(&self) -> MonotonicTime {
+        MonotonicTime::ZERO + MonotonicTime::now().duration_since(self.start)
     }
 
     fn write(&self, path: &str, text: &str) {
@@ -106,7 +105,7 @@ impl SchedulerTestDaemon {
             }
             if event.is_none() {
                 assert!(
-                    now < 60_000,
+                    now < MonotonicTime::from_millis(60_000),
                     "{:?} {}",
                     self.scheduler.status.errors,
                     self.scheduler.log()
@@ -118,7 +117,10 @@ impl SchedulerTestDaemon {
     }
 
     fn wait(&self) {
-        let deadline = self.scheduler.deadline().map(|at| self.start + at);
+        let deadline = self
+            .scheduler
+            .deadline()
+            .map(|at| self.start + at.duration_since(MonotonicTime::ZERO));
         self.scheduler
             .poller
             .wait(&mut EpollEventBuffer::new(), deadline)
@@ -140,7 +142,7 @@ impl SchedulerTestDaemon {
             if let Some(result) = preview.poll(self.now()) {
                 return result;
             }
-            let deadline = Some(self.start + preview.deadline());
+            let deadline = Some(self.start + preview.deadline().duration_since(MonotonicTime::ZERO));
             self.scheduler
                 .poller
                 .wait(&mut EpollEventBuffer::new(), deadline)
@@ -183,7 +185,11 @@ fn produces_schedules_from_inputs() {
     let now = daemon.now();
     let id = daemon
         .scheduler
-        .submit_action(json!({"say": "yes"}), now, 1_900_000_000_000)
+        .submit_action(
+            json!({"say": "yes"}),
+            now,
+            UnixTime::from_millis(1_900_000_000_000),
+        )
         .unwrap();
     assert!(daemon.scheduler.actions().is_pending(id));
     let event = daemon.run_until(|_, event| event.is_some()).unwrap();
@@ -199,7 +205,10 @@ fn produces_schedules_from_inputs() {
     assert_eq!(schedule.data()["parents"], 1);
     assert_eq!(schedule.stamp().timestamp, daemon.state.now);
     assert!(!daemon.scheduler.actions().is_pending(id));
-    assert!(daemon.now() - now < 2000, "it ran at once");
+    assert!(
+        daemon.now().duration_since(now) < Duration::from_secs(2),
+        "it ran at once"
+    );
     assert_eq!(daemon.pid(), process, "the process is kept");
 
     daemon.state.peers.push(peer('4', "delta", true));
@@ -210,7 +219,7 @@ fn produces_schedules_from_inputs() {
         json!({"reachable": 3, "known": 4})
     );
     assert!(
-        daemon.scheduler.deadline() >= Some(now + timing::MIN_IDLE_INTERVAL_MS),
+        daemon.scheduler.deadline() >= Some(now + timing::MIN_IDLE_INTERVAL),
         "nothing polls"
     );
     assert!(daemon.scheduler.step_down().is_empty());
@@ -363,7 +372,10 @@ fn rejects_failing_action_and_completes_the_others() {
     daemon.next_schedule();
     let register = |daemon: &mut SchedulerTestDaemon, action: &str, time| {
         let now = daemon.now();
-        daemon.scheduler.submit_action(action.into(), now, time).unwrap()
+        daemon
+            .scheduler
+            .submit_action(action.into(), now, UnixTime::from_millis(time))
+            .unwrap()
     };
     for id in 1..=3 {
         register(&mut daemon, if id == 2 { "error" } else { "fine" }, id);

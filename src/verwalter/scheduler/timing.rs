@@ -1,59 +1,61 @@
-//! Decides when to run the scheduler and when to reload its files. All times are milliseconds on a monotonic
-//! clock.
+//! Decides when to run the scheduler and when to reload its files.
 //!
 //! An event that affects the scheduler input triggers a run immediately. Without such events, the interval
-//! between runs doubles from `MIN_IDLE_INTERVAL_MS` to `MAX_INTERVAL_MS` as long as the schedule stays the
+//! between runs doubles from `MIN_IDLE_INTERVAL` to `MAX_INTERVAL` as long as the schedule stays the
 //! same. A scheduler may be waiting for a point in time, such as the next step of a rollout. With this
 //! backoff, it runs late by at most the time that it has already waited.
 
-use crate::verwalter::runtime::cache::REMOVAL_DELAY_MS;
+use std::time::Duration;
+
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::runtime::cache::REMOVAL_DELAY;
 
 /// The interval until the next scheduler run, after a run that changed the schedule.
-pub const MIN_IDLE_INTERVAL_MS: u64 = 5_000;
+pub const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum interval between two runs.
-pub const MAX_INTERVAL_MS: u64 = 60_000;
+pub const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum interval between two runs, regardless of the trigger.
-pub const MIN_RUN_GAP_MS: u64 = 200;
+pub const MIN_RUN_GAP: Duration = Duration::from_millis(200);
 /// The minimum time between a scheduler run and the next run that a node's status report triggers. All nodes
 /// send a report after each new schedule, so one run should cover many reports.
-pub const REPORT_BATCH_INTERVAL_MS: u64 = 1_000;
+pub const REPORT_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the scheduler is retried after a failure that was not caused by an operator action. The
 /// delay doubles with each further failure.
-pub const INITIAL_RETRY_DELAY_MS: u64 = 1_000;
+pub const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The time without further file changes after which the files are reloaded.
-pub const RELOAD_DEBOUNCE_MS: u64 = 200;
+pub const RELOAD_DEBOUNCE: Duration = Duration::from_millis(200);
 /// The maximum delay between the first file change and the reload.
-pub const MAX_RELOAD_DELAY_MS: u64 = 3_000;
+pub const MAX_RELOAD_DELAY: Duration = Duration::from_secs(3);
 
 /// The interval between reloads of the scheduler's files while some of them are unreadable. Polling is
 /// needed, because no inotify event reports that access was restored or a disk was repaired. The interval
-/// exceeds `REMOVAL_DELAY_MS`, so files that are still missing at the next reload count as removed.
-pub const RELOAD_RETRY_INTERVAL_MS: u64 = REMOVAL_DELAY_MS + 1_000;
+/// exceeds `REMOVAL_DELAY`, so files that are still missing at the next reload count as removed.
+pub const RELOAD_RETRY_INTERVAL: Duration = REMOVAL_DELAY.saturating_add(Duration::from_secs(1));
 
 /// The deadlines for the next scheduler run and the next reload of the scheduler's files.
 #[derive(Debug, Default)]
 pub struct SchedulerTimers {
-    next_run_at: Option<u64>,
+    next_run_at: Option<MonotonicTime>,
     /// The time at which the last run finished.
-    last_finished_at: Option<u64>,
-    interval: u64,
+    last_finished_at: Option<MonotonicTime>,
+    interval: Duration,
     /// The times of the first and the last file change since the last reload.
-    changed: Option<(u64, u64)>,
-    reload_retry_at: Option<u64>,
+    changed: Option<(MonotonicTime, MonotonicTime)>,
+    reload_retry_at: Option<MonotonicTime>,
 }
 
 impl SchedulerTimers {
     /// Requests a run as soon as the minimum gap between runs allows.
-    pub fn request_run(&mut self, now: u64) {
-        self.run_after(MIN_RUN_GAP_MS, now);
+    pub fn request_run(&mut self, now: MonotonicTime) {
+        self.run_after(MIN_RUN_GAP, now);
     }
 
     /// Requests a run after a node report. Reports that arrive close together share one run.
-    pub fn request_batched_run(&mut self, now: u64) {
-        self.run_after(REPORT_BATCH_INTERVAL_MS, now);
+    pub fn request_batched_run(&mut self, now: MonotonicTime) {
+        self.run_after(REPORT_BATCH_INTERVAL, now);
     }
 
-    fn run_after(&mut self, min_gap: u64, now: u64) {
+    fn run_after(&mut self, min_gap: Duration, now: MonotonicTime) {
         let soonest = self
             .last_finished_at
             .map_or(now, |finished_at| now.max(finished_at + min_gap));
@@ -61,28 +63,28 @@ impl SchedulerTimers {
     }
 
     /// Schedules the next run after a successful run.
-    pub fn record_success(&mut self, now: u64, changed: bool) {
+    pub fn record_success(&mut self, now: MonotonicTime, changed: bool) {
         self.interval = match changed {
-            true => MIN_IDLE_INTERVAL_MS,
-            false => (self.interval * 2).clamp(MIN_IDLE_INTERVAL_MS, MAX_INTERVAL_MS),
+            true => MIN_IDLE_INTERVAL,
+            false => (self.interval * 2).clamp(MIN_IDLE_INTERVAL, MAX_INTERVAL),
         };
         self.schedule_next_run(now);
     }
 
     /// Schedules a retry with exponential backoff after a run or a reload has failed.
-    pub fn record_failure(&mut self, now: u64) {
-        self.interval = (self.interval * 2).clamp(INITIAL_RETRY_DELAY_MS, MAX_INTERVAL_MS);
+    pub fn record_failure(&mut self, now: MonotonicTime) {
+        self.interval = (self.interval * 2).clamp(INITIAL_RETRY_DELAY, MAX_INTERVAL);
         self.schedule_next_run(now);
     }
 
-    fn schedule_next_run(&mut self, now: u64) {
+    fn schedule_next_run(&mut self, now: MonotonicTime) {
         self.last_finished_at = Some(now);
         self.next_run_at = Some(now + self.interval);
     }
 
     /// Resets the backoff, for example after new code was loaded.
     pub fn reset_backoff(&mut self) {
-        self.interval = 0;
+        self.interval = Duration::ZERO;
     }
 
     /// Clears the pending run request, for example because a run is starting.
@@ -91,7 +93,7 @@ impl SchedulerTimers {
     }
 
     /// Records that a watched file has changed.
-    pub fn files_changed(&mut self, now: u64) {
+    pub fn files_changed(&mut self, now: MonotonicTime) {
         let first = self.changed.map_or(now, |(first, _)| first);
         self.changed = Some((first, now));
     }
@@ -102,8 +104,8 @@ impl SchedulerTimers {
     }
 
     /// Schedules another reload because some files could not be read.
-    pub fn schedule_reload_retry(&mut self, now: u64) {
-        self.reload_retry_at = Some(now + RELOAD_RETRY_INTERVAL_MS);
+    pub fn schedule_reload_retry(&mut self, now: MonotonicTime) {
+        self.reload_retry_at = Some(now + RELOAD_RETRY_INTERVAL);
     }
 
     /// Returns true if a file has changed since the last reload.
@@ -112,15 +114,15 @@ impl SchedulerTimers {
     }
 
     /// Returns the time of the next run, if one is scheduled.
-    pub fn run_at(&self) -> Option<u64> {
+    pub fn run_at(&self) -> Option<MonotonicTime> {
         self.next_run_at
     }
 
     /// Returns the time of the next reload, if one is scheduled.
-    pub fn reload_at(&self) -> Option<u64> {
+    pub fn reload_at(&self) -> Option<MonotonicTime> {
         let changed = self
             .changed
-            .map(|(first, last)| (last + RELOAD_DEBOUNCE_MS).min(first + MAX_RELOAD_DELAY_MS));
+            .map(|(first, last)| (last + RELOAD_DEBOUNCE).min(first + MAX_RELOAD_DELAY));
         changed.into_iter().chain(self.reload_retry_at).min()
     }
 }
@@ -129,19 +131,23 @@ impl SchedulerTimers {
 mod tests {
     use super::*;
 
+    fn at(millis: u64) -> MonotonicTime {
+        MonotonicTime::from_millis(millis)
+    }
+
     #[test]
     fn interval_grows_while_schedule_is_unchanged() {
         let mut timing = SchedulerTimers::default();
         assert_eq!(timing.run_at(), None);
-        timing.request_run(100);
-        assert_eq!(timing.run_at(), Some(100));
-        let mut now = 100;
+        timing.request_run(at(100));
+        assert_eq!(timing.run_at(), Some(at(100)));
+        let mut now = at(100);
         let mut intervals = Vec::new();
         for changed in [true, false, false, false, false, false, true, false] {
             timing.clear_run_request();
             timing.record_success(now, changed);
             let next = timing.run_at().unwrap();
-            intervals.push((next - now) / 1000);
+            intervals.push(next.duration_since(now).as_secs());
             now = next;
         }
         assert_eq!(intervals, [5, 10, 20, 40, 60, 60, 5, 10]);
@@ -150,52 +156,52 @@ mod tests {
     #[test]
     fn requested_run_starts_after_minimum_gap() {
         let mut timing = SchedulerTimers::default();
-        timing.record_success(1000, true);
-        timing.request_run(1100);
-        assert_eq!(timing.run_at(), Some(1200));
-        timing.request_run(3000);
-        assert_eq!(timing.run_at(), Some(1200), "an earlier run is not put off");
+        timing.record_success(at(1000), true);
+        timing.request_run(at(1100));
+        assert_eq!(timing.run_at(), Some(at(1200)));
+        timing.request_run(at(3000));
+        assert_eq!(timing.run_at(), Some(at(1200)), "an earlier run is not put off");
         timing.clear_run_request();
-        timing.request_run(3000);
-        assert_eq!(timing.run_at(), Some(3000));
+        timing.request_run(at(3000));
+        assert_eq!(timing.run_at(), Some(at(3000)));
     }
 
     #[test]
     fn node_reports_are_batched_into_one_run() {
         let mut timing = SchedulerTimers::default();
-        timing.record_success(1000, true);
-        for now in 1001..1500 {
+        timing.record_success(at(1000), true);
+        for now in (1001..1500).map(at) {
             timing.request_batched_run(now);
         }
-        assert_eq!(timing.run_at(), Some(1000 + REPORT_BATCH_INTERVAL_MS));
-        timing.request_run(1500);
-        assert_eq!(timing.run_at(), Some(1500));
+        assert_eq!(timing.run_at(), Some(at(1000) + REPORT_BATCH_INTERVAL));
+        timing.request_run(at(1500));
+        assert_eq!(timing.run_at(), Some(at(1500)));
     }
 
     #[test]
     fn failures_are_retried_with_exponential_backoff() {
         let mut timing = SchedulerTimers::default();
-        let mut now = 0;
+        let mut now = at(0);
         let mut intervals = Vec::new();
         for _ in 0..8 {
             timing.record_failure(now);
             let next = timing.run_at().unwrap();
-            intervals.push((next - now) / 1000);
+            intervals.push(next.duration_since(now).as_secs());
             now = next;
         }
         assert_eq!(intervals, [1, 2, 4, 8, 16, 32, 60, 60]);
         timing.reset_backoff();
         timing.record_failure(now);
-        assert_eq!(timing.run_at(), Some(now + INITIAL_RETRY_DELAY_MS));
+        assert_eq!(timing.run_at(), Some(now + INITIAL_RETRY_DELAY));
     }
 
     #[test]
     fn continuously_changing_files_are_still_reloaded() {
         let mut timing = SchedulerTimers::default();
-        timing.files_changed(1000);
-        assert_eq!(timing.reload_at(), Some(1200));
+        timing.files_changed(at(1000));
+        assert_eq!(timing.reload_at(), Some(at(1200)));
         let mut reload_count = 0;
-        for now in (1000..10_000).step_by(100) {
+        for now in (1000..10_000).step_by(100).map(at) {
             timing.files_changed(now);
             if timing.reload_at() == Some(now) {
                 timing.reload_started();

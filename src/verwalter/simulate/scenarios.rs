@@ -2,18 +2,19 @@
 //! minimal one.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use super::world::{SchedulerCallback, SimulatedCluster};
 use crate::cluster::SeededRng;
-use crate::sys::monotonic::millis;
+use crate::sys::time::MonotonicTime;
 
 /// The number of events in a random scenario.
 const EVENTS_PER_SCENARIO: usize = 20;
 /// The maximum duration of a random `wait` event.
-const MAX_WAIT_SECS: u64 = 60;
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The time limit for shrinking a failing scenario. With thousands of nodes, each attempt is slow.
-const SHRINK_TIMEOUT_MS: u64 = 60_000;
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The invariants that random scenarios must preserve, and the additional events that they may contain.
 pub struct RandomScenarioRules<'a> {
@@ -57,11 +58,11 @@ impl RandomScenarioRules<'_> {
                 let event = self.random_event(&world, max_down, &mut random);
                 events.push(event);
                 if let Err(error) = self.apply_and_check(&mut world, &events[events.len() - 1..], run) {
-                    let deadline = millis() + SHRINK_TIMEOUT_MS;
+                    let deadline = MonotonicTime::now() + SHRINK_TIMEOUT;
                     let (events, error) = shrink(events, error, &mut |events| {
                         // Once the time limit for shrinking has passed, stop testing and keep all remaining
                         // events in the scenario.
-                        let in_time = millis() < deadline;
+                        let in_time = MonotonicTime::now() < deadline;
                         if in_time {
                             self.apply_and_check(&mut start.clone(), events, run).err()
                         } else {
@@ -123,7 +124,7 @@ impl RandomScenarioRules<'_> {
             after.apply(event).is_ok()
                 && after.unavailable_node_count() <= max_down.max(world.unavailable_node_count())
         };
-        let wait = SimulatorStatement::Wait(random.between(1, MAX_WAIT_SECS + 1));
+        let wait = SimulatorStatement::Wait(Duration::from_secs(random.between(1, MAX_WAIT.as_secs() + 1)));
         let event = event.filter(is_possible).unwrap_or(wait);
         // Sometimes do not wait for the schedule to converge, so that the next event interrupts a change in
         // progress.

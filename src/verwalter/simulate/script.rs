@@ -1,6 +1,7 @@
 //! Parses simulator scripts, which have one statement per line.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -50,7 +51,7 @@ pub enum SimulatorStatement {
     /// Merges additional runtime metadata into the metadata of the configuration.
     Runtime(Value),
     /// Advances the simulated time by this number of seconds.
-    Wait(u64),
+    Wait(Duration),
     /// Asserts that a condition holds now.
     Expect(InstanceCountCondition),
     /// Asserts that a condition holds after every following statement.
@@ -109,7 +110,7 @@ impl fmt::Display for SimulatorStatement {
             SimulatorStatement::Heal => write!(f, "heal"),
             SimulatorStatement::Action(action) => write!(f, "action {action}"),
             SimulatorStatement::Runtime(more) => write!(f, "runtime {more}"),
-            SimulatorStatement::Wait(seconds) => write!(f, "wait {seconds}"),
+            SimulatorStatement::Wait(duration) => write!(f, "wait {}", duration.as_secs()),
             SimulatorStatement::Expect(condition) => write!(f, "expect {condition}"),
             SimulatorStatement::Always(condition) => write!(f, "always {condition}"),
             SimulatorStatement::Never(condition) => write!(f, "never {condition}"),
@@ -179,7 +180,7 @@ fn parse_statement(line: &str) -> Result<SimulatorStatement, String> {
         "heal" => SimulatorStatement::Heal,
         "action" => SimulatorStatement::Action(json()?),
         "runtime" => SimulatorStatement::Runtime(json()?),
-        "wait" => SimulatorStatement::Wait(parse_number(word, rest)?),
+        "wait" => SimulatorStatement::Wait(Duration::from_secs(parse_number(word, rest)?)),
         "expect" => SimulatorStatement::Expect(parse_condition(rest)?),
         "always" => SimulatorStatement::Always(parse_condition(rest)?),
         "never" => SimulatorStatement::Never(parse_condition(rest)?),

@@ -149,7 +149,10 @@ fn reports_non_convergence_and_invalid_node_names() {
         report_with_nodes(json!({ "a": { "time": state["now"] } }))
     };
     let error = world
-        .apply_and_schedule(&SimulatorStatement::Wait(0), &mut unstable_scheduler)
+        .apply_and_schedule(
+            &SimulatorStatement::Wait(std::time::Duration::ZERO),
+            &mut unstable_scheduler,
+        )
         .unwrap_err();
     assert!(
         error.contains("in each of 100 runs; the last difference is schedule.nodes.a.time: 18934"),

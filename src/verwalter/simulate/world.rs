@@ -7,12 +7,14 @@ mod instances;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::{json, Value};
 
 use super::nodes;
 use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
 use crate::cluster::MachineId;
+use crate::sys::time::UnixTime;
 use crate::verwalter::election::majority;
 use crate::verwalter::exchange::ParentSchedules;
 use crate::verwalter::facts::NodeZoneAndResources;
@@ -21,15 +23,15 @@ use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::worker::SchedulerRunReport;
 use crate::verwalter::scheduler::{SchedulerInput, SchedulerInputPeer};
 
-/// The time at which a simulation starts: 1 January 2030, in milliseconds since the Unix epoch.
-const START_TIME_MS: u64 = 1_893_456_000_000;
+/// The time at which a simulation starts: 1 January 2030.
+const START_TIME: UnixTime = UnixTime::from_secs(1_893_456_000);
 /// The interval between scheduler runs while the schedule changes. It doubles after each run without a
 /// change.
-const MIN_RUN_INTERVAL_MS: u64 = 5000;
+const MIN_RUN_INTERVAL: Duration = Duration::from_secs(5);
 /// The simulated time that passes during a `quick` script statement, which runs the scheduler only once.
-const QUICK_STEP_MS: u64 = 1000;
+const QUICK_STEP: Duration = Duration::from_secs(1);
 /// The maximum interval between scheduler runs.
-const MAX_RUN_INTERVAL_MS: u64 = 60_000;
+const MAX_RUN_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of runs after which a schedule that keeps changing counts as not converging.
 const MAX_CONVERGENCE_RUNS: u64 = 100;
 
@@ -50,9 +52,9 @@ pub struct SimulatedNode {
     pub partition: usize,
     id: MachineId,
     /// The time at which the node was last started or stopped.
-    power_changed_at: u64,
+    power_changed_at: UnixTime,
     /// The time at which the node entered its current partition.
-    partition_changed_at: u64,
+    partition_changed_at: UnixTime,
     /// The last schedule that the node received, which is its active schedule.
     schedule: Option<Rc<ClusterSchedule>>,
     /// Earlier schedules whose instances may still be running on this node.
@@ -83,7 +85,7 @@ pub struct SimulatedCluster {
     /// The conditions of the script's `never` statements, which must not be true even temporarily. If there
     /// are any, simulated nodes do not stop instances instantly.
     forbidden_conditions: Vec<InstanceCountCondition>,
-    now: u64,
+    now: UnixTime,
     /// The runtime metadata, including additions made by the script.
     runtime: Value,
     actions: BTreeMap<u64, Value>,
@@ -104,8 +106,8 @@ impl SimulatedCluster {
                 is_up: true,
                 partition: 0,
                 id: MachineId::from_bytes(&number.to_be_bytes()).ok_or("too many nodes")?,
-                power_changed_at: START_TIME_MS,
-                partition_changed_at: START_TIME_MS,
+                power_changed_at: START_TIME,
+                partition_changed_at: START_TIME,
                 schedule: None,
                 draining_schedules: Vec::new(),
                 is_settled: true,
@@ -116,7 +118,7 @@ impl SimulatedCluster {
             nodes,
             allow_minority: false,
             forbidden_conditions: Vec::new(),
-            now: START_TIME_MS,
+            now: START_TIME,
             runtime: serde_json::from_str(runtime).unwrap_or_default(),
             actions: BTreeMap::new(),
             leaders: Vec::new(),
@@ -135,12 +137,11 @@ impl SimulatedCluster {
         if let SimulatorStatement::Quick(_) = step {
             return self.run_once(run);
         }
-        let seconds = if let SimulatorStatement::Wait(seconds) = step {
-            *seconds
-        } else {
-            0
+        let min_duration = match step {
+            SimulatorStatement::Wait(duration) => *duration,
+            _ => Duration::ZERO,
         };
-        self.run_until_converged(seconds.saturating_mul(1000), run)
+        self.run_until_converged(min_duration, run)
     }
 
     /// Applies a statement without running the scheduler.
@@ -161,7 +162,7 @@ impl SimulatedCluster {
             SimulatorStatement::Never(condition) => self.forbidden_conditions.push(condition.clone()),
             SimulatorStatement::Quick(event) => self.apply(event)?,
             SimulatorStatement::Action(action) => {
-                let id = self.now + self.actions.len() as u64;
+                let id = self.now.as_millis() + self.actions.len() as u64;
                 self.actions.insert(id, action.clone());
             }
             SimulatorStatement::Runtime(extra) => merge(&mut self.runtime, extra),
@@ -286,25 +287,25 @@ impl SimulatedCluster {
     /// Runs the scheduler once in each network partition. If the simulated time in seconds is odd, the new
     /// schedule reaches only the leader and the next node, which simulates an incomplete delivery.
     fn run_once(&mut self, run: &mut SchedulerCallback<'_>) -> Result<(), String> {
-        let is_partial_delivery = self.now / QUICK_STEP_MS % 2 == 1;
+        let is_partial_delivery = self.now.as_secs() % 2 == 1;
         for partition in self.partitions() {
             self.schedule_partition(partition, is_partial_delivery, run)?;
         }
         self.actions.clear();
-        self.now += QUICK_STEP_MS;
+        self.now += QUICK_STEP;
         Ok(())
     }
 
-    /// Runs the schedulers until the schedules stop changing and at least `min_duration_ms` have passed.
+    /// Runs the schedulers until the schedules stop changing and at least `min_duration` has passed.
     /// Fails if a scheduler fails or the schedule does not converge.
     fn run_until_converged(
         &mut self,
-        min_duration_ms: u64,
+        min_duration: Duration,
         run: &mut SchedulerCallback<'_>,
     ) -> Result<(), String> {
-        let end = self.now.saturating_add(min_duration_ms);
-        let (mut interval, mut last) = (MIN_RUN_INTERVAL_MS, None);
-        for _ in 0..MAX_CONVERGENCE_RUNS.saturating_add(min_duration_ms / MIN_RUN_INTERVAL_MS) {
+        let end = self.now + min_duration;
+        let (mut interval, mut last) = (MIN_RUN_INTERVAL, None);
+        for _ in 0..MAX_CONVERGENCE_RUNS.saturating_add(min_duration.as_secs() / MIN_RUN_INTERVAL.as_secs()) {
             // Run the scheduler again while nodes are still stopping instances, because its last input did
             // not show those instances as stopped.
             let mut is_changed = self.checks_transient_states() && self.has_unsettled_nodes();
@@ -316,13 +317,11 @@ impl SimulatedCluster {
             self.actions.clear();
             let is_settled = !is_changed && self.now >= end;
             interval = if is_changed {
-                MIN_RUN_INTERVAL_MS
+                MIN_RUN_INTERVAL
             } else {
-                MAX_RUN_INTERVAL_MS.min(interval * 2)
+                MAX_RUN_INTERVAL.min(interval * 2)
             };
-            self.now += interval
-                .min(end.saturating_sub(self.now))
-                .max(MIN_RUN_INTERVAL_MS);
+            self.now += interval.min(end.duration_since(self.now)).max(MIN_RUN_INTERVAL);
             if is_settled {
                 return Ok(());
             }
@@ -440,7 +439,7 @@ impl SimulatedCluster {
             addr: None,
             name: node.name.clone(),
             hostname: node.name.clone(),
-            known_since: START_TIME_MS,
+            known_since: START_TIME,
             last_report_direct: Some(match is_reachable(leader_node, node) {
                 true => self.now,
                 false => reachability_changed_at(leader_node, node),
@@ -499,7 +498,7 @@ fn is_reachable(leader: &SimulatedNode, node: &SimulatedNode) -> bool {
 }
 
 /// Returns the time at which `node` last became reachable or unreachable for `leader`.
-fn reachability_changed_at(leader: &SimulatedNode, node: &SimulatedNode) -> u64 {
+fn reachability_changed_at(leader: &SimulatedNode, node: &SimulatedNode) -> UnixTime {
     match (leader.partition, leader.partition_changed_at) == (node.partition, node.partition_changed_at) {
         true => node.power_changed_at,
         false => node

@@ -36,8 +36,8 @@ impl DualHomedCluster {
 
     fn now(&self) -> ClockReading {
         ClockReading {
-            wall: 1_900_000_000_000 + self.elapsed_ms,
-            monotonic: 5_000_000 + self.elapsed_ms,
+            wall: UnixTime::from_millis(1_900_000_000_000 + self.elapsed_ms),
+            monotonic: MonotonicTime::from_millis(5_000_000 + self.elapsed_ms),
         }
     }
 

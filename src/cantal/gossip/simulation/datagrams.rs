@@ -14,7 +14,7 @@ fn isolated_node() -> (GossipProtocolState, ClockReading) {
 }
 
 /// Encodes a ping from another node that shares the given peers.
-fn ping_with_peers(shared_peers: Vec<RelayedPeerInfo>, now: u64) -> Vec<u8> {
+fn ping_with_peers(shared_peers: Vec<RelayedPeerInfo>, now: UnixTime) -> Vec<u8> {
     let mut packet = GossipPacket::decode(&hex(PING)).unwrap();
     packet.kind = GossipPacketKind::Ping { now };
     packet.shared_peers = shared_peers;
@@ -43,7 +43,7 @@ fn responds_to_ping_from_specification() {
     assert_eq!((out.len(), warnings.len()), (1, 0));
     let pong = GossipPacket::decode(&out[0].bytes).unwrap();
     let kind = GossipPacketKind::Pong {
-        ping_time: 1_700_000_000_000,
+        ping_time: UnixTime::from_millis(1_700_000_000_000),
         peer_time: now.wall,
     };
     assert_eq!(
@@ -134,7 +134,7 @@ fn never_pings_unusable_or_own_addresses() {
     );
     let mut pinged = Vec::new();
     for _ in 0..30 {
-        now.monotonic += 1000;
+        now.monotonic += Duration::from_secs(1);
         node.tick(now);
         pinged.extend(
             node.take_output()
@@ -158,7 +158,7 @@ fn never_pings_unusable_or_own_addresses() {
 fn impossible_report_times_do_not_block_newer_reports() {
     for time in [1 << 63, u64::MAX, 1_900_000_000_000 + 86_400_000, 0] {
         let (mut node, now) = isolated_node();
-        let report = Some((time, GossipStatusReport::default()));
+        let report = Some((UnixTime::from_millis(time), GossipStatusReport::default()));
         let beta = RelayedPeerInfo {
             report,
             ..relayed_peer(5, BETA)
@@ -171,8 +171,8 @@ fn impossible_report_times_do_not_block_newer_reports() {
         let mut direct_ping = GossipPacket::decode(&hex(PING)).unwrap();
         direct_ping.sender.id = relayed_peer(5, BETA).id;
         let later = ClockReading {
-            wall: now.wall + 5000,
-            monotonic: now.monotonic + 5000,
+            wall: now.wall + Duration::from_secs(5),
+            monotonic: now.monotonic + Duration::from_secs(5),
         };
         node.receive(BETA.parse().unwrap(), &direct_ping.encode(), later);
         let view = node.peer_views(later);
@@ -199,7 +199,7 @@ fn pings_to_fake_peers_at_one_address_are_rate_limited() {
     assert!(node.peer_counts(now).0 <= peers::MAX_PEERS);
     let mut ping_count = 0;
     for _ in 0..600 {
-        now.monotonic += 1000;
+        now.monotonic += Duration::from_secs(1);
         node.tick(now);
         ping_count += node
             .take_output()
@@ -222,9 +222,9 @@ fn dead_addresses_do_not_delay_discovery_of_live_node() {
         cluster.nodes[0].add_host(address(dead), now).unwrap();
     }
     cluster.nodes[0].add_host(address(1), now).unwrap();
-    cluster.run(300);
+    cluster.run(Duration::from_millis(300));
     assert_eq!(cluster.alive_counts(), [1, 1]);
-    cluster.run(300_000);
+    cluster.run(Duration::from_secs(300));
     assert_eq!(
         cluster.log.len(),
         3,

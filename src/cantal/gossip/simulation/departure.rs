@@ -17,16 +17,16 @@ fn known_hostnames(cluster: &SimulatedGossipCluster, node: usize) -> Vec<&str> {
 fn leave(cluster: &mut SimulatedGossipCluster, node: usize) {
     let now = cluster.now(node);
     cluster.nodes[node].leave(now);
-    cluster.run(100);
+    cluster.run(Duration::from_millis(100));
     cluster.down[node] = true;
-    cluster.run(200);
+    cluster.run(Duration::from_millis(200));
 }
 
 #[test]
 fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
     let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     assert_eq!(changes(&mut cluster, 0).len(), 4);
     leave(&mut cluster, 3);
     assert_eq!(cluster.alive_counts(), [3, 3, 3, 4, 3]);
@@ -35,7 +35,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
         [("n3.example.net".to_string(), PeerStatusChange::Left)]
     );
     let before = cluster.nodes[0].peer_views(cluster.now(0))[2].probes_sent;
-    cluster.run(3_600_000);
+    cluster.run(Duration::from_secs(3600));
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
     assert_eq!((view[2].hostname, view[2].has_left), ("n3", true));
@@ -44,11 +44,11 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
     assert_eq!(cluster.nodes[0].peer_counts(now), (4, 0), "it is not stale");
     assert_eq!(changes(&mut cluster, 0), []);
     // The node repeatedly restarts with an empty peer table and leaves again.
-    for away in [1000, 60_000] {
+    for away in [1, 60].map(Duration::from_secs) {
         let now = cluster.now(3);
         cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
         cluster.down[3] = false;
-        cluster.run(600_000);
+        cluster.run(Duration::from_secs(600));
         assert_eq!(cluster.alive_counts(), [4; 5]);
         leave(&mut cluster, 3);
         cluster.run(away);
@@ -56,7 +56,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
     let now = cluster.now(3);
     cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
     cluster.down[3] = false;
-    cluster.run(70_000);
+    cluster.run(Duration::from_secs(70));
     assert_eq!(cluster.alive_counts(), [4; 5], "it was away for a minute");
 }
 
@@ -64,7 +64,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
 fn removed_node_returns_only_by_sending_a_packet() {
     let mut cluster = SimulatedGossipCluster::new(5);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     let remove = |cluster: &mut SimulatedGossipCluster, host: &str| {
         let now = cluster.now(0);
         cluster.nodes[0].remove_host(host, now)
@@ -75,10 +75,10 @@ fn removed_node_returns_only_by_sending_a_packet() {
     cluster.down[3] = true;
     // Node 4 misses the removal and keeps sharing the removed peer.
     cluster.broken_links = vec![(0, 4)];
-    cluster.run(30_000);
+    cluster.run(Duration::from_secs(30));
     changes(&mut cluster, 1);
     assert_eq!(remove(&mut cluster, "10.1.0.4:22682").unwrap(), "n3.example.net");
-    cluster.run(60_000);
+    cluster.run(Duration::from_secs(60));
     assert_eq!(known_hostnames(&cluster, 0), ["n1", "n2", "n4"]);
     assert_eq!(known_hostnames(&cluster, 1), ["n0", "n2", "n4"]);
     assert_eq!(known_hostnames(&cluster, 4), ["n0", "n1", "n2", "n3"]);
@@ -87,10 +87,10 @@ fn removed_node_returns_only_by_sending_a_packet() {
         [("n3.example.net".to_string(), PeerStatusChange::Removed)]
     );
     cluster.broken_links.clear();
-    cluster.run(600_000);
+    cluster.run(Duration::from_secs(600));
     assert_eq!(known_hostnames(&cluster, 0), ["n1", "n2", "n4"]);
     cluster.down[3] = false;
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     assert_eq!(cluster.alive_counts(), [4; 5]);
 }
 
@@ -98,7 +98,7 @@ fn removed_node_returns_only_by_sending_a_packet() {
 fn spoofed_departure_from_another_address_is_ignored() {
     let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     let now = cluster.now(1);
     cluster.nodes[1].leave(now);
     let goodbye = cluster.nodes[1].take_output().0.remove(0).bytes;

@@ -23,13 +23,13 @@ fn all_status_changes(cluster: &mut SimulatedGossipCluster) -> Vec<(usize, Strin
 fn peer_reachable_by_other_nodes_is_not_declared_dead() {
     let mut cluster = SimulatedGossipCluster::new(10);
     cluster.join_all();
-    cluster.run(30_000);
+    cluster.run(Duration::from_secs(30));
     assert_eq!(all_status_changes(&mut cluster).len(), 90);
     cluster.broken_links = vec![(1, 2)];
     cluster.drop_one_in = 3;
     let mut all = Vec::new();
     for _ in 0..150 {
-        cluster.run(2000);
+        cluster.run(Duration::from_secs(2));
         all.extend(all_status_changes(&mut cluster));
     }
     all.sort_by_key(|(node, ..)| *node);
@@ -37,7 +37,7 @@ fn peer_reachable_by_other_nodes_is_not_declared_dead() {
     assert_eq!(all, [cut(1, "n2"), cut(2, "n1")]);
     cluster.drop_one_in = u64::MAX;
     cluster.down[2] = true;
-    cluster.run(32_000);
+    cluster.run(Duration::from_secs(32));
     let mut all = all_status_changes(&mut cluster);
     all.retain(|(node, ..)| *node != 2);
     assert_eq!(all.len(), 9, "{all:?}");
@@ -52,10 +52,10 @@ fn peer_reachable_by_other_nodes_is_not_declared_dead() {
 fn node_is_found_at_its_new_address() {
     let mut cluster = SimulatedGossipCluster::new(4);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     cluster.address_indexes[3] = 9;
     cluster.nodes[3].set_addresses(vec![address(9)]);
-    cluster.run(30_000);
+    cluster.run(Duration::from_secs(30));
     assert_eq!(cluster.alive_counts(), [3; 4]);
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
@@ -67,14 +67,14 @@ fn node_is_found_at_its_new_address() {
 fn dead_node_expires_after_two_days_and_can_be_added_again() {
     let mut cluster = SimulatedGossipCluster::new(2);
     cluster.join_all();
-    cluster.run(20_000);
+    cluster.run(Duration::from_secs(20));
     cluster.down[1] = true;
     let mut now = cluster.now(0);
     let node = &mut cluster.nodes[0];
     let advance = |node: &mut GossipProtocolState, now: &mut ClockReading, hours: u64| {
         for _ in 0..hours * 600 {
-            now.monotonic += 6000;
-            now.wall += 6000;
+            now.monotonic += Duration::from_secs(6);
+            now.wall += Duration::from_secs(6);
             node.tick(*now);
         }
     };

@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use super::files::{series_key, MAX_KEY_BYTES};
 use super::*;
 use crate::cantal::history::TimeSeriesKey;
 use crate::metrics::{MetricsWriter, PublishedMetricSpec};
 use crate::sys::fs::tests::TestTempDir;
-use crate::sys::monotonic;
+use crate::sys::time::MonotonicTime;
 
 fn process() -> ProcessSnapshot {
     ProcessSnapshot {
@@ -44,7 +45,7 @@ fn read(
 /// Runs one scan. Returns `true` if the values were complete.
 fn scan_once(application: &mut MetricPublishingProcess, history: &mut MetricHistory) -> io::Result<bool> {
     let mut buffer = Vec::new();
-    history.begin_scan(1);
+    history.begin_scan(MonotonicTime::from_millis(1));
     Ok(read(application, &mut BTreeSet::new(), &mut buffer)? && {
         let files = application.files.as_mut();
         files.unwrap().record(&buffer, history)
@@ -271,7 +272,7 @@ fn files_that_change_during_reads_yield_consistent_values() {
             values.unwrap().set_len(number % 16).unwrap();
         }
         // Pause occasionally, so that the reader has time to read the files.
-        std::thread::sleep(std::time::Duration::from_micros(number % 8 * 100));
+        std::thread::sleep(Duration::from_micros(number % 8 * 100));
         if number % 3 == 0 {
             std::fs::remove_file(with_suffix(&prefix, ".values")).unwrap();
         }
@@ -280,10 +281,11 @@ fn files_that_change_during_reads_yield_consistent_values() {
         application(&prefix),
         MetricHistory::new(crate::cantal::history::tests::LIMITS),
     );
-    let (mut found, start) = (0, monotonic::millis());
+    let (mut found, start) = (0, MonotonicTime::now());
     std::thread::scope(|scope| {
         // The deadline stops the writer thread even if an assertion below fails.
-        let keep_writing = |_: &u64| !is_done.load(Relaxed) && monotonic::millis() < start + 18_000;
+        let keep_writing =
+            |_: &u64| !is_done.load(Relaxed) && MonotonicTime::now() < start + Duration::from_secs(18);
         scope.spawn(move || (0..).take_while(keep_writing).for_each(write));
         for _ in 0..10_000 {
             found += usize::from(scan_once(&mut shop, &mut history).unwrap_or(false));
@@ -294,7 +296,7 @@ fn files_that_change_during_reads_yield_consistent_values() {
                     "{metric} {last:?}"
                 );
             }
-            if monotonic::millis() > start + 15_000 {
+            if MonotonicTime::now() > start + Duration::from_secs(15) {
                 break;
             }
         }
@@ -326,17 +328,17 @@ fn keeps_worker_counts_from_before_first_scan_and_after_last_scan() {
             .write(true)
             .open(with_suffix(&prefix, ".meta"))
             .unwrap();
-        let modified = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
+        let modified = std::time::SystemTime::now() - Duration::from_secs(age);
         meta.set_modified(modified).unwrap();
         let (mut shop, mut buffer) = (application(&prefix), Vec::new());
         let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
-        history.begin_scan(0);
-        history.begin_scan(60_000);
+        history.begin_scan(MonotonicTime::from_millis(0));
+        history.begin_scan(MonotonicTime::from_millis(60_000));
         assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
         shop.files.as_mut().unwrap().record(&buffer, &mut history);
         write_pair(&prefix, 8);
         drop(dir);
-        history.begin_scan(120_000);
+        history.begin_scan(MonotonicTime::from_millis(120_000));
         assert!(shop.read(&mut BTreeSet::new(), &mut buffer, 2).unwrap().is_none());
         shop.previous_files
             .unwrap()
@@ -398,8 +400,8 @@ fn counters_carried_over_by_lithos_restart_are_not_an_increase() {
     MetricsWriter::open(&prefix, &metrics).unwrap();
     let (mut shop, mut buffer) = (application(&prefix), Vec::new());
     let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
-    history.begin_scan(0);
-    history.begin_scan(60_000);
+    history.begin_scan(MonotonicTime::from_millis(0));
+    history.begin_scan(MonotonicTime::from_millis(60_000));
     assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
     shop.files.unwrap().record(&buffer, &mut history);
     assert!(history.series().all(|view| view.samples(9).len() == 1));
@@ -416,7 +418,7 @@ fn records_final_counts_of_old_worker_before_new_worker() {
     collector.publishers.insert(process.pid, application(&prefix));
     let mut pass = || {
         let mut seen = MetricFileScanProgress::default();
-        history.begin_scan(1);
+        history.begin_scan(MonotonicTime::from_millis(1));
         collector.read(&process, &mut seen, &mut history);
         let shop = collector.publishers.get_mut(&process.pid).unwrap();
         shop.handle_response(shop.open_request(&process).open_files(), &process, 1)

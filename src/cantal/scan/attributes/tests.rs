@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::sys::fs::tests::TestTempDir;
+use crate::sys::time::MonotonicTime;
 
 /// Test harness that runs only the sysfs part of a scan.
 pub struct SysfsTestHarness {
@@ -30,7 +31,8 @@ impl SysfsTestHarness {
         let mut requests = 0;
         for _ in 0..count {
             self.scan_number += 1;
-            self.history.begin_scan(self.scan_number * 2000);
+            self.history
+                .begin_scan(MonotonicTime::from_millis(self.scan_number * 2000));
             self.attributes.send_requests(&mut self.helper, self.scan_number);
             let deadline = Instant::now() + Duration::from_secs(60);
             while let Some((ScanHelperRequest::DeviceAttributes(request), response)) =

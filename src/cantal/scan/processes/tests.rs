@@ -3,8 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::*;
+use crate::sys::time::MonotonicTime;
 
 #[test]
 fn detects_hidepid_mount_option() {
@@ -31,9 +33,9 @@ fn sleeping_process_is_skipped_until_it_runs() {
     let mut tracked = TrackedProcess::open(&proc, child.id()).unwrap();
     let mut buffer = Vec::new();
     let mut wait_until = |tracked: &mut TrackedProcess, sleeps: bool| {
-        let start = monotonic::millis();
+        let start = MonotonicTime::now();
         while tracked.has_slept(&mut buffer) != sleeps {
-            assert!(monotonic::millis() < start + 60_000, "{sleeps}");
+            assert!(MonotonicTime::now() < start + Duration::from_secs(60), "{sleeps}");
             tracked.read(&mut buffer, system_units()).unwrap();
         }
     };

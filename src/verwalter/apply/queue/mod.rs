@@ -1,7 +1,9 @@
-//! The state machine that decides which role is rendered when. It performs no I/O. All times are in
-//! milliseconds of a monotonic clock.
+//! The state machine that decides which role is rendered when. It performs no I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::sys::time::MonotonicTime;
 
 /// The desired or actual state of a role on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,9 +29,9 @@ pub struct RenderQueueLimits {
     /// Maximum number of roles that are rendered at the same time. At least 1.
     pub max_parallel: usize,
     /// Delay after the first failure. It doubles with each further failure.
-    pub initial_backoff_ms: u64,
+    pub initial_backoff: Duration,
     /// Upper limit for the retry delay.
-    pub max_backoff_ms: u64,
+    pub max_backoff: Duration,
 }
 
 impl Default for RenderQueueLimits {
@@ -37,14 +39,14 @@ impl Default for RenderQueueLimits {
     fn default() -> RenderQueueLimits {
         RenderQueueLimits {
             max_parallel: 4,
-            initial_backoff_ms: 5_000,
-            max_backoff_ms: 300_000,
+            initial_backoff: Duration::from_secs(5),
+            max_backoff: Duration::from_secs(300),
         }
     }
 }
 
 /// A render that takes longer than this no longer counts against the concurrency limit.
-const SLOW_RENDER_MS: u64 = 60_000;
+const SLOW_RENDER_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// The render state of a role, as shown to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
@@ -72,13 +74,13 @@ pub struct RenderQueueEntry {
     is_forced: bool,
     /// Whether the role belongs to a deployment and is waiting for a free render slot.
     is_queued: bool,
-    not_before: u64,
+    not_before: MonotonicTime,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The error of the last attempt.
     pub error: Option<String>,
-    /// The time at which the role entered its current state, in milliseconds.
-    pub since: u64,
+    /// The time at which the role entered its current state.
+    pub since: MonotonicTime,
     /// The ID of the last deployment that included the role.
     pub deployment: Option<String>,
 }
@@ -88,7 +90,7 @@ impl RenderQueueEntry {
         self.in_progress.is_none() && self.goal.is_some() && (self.is_forced || self.reached != self.goal)
     }
 
-    fn is_due(&self, now: u64) -> bool {
+    fn is_due(&self, now: MonotonicTime) -> bool {
         self.needs_work() && self.not_before <= now
     }
 
@@ -106,12 +108,12 @@ impl RenderQueueEntry {
         self.goal == Some(RoleDeploymentState::Removed)
     }
 
-    /// Returns the time of the next retry in milliseconds, if the last attempt failed.
-    pub fn retry_at(&self) -> Option<u64> {
+    /// Returns the time of the next retry, if the last attempt failed.
+    pub fn retry_at(&self) -> Option<MonotonicTime> {
         (self.needs_work() && self.failures > 0).then_some(self.not_before)
     }
 
-    fn set_goal(&mut self, goal: RoleDeploymentState, now: u64) {
+    fn set_goal(&mut self, goal: RoleDeploymentState, now: MonotonicTime) {
         // If the role is still queued in an older deployment (batch of renders), take it out of that queue.
         // The role will join the next deployment.
         self.is_queued = false;
@@ -121,9 +123,9 @@ impl RenderQueueEntry {
         }
     }
 
-    fn reset_backoff(&mut self, now: u64) {
+    fn reset_backoff(&mut self, now: MonotonicTime) {
         self.failures = 0;
-        self.not_before = 0;
+        self.not_before = MonotonicTime::ZERO;
         if self.in_progress.is_none() {
             self.since = now;
         }
@@ -160,7 +162,7 @@ impl RoleRenderQueue {
 
     /// Sets the target state of each role from a new schedule. `fingerprints` maps each scheduled role to the
     /// digest of its variables and templates. Roles that are not in `fingerprints` will be removed.
-    pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: u64) {
+    pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: MonotonicTime) {
         for (name, role) in &mut self.roles {
             if !fingerprints.contains_key(name) {
                 role.set_goal(RoleDeploymentState::Removed, now);
@@ -174,13 +176,13 @@ impl RoleRenderQueue {
     }
 
     /// Marks all roles for another render, and retries failed roles immediately.
-    pub fn force_all(&mut self, now: u64) {
+    pub fn force_all(&mut self, now: MonotonicTime) {
         let names: Vec<String> = self.roles.keys().cloned().collect();
         names.iter().for_each(|name| self.force_role(name, now));
     }
 
     /// Marks the role `name` for another render, without any retry delay.
-    pub fn force_role(&mut self, name: &str, now: u64) {
+    pub fn force_role(&mut self, name: &str, now: MonotonicTime) {
         if let Some(role) = self.roles.get_mut(name).filter(|role| role.goal.is_some()) {
             role.is_forced = true;
             role.is_queued = false;
@@ -190,14 +192,14 @@ impl RoleRenderQueue {
 
     /// Returns whether any role needs to be rendered or removed now, but has not been assigned to a
     /// deployment (a batch of renders) yet.
-    pub fn has_unassigned_work(&self, now: u64) -> bool {
+    pub fn has_unassigned_work(&self, now: MonotonicTime) -> bool {
         self.roles
             .values()
             .any(|role| role.is_due(now) && !role.is_queued)
     }
 
     /// Assigns all roles that are due to `deployment`.
-    pub fn open_deployment(&mut self, deployment: &str, now: u64) {
+    pub fn open_deployment(&mut self, deployment: &str, now: MonotonicTime) {
         for role in self.roles.values_mut().filter(|role| role.is_due(now)) {
             role.is_queued = true;
             role.deployment = Some(deployment.to_string());
@@ -214,7 +216,7 @@ impl RoleRenderQueue {
     }
 
     /// Marks the next queued role as running and returns it, if a render slot is free.
-    pub fn start_next(&mut self, now: u64) -> Option<(String, RoleDeploymentState)> {
+    pub fn start_next(&mut self, now: MonotonicTime) -> Option<(String, RoleDeploymentState)> {
         let used_slots = self.slot_expiry_times().filter(|end| now < *end).count();
         if used_slots >= self.limits.max_parallel.max(1) {
             return None;
@@ -232,14 +234,14 @@ impl RoleRenderQueue {
     }
 
     /// Returns, for each running render, the time at which it stops counting against the limit on parallel
-    /// renders. This happens once the render has run for `SLOW_RENDER_MS`.
-    fn slot_expiry_times(&self) -> impl Iterator<Item = u64> + '_ {
+    /// renders. This happens once the render has run for `SLOW_RENDER_THRESHOLD`.
+    fn slot_expiry_times(&self) -> impl Iterator<Item = MonotonicTime> + '_ {
         let working = self.roles.values().filter(|role| role.in_progress.is_some());
-        working.map(|role| role.since.saturating_add(SLOW_RENDER_MS))
+        working.map(|role| role.since + SLOW_RENDER_THRESHOLD)
     }
 
     /// Records the result of a render or removal.
-    pub fn finish(&mut self, name: &str, result: Result<(), RoleRenderFailure>, now: u64) {
+    pub fn finish(&mut self, name: &str, result: Result<(), RoleRenderFailure>, now: MonotonicTime) {
         let Some(role) = self.roles.get_mut(name) else {
             return;
         };
@@ -251,7 +253,7 @@ impl RoleRenderQueue {
                 role.reached = goal;
                 role.error = None;
                 role.failures = 0;
-                role.not_before = 0;
+                role.not_before = MonotonicTime::ZERO;
             }
             Err(failure) => {
                 role.may_be_present |= failure.may_have_side_effects;
@@ -260,14 +262,14 @@ impl RoleRenderQueue {
                 // may no longer be intact.
                 role.reached = None;
                 role.failures = role.failures.saturating_add(1);
-                role.not_before = now.saturating_add(backoff_ms(self.limits, role.failures));
+                role.not_before = now + backoff(self.limits, role.failures);
             }
         }
         self.drop_removed();
     }
 
-    /// Returns the next time in milliseconds at which a retry is due or a render slot is released.
-    pub fn deadline(&self, now: u64) -> Option<u64> {
+    /// Returns the next time at which a retry is due or a render slot is released.
+    pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
         let waiting = self.roles.values().filter(|r| r.needs_work() && !r.is_queued);
         let is_queued = self.roles.values().any(|role| role.is_queued);
         let slot_releases = self.slot_expiry_times().filter(|end| is_queued && now < *end);
@@ -281,12 +283,12 @@ impl RoleRenderQueue {
     }
 }
 
-fn backoff_ms(limits: RenderQueueLimits, failures: u32) -> u64 {
-    let factor = 1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX);
+fn backoff(limits: RenderQueueLimits, failures: u32) -> Duration {
+    let factor = 1u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
     limits
-        .initial_backoff_ms
+        .initial_backoff
         .saturating_mul(factor)
-        .min(limits.max_backoff_ms)
+        .min(limits.max_backoff)
 }
 
 #[cfg(test)]

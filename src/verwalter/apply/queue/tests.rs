@@ -6,9 +6,13 @@ use super::*;
 
 const LIMITS: RenderQueueLimits = RenderQueueLimits {
     max_parallel: 1,
-    initial_backoff_ms: 5_000,
-    max_backoff_ms: 300_000,
+    initial_backoff: Duration::from_secs(5),
+    max_backoff: Duration::from_secs(300),
 };
+
+fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
 
 fn fingerprints(roles: &[(&str, &str)]) -> BTreeMap<String, String> {
     let to_owned = |(role, fingerprint): &(&str, &str)| (role.to_string(), fingerprint.to_string());
@@ -50,7 +54,7 @@ struct RenderQueueTestModel {
     queue: RoleRenderQueue,
     present: BTreeSet<String>,
     working: Option<(String, RoleDeploymentState)>,
-    now: u64,
+    now: MonotonicTime,
 }
 
 impl RenderQueueTestModel {
@@ -58,7 +62,7 @@ impl RenderQueueTestModel {
         match event {
             RenderQueueTestEvent::SetGoals(roles) => self.queue.set_goals(fingerprints(roles), self.now),
             RenderQueueTestEvent::Force => self.queue.force_all(self.now),
-            RenderQueueTestEvent::AdvanceTime => self.now += 10_000,
+            RenderQueueTestEvent::AdvanceTime => self.now += Duration::from_millis(10_000),
             RenderQueueTestEvent::Start => {
                 if self.queue.has_unassigned_work(self.now) {
                     self.queue.open_deployment("D", self.now);
@@ -100,7 +104,7 @@ impl RenderQueueTestModel {
         assert_eq!(self.queue.roles.keys().collect::<Vec<_>>(), ["a"]);
         assert_eq!(self.queue.roles["a"].state(), RoleRenderState::Applied);
         assert_eq!(self.present, BTreeSet::from(["a".to_string()]));
-        assert!(!self.queue.has_unassigned_work(u64::MAX) && self.queue.deadline(0).is_none());
+        assert!(!self.queue.has_unassigned_work(MonotonicTime::MAX) && self.queue.deadline(at(0)).is_none());
         assert!(!self.queue.is_open("D"));
     }
 }
@@ -132,10 +136,11 @@ fn every_event_sequence_converges_without_losing_roles() {
 #[test]
 fn failed_role_backs_off_while_other_roles_continue() {
     let mut queue = RoleRenderQueue::new(LIMITS, []);
-    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
-    let mut now = 0;
-    for wait in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
-        assert!(queue.has_unassigned_work(now), "{now}");
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), at(0));
+    let mut now = MonotonicTime::ZERO;
+    for wait in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000].map(Duration::from_millis)
+    {
+        assert!(queue.has_unassigned_work(now), "{now:?}");
         queue.open_deployment("D", now);
         assert_eq!(queue.start_next(now).unwrap().0, "a");
         queue.finish("a", failure(true), now);
@@ -143,51 +148,54 @@ fn failed_role_backs_off_while_other_roles_continue() {
             assert_eq!(role, "b");
             queue.finish("b", Ok(()), now);
         }
-        assert!(!queue.has_unassigned_work(now + wait - 1));
-        assert_eq!(queue.deadline(0), Some(now + wait));
+        assert!(!queue.has_unassigned_work(now + wait - Duration::from_millis(1)));
+        assert_eq!(queue.deadline(at(0)), Some(now + wait));
         now += wait;
     }
     assert_eq!(queue.roles["a"].state(), RoleRenderState::Failed);
     // A new schedule resets the backoff.
-    queue.set_goals(fingerprints(&[("a", "2"), ("b", "1")]), now - 1);
-    assert!(queue.has_unassigned_work(now - 1));
+    queue.set_goals(
+        fingerprints(&[("a", "2"), ("b", "1")]),
+        now - Duration::from_millis(1),
+    );
+    assert!(queue.has_unassigned_work(now - Duration::from_millis(1)));
 }
 
 #[test]
 fn known_roles_are_untouched_until_first_schedule() {
     let mut queue = RoleRenderQueue::new(LIMITS, ["old".to_string()]);
-    queue.force_all(0);
-    assert!(!queue.has_unassigned_work(u64::MAX) && queue.deadline(0).is_none());
-    queue.set_goals(fingerprints(&[]), 5);
-    queue.open_deployment("D", 5);
+    queue.force_all(at(0));
+    assert!(!queue.has_unassigned_work(MonotonicTime::MAX) && queue.deadline(at(0)).is_none());
+    queue.set_goals(fingerprints(&[]), at(5));
+    queue.open_deployment("D", at(5));
     assert_eq!(
-        queue.start_next(5),
+        queue.start_next(at(5)),
         Some(("old".into(), RoleDeploymentState::Removed))
     );
-    queue.finish("old", Ok(()), 6);
+    queue.finish("old", Ok(()), at(6));
     assert!(queue.roles.is_empty());
 }
 
 #[test]
 fn newest_schedule_takes_over_queued_roles() {
     let mut queue = RoleRenderQueue::new(LIMITS, []);
-    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 0);
-    queue.open_deployment("D1", 0);
-    assert_eq!(queue.start_next(0).unwrap().0, "a");
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), at(0));
+    queue.open_deployment("D1", at(0));
+    assert_eq!(queue.start_next(at(0)).unwrap().0, "a");
     for fingerprint in ["2", "3"] {
-        queue.set_goals(fingerprints(&[("a", fingerprint), ("b", fingerprint)]), 1);
+        queue.set_goals(fingerprints(&[("a", fingerprint), ("b", fingerprint)]), at(1));
     }
-    queue.open_deployment("D2", 1);
+    queue.open_deployment("D2", at(1));
     assert!(queue.is_open("D1") && queue.is_open("D2"));
-    queue.finish("a", Ok(()), 2);
+    queue.finish("a", Ok(()), at(2));
     assert!(!queue.is_open("D1"));
     assert_eq!(
-        queue.start_next(2),
+        queue.start_next(at(2)),
         Some(("b".into(), RoleDeploymentState::Rendered("3".into())))
     );
-    queue.finish("b", Ok(()), 3);
+    queue.finish("b", Ok(()), at(3));
     assert!(
-        queue.has_unassigned_work(3),
+        queue.has_unassigned_work(at(3)),
         "what was begun before the newest schedule is rendered again"
     );
 }
@@ -195,15 +203,18 @@ fn newest_schedule_takes_over_queued_roles() {
 #[test]
 fn slow_render_releases_its_slot() {
     let mut queue = RoleRenderQueue::new(LIMITS, []);
-    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), 5);
-    queue.open_deployment("D", 5);
-    assert_eq!(queue.start_next(5).unwrap().0, "a");
-    assert_eq!(queue.start_next(5 + SLOW_RENDER_MS - 1), None);
-    assert_eq!(queue.deadline(0), Some(5 + SLOW_RENDER_MS));
+    queue.set_goals(fingerprints(&[("a", "1"), ("b", "1")]), at(5));
+    queue.open_deployment("D", at(5));
+    assert_eq!(queue.start_next(at(5)).unwrap().0, "a");
     assert_eq!(
-        queue.deadline(5 + SLOW_RENDER_MS),
+        queue.start_next(at(5) + SLOW_RENDER_THRESHOLD - Duration::from_millis(1)),
+        None
+    );
+    assert_eq!(queue.deadline(at(0)), Some(at(5) + SLOW_RENDER_THRESHOLD));
+    assert_eq!(
+        queue.deadline(at(5) + SLOW_RENDER_THRESHOLD),
         None,
         "what is slow already wakes nobody"
     );
-    assert_eq!(queue.start_next(5 + SLOW_RENDER_MS).unwrap().0, "b");
+    assert_eq!(queue.start_next(at(5) + SLOW_RENDER_THRESHOLD).unwrap().0, "b");
 }

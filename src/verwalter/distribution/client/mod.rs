@@ -32,14 +32,14 @@ use super::messages::{DeployPreflightInfo, ReleaseRolloutStatus};
 use crate::cli::output::{print, print_stderr};
 use crate::image::layout::ImageBlockLayout;
 use crate::secrets::{file, Ed25519PrivateKey};
-use crate::sys::monotonic;
 use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::time::MonotonicTime;
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which the client keeps retrying while no node responds, measured from the last response of any
 /// node.
-const RECONNECT_TIMEOUT_MS: u64 = 60_000;
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of one `deploy` command.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ struct DeploySession<'a> {
     /// All nodes that have ever been added to `candidates`.
     seen_addresses: Vec<SocketAddr>,
     /// Time of the last response from any node.
-    last_response_at: Option<u64>,
+    last_response_at: Option<MonotonicTime>,
     monitor: Option<RolloutMonitor>,
     /// Checks on the result of a configuration deployment. `None` for images.
     verification: Option<DeployedConfigVerifier>,
@@ -111,7 +111,7 @@ impl DeployOptions {
                 Err(ReleaseUploadError::Unreachable(reason)) => {
                     let should_retry = session
                         .last_response_at
-                        .is_some_and(|at| monotonic::millis() < at + RECONNECT_TIMEOUT_MS);
+                        .is_some_and(|at| MonotonicTime::now() < at + RECONNECT_TIMEOUT);
                     if should_retry {
                         session.candidates.push_back(address);
                         std::thread::sleep(STATUS_POLL_INTERVAL * 2);
@@ -164,7 +164,7 @@ impl DeploySession<'_> {
         let mut uploader = ReleaseUploader::new(address, self.key, self.deployment.rate)
             .map_err(ReleaseUploadError::Fatal)?;
         let preflight: DeployPreflightInfo = uploader.get(&format!("/v1/terms/{application}"))?;
-        self.last_response_at = Some(monotonic::millis());
+        self.last_response_at = Some(MonotonicTime::now());
         for other in preflight.other_nodes.values() {
             if !self.seen_addresses.contains(other) {
                 self.seen_addresses.push(*other);
@@ -258,12 +258,12 @@ impl DeploySession<'_> {
         uploader: &mut ReleaseUploader,
         release: &SignedReleaseManifest,
     ) -> Result<i32, ReleaseUploadError> {
-        let wait = self.deployment.wait.as_millis() as u64;
+        let wait = self.deployment.wait;
         let monitor = self
             .monitor
-            .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, monotonic::millis()));
+            .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, MonotonicTime::now()));
         if release.is_configuration() && self.verification.is_none() {
-            let deadline = (wait > 0).then(|| monotonic::millis() + wait);
+            let deadline = (!wait.is_zero()).then(|| MonotonicTime::now() + wait);
             self.verification = Some(DeployedConfigVerifier::new(
                 &release.manifest,
                 self.changes_keys,
@@ -286,7 +286,7 @@ impl DeploySession<'_> {
                 Ok(status) => status,
                 Err(failure) => break Err(failure),
             };
-            let now = monotonic::millis();
+            let now = MonotonicTime::now();
             let (lines, code) = match (monitor.step(&status, now), &mut self.verification) {
                 ((success, Some(0)), Some(verification)) => {
                     let (lines, code) = verification.step(&status, success, now).unzip();

@@ -2,8 +2,10 @@
 //! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::cli::units;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
@@ -14,15 +16,15 @@ const EXIT_ROLLED_BACK: i32 = 10;
 pub const EXIT_UNFINISHED: i32 = 11;
 
 /// Time for which all instances must stay ready before the rollout counts as successful.
-const MIN_READY_TIME_MS: u64 = 5000;
+const MIN_READY_TIME: Duration = Duration::from_secs(5);
 /// Time without progress after which the client stops waiting for a rollout that has a problem.
-const STALL_TIMEOUT_MS: u64 = 60_000;
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum interval between two messages about the progress of the image transfer.
-const PROGRESS_INTERVAL_MS: u64 = 2000;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which the client waits for the scheduler to select the deployed version, if that version's name
 /// sorts before the name of the running version. Some schedulers always prefer the version whose name sorts
 /// last.
-const SELECTION_TIMEOUT_MS: u64 = 10_000;
+const SELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of nodes listed in a progress message. Larger clusters get a summary.
 const MAX_LISTED_NODES: usize = 5;
 
@@ -33,33 +35,33 @@ pub struct RolloutMonitor {
     version: String,
     /// Digest of the image and variables that this client deployed.
     content_digest: String,
-    started_at: u64,
-    wait_ms: u64,
+    started_at: MonotonicTime,
+    timeout: Duration,
     /// Messages that have been printed and must not be repeated.
     printed: BTreeSet<String>,
     /// The last message about the image transfer, and the time at which it was printed.
-    last_transfer_message: (String, u64),
+    last_transfer_message: (String, MonotonicTime),
     /// The most recent failure of the release on each node.
     failures: BTreeMap<String, Vec<String>>,
     /// Whether the release has been scheduled on any node.
     was_scheduled: bool,
     /// Time since which the release has been running on all of its nodes.
-    all_running_since: Option<u64>,
+    all_running_since: Option<MonotonicTime>,
     /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
-    last_change: (String, u64),
+    last_change: (String, MonotonicTime),
 }
 
 impl RolloutMonitor {
     /// Starts monitoring a release whose upload finished at `now`.
     ///
-    /// `wait_ms` is the timeout. Zero means waiting only until a second node has the image.
-    pub fn new(manifest: &ReleaseManifest, wait_ms: u64, now: u64) -> RolloutMonitor {
+    /// A `timeout` of zero means waiting only until a second node has the image.
+    pub fn new(manifest: &ReleaseManifest, timeout: Duration, now: MonotonicTime) -> RolloutMonitor {
         RolloutMonitor {
             application: manifest.application.clone(),
             version: manifest.version.clone(),
             content_digest: manifest.content_digest(),
             started_at: now,
-            wait_ms,
+            timeout,
             ..RolloutMonitor::default()
         }
     }
@@ -74,7 +76,7 @@ impl RolloutMonitor {
 
     /// Processes a status update. Returns the new lines to print and, if monitoring has finished, the exit
     /// code.
-    pub fn step(&mut self, status: &ReleaseRolloutStatus, now: u64) -> (Vec<String>, Option<i32>) {
+    pub fn step(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> (Vec<String>, Option<i32>) {
         if status
             .content
             .as_ref()
@@ -95,11 +97,11 @@ impl RolloutMonitor {
         if summary != self.last_change.0 {
             self.last_change = (summary, now);
         }
-        let is_stuck = now >= self.last_change.1 + STALL_TIMEOUT_MS;
-        let is_timed_out = self.wait_ms > 0 && now >= self.started_at + self.wait_ms;
+        let is_stuck = now >= self.last_change.1 + STALL_TIMEOUT;
+        let is_timed_out = !self.timeout.is_zero() && now >= self.started_at + self.timeout;
         let end = match &*self.application {
             CONFIGURATION => self.check_configuration_installed(status),
-            _ if self.wait_ms == 0 => self.check_replicated(status),
+            _ if self.timeout.is_zero() => self.check_replicated(status),
             _ => self
                 .check_running(status, now, is_timed_out)
                 .or_else(|| self.check_replaced(status, is_stuck || is_timed_out))
@@ -107,7 +109,7 @@ impl RolloutMonitor {
         };
         let end = end.or_else(|| {
             let (pending_lines, has_problem) = self.describe_pending(status);
-            (is_timed_out || is_stuck && (has_problem || self.wait_ms == 0))
+            (is_timed_out || is_stuck && (has_problem || self.timeout.is_zero()))
                 .then_some((EXIT_UNFINISHED, pending_lines))
         });
         let code = end.map(|(code, last)| {
@@ -117,7 +119,7 @@ impl RolloutMonitor {
         (lines, code)
     }
 
-    fn progress_messages(&mut self, status: &ReleaseRolloutStatus, now: u64) -> Vec<String> {
+    fn progress_messages(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> Vec<String> {
         let (mut lines, version) = (Vec::new(), &self.version);
         if self.application == CONFIGURATION {
             return lines;
@@ -125,7 +127,7 @@ impl RolloutMonitor {
         let transfer_message = format!("{}: {}", self.name(), describe_transfer(status));
         let is_everywhere = status.nodes.values().all(|node| node.image_fraction >= 1.0);
         if transfer_message != self.last_transfer_message.0
-            && (is_everywhere || now >= self.last_transfer_message.1 + PROGRESS_INTERVAL_MS)
+            && (is_everywhere || now >= self.last_transfer_message.1 + PROGRESS_INTERVAL)
         {
             lines.push(transfer_message.clone());
             self.last_transfer_message = (transfer_message, now);
@@ -159,7 +161,7 @@ impl RolloutMonitor {
             }
         }
         let (healthy, all) = count_running(status, version);
-        if self.wait_ms > 0 && healthy == all && has_unproven_instances(status, version) {
+        if !self.timeout.is_zero() && healthy == all && has_unproven_instances(status, version) {
             one_time_messages.push(format!(
                 "{version} has started: checking that its instances stay up"
             ));
@@ -220,7 +222,7 @@ impl RolloutMonitor {
     fn check_running(
         &mut self,
         status: &ReleaseRolloutStatus,
-        now: u64,
+        now: MonotonicTime,
         is_timed_out: bool,
     ) -> Option<(i32, Vec<String>)> {
         let (healthy, all) = count_running(status, &self.version);
@@ -232,10 +234,10 @@ impl RolloutMonitor {
         let line = format!(
             "{} is running on {healthy} of {all} nodes after {}",
             self.name(),
-            units::seconds((now - self.started_at) / 1000)
+            units::seconds(now.duration_since(self.started_at).as_secs())
         );
         let has_proved_stable = is_timed_out || !has_unproven_instances(status, &self.version);
-        (is_over && has_proved_stable && now >= self.all_running_since? + MIN_READY_TIME_MS)
+        (is_over && has_proved_stable && now >= self.all_running_since? + MIN_READY_TIME)
             .then_some((0, vec![line]))
     }
 
@@ -244,14 +246,18 @@ impl RolloutMonitor {
     ///
     /// Versions are ordered by name if they come from files in `runtime/`, if the scheduler is a custom one,
     /// or if the leader runs release 0.10.
-    fn check_outranked(&self, status: &ReleaseRolloutStatus, now: u64) -> Option<(i32, Vec<String>)> {
+    fn check_outranked(
+        &self,
+        status: &ReleaseRolloutStatus,
+        now: MonotonicTime,
+    ) -> Option<(i32, Vec<String>)> {
         let upgrade = status.rollout.as_ref();
         let is_idle = upgrade.is_none_or(|upgrade| {
             upgrade.from == upgrade.to && upgrade.failed.as_ref() != Some(&self.version)
         });
         let has_arrived = status.nodes.values().all(|node| node.image_fraction >= 1.0);
         let could_be_selected = is_idle && has_arrived && status.no_leader_reason.is_none();
-        if self.was_scheduled || !could_be_selected || now < self.last_change.1 + SELECTION_TIMEOUT_MS {
+        if self.was_scheduled || !could_be_selected || now < self.last_change.1 + SELECTION_TIMEOUT {
             return None;
         }
         let scheduled = || status.nodes.values().find_map(|node| node.scheduled.as_ref());

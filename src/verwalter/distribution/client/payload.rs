@@ -4,7 +4,6 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{read_key, DeployOptions};
 use crate::cli::output::print_stderr;
@@ -13,9 +12,10 @@ use crate::image::layout::ImageBlockLayout;
 use crate::image::scan::{describe, describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
 use crate::secrets::{openssh, Ed25519PrivateKey};
-use crate::sys::calendar::{self, UtcDateTime};
+use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{for_each_entry, FileKind};
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::manifest::{
     image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
@@ -143,16 +143,19 @@ impl DeployPayload {
         let images = vec![image];
         let newest = preflight.newest.as_ref();
         // Keep signing times strictly increasing, so that two deployments within one second are ordered.
-        let signed_at = calendar::now()
-            .unsigned_abs()
-            .max(newest.map_or(0, |newest| newest.signed_at + 1));
+        let signed_at_secs = UnixTime::now()
+            .as_secs()
+            .max(newest.map_or(0, |newest| newest.signed_at_secs + 1));
         // If the image and variables equal those of the newest release, reuse that release's version name. A
         // configuration always gets a new name, because its files may have been edited on the nodes since the
         // last deployment.
         let same =
             newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
         let version = self.version.get_or_insert_with(|| {
-            same.map_or_else(|| generate_version_name(signed_at), |same| same.version.clone())
+            same.map_or_else(
+                || generate_version_name(signed_at_secs),
+                |same| same.version.clone(),
+            )
         });
         let manifest = ReleaseManifest {
             format: 1,
@@ -163,7 +166,7 @@ impl DeployPayload {
             directories: self.directories.clone(),
             ids,
             key: openssh::fingerprint(key.public()),
-            signed_at,
+            signed_at_secs,
             supersedes: is_image,
         };
         let release = SignedReleaseManifest::new(manifest, key).ok_or_else(|| {
@@ -232,14 +235,11 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
 
 /// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
 /// two deployments that reach different nodes within one second.
-fn generate_version_name(now: u64) -> String {
-    let date = UtcDateTime::from_seconds(now as i64).to_string();
+fn generate_version_name(signed_at_secs: u64) -> String {
+    let date = UtcDateTime::from_seconds(signed_at_secs as i64).to_string();
     let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
     let (day, time) = digits.split_at(digits.len().min(8));
-    let millis = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .subsec_millis();
+    let millis = UnixTime::now().as_millis() % 1000;
     format!("v{day}.{time}.{millis:03}")
 }
 

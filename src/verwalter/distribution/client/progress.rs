@@ -5,7 +5,8 @@ use std::os::fd::AsFd;
 
 use crate::cli::output::{print_stderr, replace_line};
 use crate::cli::units::{seconds, size};
-use crate::sys::{monotonic, tty};
+use crate::sys::time::{self, MonotonicTime};
+use crate::sys::tty;
 
 /// Width of the progress bar in characters.
 const BAR_WIDTH: usize = 20;
@@ -14,7 +15,7 @@ const BAR_WIDTH: usize = 20;
 pub struct UploadProgressBar {
     total: u64,
     sent: u64,
-    started_at: u64,
+    started_at: MonotonicTime,
     is_terminal: bool,
 }
 
@@ -24,7 +25,7 @@ impl UploadProgressBar {
         UploadProgressBar {
             total,
             sent: 0,
-            started_at: monotonic::millis(),
+            started_at: MonotonicTime::now(),
             is_terminal: tty::is_terminal(io::stderr().as_fd()),
         }
     }
@@ -37,7 +38,8 @@ impl UploadProgressBar {
         }
         let full = BAR_WIDTH.min((self.sent * BAR_WIDTH as u64 / self.total.max(1)) as usize);
         let bar = "█".repeat(full) + &"░".repeat(BAR_WIDTH - full);
-        let rate = self.sent * 1000 / (monotonic::millis() - self.started_at).max(1);
+        let rate =
+            self.sent * 1000 / time::millis(MonotonicTime::now().duration_since(self.started_at)).max(1);
         let remaining = seconds(self.total.saturating_sub(self.sent) / rate.max(1));
         replace_line(&format!(
             "uploading {bar} {} of {}, {}/s, {remaining} left",

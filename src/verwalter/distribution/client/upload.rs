@@ -14,7 +14,8 @@ use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
 use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::image::layout::{block_digest, ImageBlockLayout};
 use crate::secrets::Ed25519PrivateKey;
-use crate::sys::{calendar, monotonic};
+use crate::sys::calendar;
+use crate::sys::time::{self, MonotonicTime, UnixTime};
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::messages::MissingImageData;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
@@ -22,7 +23,9 @@ use crate::verwalter::distribution::reader::{self, ImageBlockReader};
 use crate::verwalter::distribution::{auth, block_ranges};
 
 /// Time without data from the node after which a request fails.
-const IDLE_TIMEOUT_MS: u64 = 10_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Upper limit for the delay that a node can request between two batches.
+const MAX_REQUESTED_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of concurrent block uploads.
 const MAX_CONCURRENT_UPLOADS: usize = 3;
 /// Size of the first batches of blocks in an upload. Each later batch is sized so that it takes half a second
@@ -51,13 +54,13 @@ pub struct ReleaseUploader<'a> {
     rate: Option<u64>,
     limiter: TransferRateLimiter,
     /// Time until which the node has asked the client to wait.
-    paused_until: u64,
+    paused_until: MonotonicTime,
     /// Start time and body size of each upload request in flight.
-    in_flight: BTreeMap<HttpRequestId, (u64, u64)>,
+    in_flight: BTreeMap<HttpRequestId, (MonotonicTime, u64)>,
     /// Size of the next batch in bytes.
     batch_size: usize,
     /// Time of the node's last response.
-    pub last_response_at: u64,
+    pub last_response_at: MonotonicTime,
 }
 
 impl<'a> ReleaseUploader<'a> {
@@ -70,13 +73,13 @@ impl<'a> ReleaseUploader<'a> {
         Ok(ReleaseUploader {
             address,
             key,
-            remote: DaemonApiClient::new(None, IDLE_TIMEOUT_MS)?,
+            remote: DaemonApiClient::new(None, IDLE_TIMEOUT)?,
             rate,
             limiter: TransferRateLimiter::default(),
             batch_size: TransferRateLimiter::batch_size(rate).min(INITIAL_BATCH_BYTES as usize),
-            paused_until: 0,
+            paused_until: MonotonicTime::ZERO,
             in_flight: BTreeMap::new(),
-            last_response_at: 0,
+            last_response_at: MonotonicTime::ZERO,
         })
     }
 
@@ -99,17 +102,11 @@ impl<'a> ReleaseUploader<'a> {
     }
 
     fn signed_call(&self, method: HttpMethod, path: &str, body: Vec<u8>) -> OutgoingHttpRequest {
-        let authorization = auth::sign_request(
-            self.key,
-            &method.to_string(),
-            path,
-            &body,
-            calendar::now().unsigned_abs(),
-        );
+        let authorization = auth::sign_request(self.key, &method.to_string(), path, &body, UnixTime::now());
         let call = OutgoingHttpRequest::new(method, self.address, path)
             .header("Authorization", &authorization.unwrap_or_default());
         call.body("application/octet-stream", body)
-            .idle_timeout_ms(IDLE_TIMEOUT_MS)
+            .idle_timeout(IDLE_TIMEOUT)
     }
 
     fn decode_response<T: DeserializeOwned>(
@@ -124,7 +121,7 @@ impl<'a> ReleaseUploader<'a> {
             )),
             false => ReleaseUploadError::Unreachable(reason),
         })?;
-        self.last_response_at = monotonic::millis();
+        self.last_response_at = MonotonicTime::now();
         let failure = if response.status == 507 {
             ReleaseUploadError::RejectedByNode
         } else {
@@ -141,9 +138,9 @@ impl<'a> ReleaseUploader<'a> {
 
     /// Waits until the client's and the node's rate limits allow it, then starts a PUT request.
     fn put(&mut self, path: &str, body: Vec<u8>) {
-        let now = monotonic::millis();
-        let at = self.paused_until.max(now + self.limiter.delay_ms(now));
-        std::thread::sleep(Duration::from_millis(at - now));
+        let now = MonotonicTime::now();
+        let at = self.paused_until.max(now + self.limiter.delay(now));
+        std::thread::sleep(at.duration_since(now));
         let bytes = body.len();
         self.limiter.record_transfer(bytes, self.rate, at);
         self.in_flight.insert(
@@ -159,9 +156,10 @@ impl<'a> ReleaseUploader<'a> {
         while self.in_flight.len() > max_in_flight {
             let (id, response) = self.remote.receive().map_err(ReleaseUploadError::Fatal)?;
             let (started_at, bytes) = self.in_flight.remove(&id).unwrap_or_default();
-            let delay_ms = self.decode_response::<u64>(response)?.min(60_000);
-            self.paused_until = self.last_response_at + delay_ms;
-            let measured = bytes * 1000 / (self.last_response_at - started_at).max(1);
+            let delay = Duration::from_millis(self.decode_response(response)?).min(MAX_REQUESTED_DELAY);
+            self.paused_until = self.last_response_at + delay;
+            let measured =
+                bytes * 1000 / time::millis(self.last_response_at.duration_since(started_at)).max(1);
             let rate = self.rate.map_or(measured, |rate| rate.min(measured));
             self.batch_size = TransferRateLimiter::batch_size(Some(rate.max(INITIAL_BATCH_BYTES / 4)))
                 .min(2 * self.batch_size);

@@ -1,14 +1,17 @@
 //! Verifies the effects of a configuration once its files are installed: revoked keys, the scheduler and the roles.
 
+use std::time::Duration;
+
 use super::outcome::EXIT_UNFINISHED;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::ipc::ConfigActivationReport;
 use crate::verwalter::distribution::manifest::ReleaseManifest;
 use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
 
 /// Time allowed for a leader to be elected and to send its report.
-const LEADER_TIMEOUT_MS: u64 = 20_000;
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time allowed for all roles to be applied. Rendering one role may take up to 180 seconds.
-const APPLY_TIMEOUT_MS: u64 = 200_000;
+const APPLY_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// The lines to print and the exit code of a finished verification.
 type ConfigVerificationResult = (Vec<String>, i32);
@@ -21,15 +24,15 @@ pub struct DeployedConfigVerifier {
     /// Whether this deployment removes or changes a key file on the node that receives the upload.
     changes_keys: bool,
     /// Time at which `--wait` expires. `None` for `--wait 0`.
-    deadline: Option<u64>,
-    installed_at: Option<u64>,
+    deadline: Option<MonotonicTime>,
+    installed_at: Option<MonotonicTime>,
 }
 
 impl DeployedConfigVerifier {
     pub fn new(
         manifest: &ReleaseManifest,
         changes_keys: bool,
-        deadline: Option<u64>,
+        deadline: Option<MonotonicTime>,
     ) -> DeployedConfigVerifier {
         DeployedConfigVerifier {
             version: manifest.version.clone(),
@@ -49,9 +52,9 @@ impl DeployedConfigVerifier {
         &mut self,
         status: &ReleaseRolloutStatus,
         success: Vec<String>,
-        now: u64,
+        now: MonotonicTime,
     ) -> Option<ConfigVerificationResult> {
-        let waited = now - *self.installed_at.get_or_insert(now);
+        let waited = now.duration_since(*self.installed_at.get_or_insert(now));
         let mut unrevoked = self.unrevoked_keys(status);
         if !unrevoked.is_empty() {
             unrevoked.push("the configuration is installed, but the revocation is incomplete".into());
@@ -95,7 +98,7 @@ impl DeployedConfigVerifier {
         &self,
         status: &ReleaseRolloutStatus,
         success: Vec<String>,
-        waited: u64,
+        waited: Duration,
         is_timed_out: bool,
     ) -> Option<ConfigVerificationResult> {
         let nodes = status.nodes.iter();
@@ -132,7 +135,7 @@ impl DeployedConfigVerifier {
             let has_old_node = reports.len() < status.nodes.len();
             let is_leader_old =
                 has_old_node && status.no_leader_reason.is_none() && current().count() == reports.len();
-            if !is_leader_old && waited < LEADER_TIMEOUT_MS && !is_timed_out {
+            if !is_leader_old && waited < LEADER_TIMEOUT && !is_timed_out {
                 return None;
             }
             let old_leader =
@@ -152,7 +155,7 @@ impl DeployedConfigVerifier {
                         .map(|warning| format!("warning: {node}: {warning}")),
                 );
                 lines.extend(report.failures.iter().map(|failure| format!("{node}: {failure}")));
-            } else if waited < APPLY_TIMEOUT_MS && !is_timed_out {
+            } else if waited < APPLY_TIMEOUT && !is_timed_out {
                 return None;
             } else {
                 lines.push(format!("{node} has not finished applying its roles"));
@@ -214,38 +217,37 @@ mod tests {
         }
     }
 
-    /// Returns the verifier's output and exit code after it has received the same `status` for `waited`
-    /// milliseconds.
-    fn verdict(status: &ReleaseRolloutStatus, waited: u64) -> Option<(String, i32)> {
+    /// Returns the verifier's output and exit code after it has received the same `status` for `waited`.
+    fn verdict(status: &ReleaseRolloutStatus, waited: Duration) -> Option<(String, i32)> {
         let mut manifest = sample_manifest("v2");
         manifest.directories = vec!["keys".into(), "scheduler".into()];
-        let mut verification = DeployedConfigVerifier::new(&manifest, true, Some(900_000));
-        verification.installed_at = Some(0);
-        let (lines, code) = verification.step(status, vec!["in force".into()], waited)?;
+        let mut verification =
+            DeployedConfigVerifier::new(&manifest, true, Some(MonotonicTime::from_millis(900_000)));
+        verification.installed_at = Some(MonotonicTime::ZERO);
+        let (lines, code) =
+            verification.step(status, vec!["in force".into()], MonotonicTime::ZERO + waited)?;
         Some((lines.join("\n"), code))
     }
 
     #[track_caller]
-    fn assert_verdict(status: &ReleaseRolloutStatus, waited: u64, expected: &str, code: i32) {
+    fn assert_verdict(status: &ReleaseRolloutStatus, waited: Duration, expected: &str, code: i32) {
         let (output, found) = verdict(status, waited).unwrap();
         assert!(output.contains(expected) && found == code, "{found}: {output}");
     }
 
     #[test]
     fn success_needs_every_node_on_the_schedule_of_the_leader() {
-        assert_eq!(verdict(&status_with(|_| {}), 0), Some(("in force".into(), 0)));
+        assert_eq!(
+            verdict(&status_with(|_| {}), Duration::ZERO),
+            Some(("in force".into(), 0))
+        );
         for behind in [
             status_with(|beta| beta.version = "v1".into()),
             status_with(|beta| beta.schedule = "old".into()),
             status_with(|beta| beta.is_pending = true),
         ] {
-            assert_eq!(verdict(&behind, 0), None);
-            assert_verdict(
-                &behind,
-                APPLY_TIMEOUT_MS,
-                "beta has not finished",
-                EXIT_UNFINISHED,
-            );
+            assert_eq!(verdict(&behind, Duration::ZERO), None);
+            assert_verdict(&behind, APPLY_TIMEOUT, "beta has not finished", EXIT_UNFINISHED);
         }
     }
 
@@ -253,19 +255,19 @@ mod tests {
     fn new_failures_fail_the_deployment_and_warnings_do_not() {
         assert_verdict(
             &status_with(|beta| beta.failures.push("x".into())),
-            0,
+            Duration::ZERO,
             "beta: x",
             EXIT_UNFINISHED,
         );
         assert_verdict(
             &status_with(|beta| beta.scheduler_error = Some("x".into())),
-            0,
+            Duration::ZERO,
             "fails on beta: x",
             EXIT_UNFINISHED,
         );
         assert_verdict(
             &status_with(|beta| beta.warnings.push("x".into())),
-            0,
+            Duration::ZERO,
             "warning: beta: x\nin force",
             0,
         );
@@ -275,16 +277,21 @@ mod tests {
     fn old_nodes_are_not_reported_as_verified() {
         let mut mixed = status_with(|_| {});
         mixed.nodes.insert("gamma".into(), NodeRolloutStatus::default());
-        assert_verdict(&mixed, 0, "gamma runs release 0.10.0", 0);
+        assert_verdict(&mixed, Duration::ZERO, "gamma runs release 0.10.0", 0);
         mixed.nodes.insert("alpha".into(), NodeRolloutStatus::default());
-        assert_verdict(&mixed, 0, "not verified: this needs release 0.11.0", 0);
+        assert_verdict(
+            &mixed,
+            Duration::ZERO,
+            "not verified: this needs release 0.11.0",
+            0,
+        );
         mixed.no_leader_reason = Some("no quorum".into());
-        assert_eq!(verdict(&mixed, 0), None);
-        assert_verdict(&mixed, LEADER_TIMEOUT_MS, "not verified: no quorum", 0);
+        assert_eq!(verdict(&mixed, Duration::ZERO), None);
+        assert_verdict(&mixed, LEADER_TIMEOUT, "not verified: no quorum", 0);
         mixed.unreachable_nodes.insert("delta".into());
         assert_verdict(
             &mixed,
-            0,
+            Duration::ZERO,
             "delta is unreachable and may still accept",
             EXIT_UNFINISHED,
         );

@@ -1,25 +1,29 @@
 //! Per-peer state of the image exchange: the latest announcement, retry backoff and bans.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::{ImageDistributionRequest, PeerRequestOutcome};
 use crate::cluster::SeededRng;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::messages::NodeReleaseAnnouncement;
+use crate::verwalter::election::timing::random_duration;
 
 /// Minimum interval between two announcements to the same peer.
-const ANNOUNCE_INTERVAL_MS: u64 = 200;
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// Initial and maximum exponential backoff after a peer had none of the requested data. A new announcement
 /// from the peer resets it.
-const NOT_AVAILABLE_BACKOFF_MS: (u64, u64) = (50, 30_000);
+const NOT_AVAILABLE_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(30));
 /// Range of the random delay before a busy peer is retried.
-const BUSY_DELAY_RANGE_MS: (u64, u64) = (50, 200);
+const BUSY_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(200));
 /// Initial and maximum exponential backoff for an unreachable peer.
-const UNREACHABLE_BACKOFF_MS: (u64, u64) = (1000, 60_000);
+const UNREACHABLE_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Duration of the ban on a peer that sent corrupt data.
-const CORRUPT_DATA_BAN_MS: u64 = 600_000;
-/// The rule for banning a peer that announces blocks but does not send them. The fields are the number of
-/// failed requests that triggers the ban, and the duration of the ban in milliseconds.
-const WITHHELD_BLOCKS_BAN: (u32, u64) = (3, 60_000);
+const CORRUPT_DATA_BAN: Duration = Duration::from_secs(600);
+/// Number of failed block requests after which a peer that announces the blocks is banned.
+const MAX_WITHHELD_REQUESTS: u32 = 3;
+/// Duration of the ban on a peer that announces blocks but does not send them.
+const WITHHELD_BLOCKS_BAN: Duration = Duration::from_secs(60);
 
 /// The state that the image exchange keeps for another node.
 #[derive(Debug, Clone)]
@@ -31,12 +35,12 @@ pub struct ImageDistributionPeer {
     /// Revision of the last local announcement that the peer has received.
     pub acked_revision: u64,
     /// Earliest time for the next announcement to the peer.
-    pub next_announce_at: u64,
+    pub next_announce_at: MonotonicTime,
     /// Earliest time for the next data request to the peer.
-    pub next_request_at: u64,
+    pub next_request_at: MonotonicTime,
     /// End time and reason of a ban. No data is requested from a banned peer, regardless of its
     /// announcements.
-    pub ban: Option<(u64, &'static str)>,
+    pub ban: Option<(MonotonicTime, &'static str)>,
     /// Number of consecutive requests without a response.
     pub unreachable_count: u32,
     /// Number of consecutive responses without the requested data.
@@ -52,8 +56,8 @@ impl ImageDistributionPeer {
             announcement: NodeReleaseAnnouncement::default(),
             may_have_new_releases: false,
             acked_revision: 0,
-            next_announce_at: 0,
-            next_request_at: 0,
+            next_announce_at: MonotonicTime::ZERO,
+            next_request_at: MonotonicTime::ZERO,
             ban: None,
             unreachable_count: 0,
             not_available_count: 0,
@@ -61,7 +65,7 @@ impl ImageDistributionPeer {
         }
     }
 
-    pub fn can_request(&self, now: u64) -> bool {
+    pub fn can_request(&self, now: MonotonicTime) -> bool {
         self.next_request_at <= now && self.ban.is_none()
     }
 
@@ -80,18 +84,20 @@ impl ImageDistributionPeer {
         outcome: PeerRequestOutcome,
         random: &mut SeededRng,
         is_progressing: bool,
-        now: u64,
+        now: MonotonicTime,
     ) {
-        let backoff = |(first, max): (u64, u64), attempts: u32| now + (first << attempts.min(16)).min(max);
+        let backoff = |(first, max): (Duration, Duration), attempts: u32| {
+            now + (first * 2u32.pow(attempts.min(16))).min(max)
+        };
         if outcome == PeerRequestOutcome::Unreachable {
             self.withheld_count += u32::from(
                 self.unreachable_count == 0 && matches!(request, ImageDistributionRequest::Blocks(..)),
             );
-            if self.withheld_count >= WITHHELD_BLOCKS_BAN.0 {
+            if self.withheld_count >= MAX_WITHHELD_REQUESTS {
                 let reason = "announces image blocks but does not send them; ignoring that node for a minute";
-                (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN.1, reason)), 0);
+                (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN, reason)), 0);
             }
-            let retry_at = backoff(UNREACHABLE_BACKOFF_MS, self.unreachable_count);
+            let retry_at = backoff(UNREACHABLE_BACKOFF, self.unreachable_count);
             // Send this node's announcement again at the retry time. A response to an announcement is the
             // only way to detect that the peer is reachable again.
             (self.acked_revision, self.next_announce_at, self.next_request_at) = (0, retry_at, retry_at);
@@ -101,19 +107,19 @@ impl ImageDistributionPeer {
         self.unreachable_count = 0;
         match (request, outcome) {
             (ImageDistributionRequest::Announce(_, count), _) => {
-                (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL_MS)
+                (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL)
             }
             (_, PeerRequestOutcome::NotAvailable) => {
-                self.next_request_at = backoff(NOT_AVAILABLE_BACKOFF_MS, self.not_available_count);
+                self.next_request_at = backoff(NOT_AVAILABLE_BACKOFF, self.not_available_count);
                 self.not_available_count += u32::from(!is_progressing || self.not_available_count < 3);
             }
             (_, PeerRequestOutcome::Busy) => {
-                self.next_request_at = now + random.between(BUSY_DELAY_RANGE_MS.0, BUSY_DELAY_RANGE_MS.1)
+                self.next_request_at = now + random_duration(random, BUSY_DELAY_RANGE)
             }
             (_, PeerRequestOutcome::Corrupt) => {
                 let reason =
                     "sent corrupt data and is ignored for 10 minutes; check the disk and memory of that node";
-                self.ban = Some((now + CORRUPT_DATA_BAN_MS, reason));
+                self.ban = Some((now + CORRUPT_DATA_BAN, reason));
             }
             _ => (self.not_available_count, self.withheld_count) = (0, 0),
         }

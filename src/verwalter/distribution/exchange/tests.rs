@@ -2,13 +2,22 @@
 //! takes.
 
 use super::*;
+use crate::verwalter::election::timing::random_duration;
 
 const IMAGE: &str = "shop.1";
 /// Number of pieces in the simulated image. Each piece is one stripe of blocks and is transferred separately.
 const PIECE_COUNT: usize = 60;
 /// Time to send one piece within a zone. A node sends its pieces sequentially.
-const SAME_ZONE_SEND_MS: u64 = 80;
-const CROSS_ZONE_SEND_MS: u64 = 800;
+const SAME_ZONE_SEND_TIME: Duration = Duration::from_millis(80);
+const CROSS_ZONE_SEND_TIME: Duration = Duration::from_millis(800);
+
+const fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
 
 #[derive(Clone, Copy, PartialEq)]
 enum SimulatedNodeBehavior {
@@ -36,9 +45,9 @@ struct SimulatedExchangeNode {
     /// Number of pieces that this node has sent.
     sent: usize,
     /// Time at which this node received its most recent piece.
-    last_received_at: u64,
+    last_received_at: MonotonicTime,
     /// Time at which this node finishes sending the pieces requested so far.
-    busy_until: u64,
+    busy_until: MonotonicTime,
 }
 
 impl MissingImageDataLookup for SimulatedImageStore {
@@ -56,7 +65,7 @@ impl MissingImageDataLookup for SimulatedImageStore {
 /// A response in transit: arrival time, index of the requesting node, request, outcome and the piece that it
 /// carries.
 type InFlightResponse = (
-    u64,
+    MonotonicTime,
     usize,
     ImageDistributionRequest,
     PeerRequestOutcome,
@@ -65,14 +74,14 @@ type InFlightResponse = (
 
 struct ImageExchangeSimulation {
     nodes: Vec<SimulatedExchangeNode>,
-    now: u64,
+    now: MonotonicTime,
     in_flight: Vec<InFlightResponse>,
     random: SeededRng,
     request_count: usize,
     /// Number of pieces transferred between zones.
     cross_zone_pieces: usize,
     cross_zone_indexes: usize,
-    link_busy_until: u64,
+    link_busy_until: MonotonicTime,
 }
 
 impl ImageExchangeSimulation {
@@ -106,19 +115,19 @@ impl ImageExchangeSimulation {
                     pieces: (0..PIECE_COUNT).filter(|_| has_all).collect(),
                 },
                 sent: 0,
-                last_received_at: 0,
-                busy_until: 0,
+                last_received_at: MonotonicTime::ZERO,
+                busy_until: MonotonicTime::ZERO,
             }
         };
         ImageExchangeSimulation {
             nodes: kinds.iter().enumerate().map(node).collect(),
-            now: 1,
+            now: at(1),
             in_flight: Vec::new(),
             random: SeededRng::new(5),
             request_count: 0,
             cross_zone_pieces: 0,
             cross_zone_indexes: 0,
-            link_busy_until: 0,
+            link_busy_until: MonotonicTime::ZERO,
         }
     }
 
@@ -159,12 +168,12 @@ impl ImageExchangeSimulation {
         }
         for (number, request) in requests {
             self.request_count += 1;
-            let at = self.now + self.random.between(1, 10);
+            let at = self.now + random_duration(&mut self.random, (ms(1), ms(10)));
             let peer: usize = request.peer_name().parse().unwrap();
             let (at, outcome, piece) = match (&request, self.nodes[peer].kind) {
                 (_, SimulatedNodeBehavior::Dead)
                 | (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Withholding) => {
-                    (at + 5000, PeerRequestOutcome::Unreachable, None)
+                    (at + ms(5000), PeerRequestOutcome::Unreachable, None)
                 }
                 (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Corrupt) => {
                     (at, PeerRequestOutcome::Corrupt, None)
@@ -185,8 +194,8 @@ impl ImageExchangeSimulation {
         from: usize,
         to: usize,
         share: ImageBlockShard,
-        at: u64,
-    ) -> (u64, PeerRequestOutcome, Option<usize>) {
+        at: MonotonicTime,
+    ) -> (MonotonicTime, PeerRequestOutcome, Option<usize>) {
         let missing = (0..PIECE_COUNT).filter(|piece| !self.nodes[to].disk.pieces.contains(piece));
         let mut useful = share.select_blocks(missing.map(|piece| piece * BLOCKS_PER_STRIPE).collect());
         useful.retain(|block| {
@@ -199,8 +208,8 @@ impl ImageExchangeSimulation {
             return (at, PeerRequestOutcome::NotAvailable, None);
         };
         let (busy_until, time) = match share.is_cross_zone {
-            true => (&mut self.link_busy_until, CROSS_ZONE_SEND_MS),
-            false => (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_MS),
+            true => (&mut self.link_busy_until, CROSS_ZONE_SEND_TIME),
+            false => (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_TIME),
         };
         if *busy_until > self.now + 4 * time {
             return (at, PeerRequestOutcome::Busy, None);
@@ -238,7 +247,7 @@ impl ImageExchangeSimulation {
     }
 
     /// Runs the simulation until no event is pending or the time `end_time` is reached.
-    fn run(&mut self, end_time: u64) {
+    fn run(&mut self, end_time: MonotonicTime) {
         loop {
             self.send_requests();
             let responses = self.in_flight.iter().map(|(at, ..)| *at);
@@ -259,8 +268,8 @@ impl ImageExchangeSimulation {
         }
     }
 
-    /// Returns the time at which the last healthy node completed the image.
-    fn completion_time(&self) -> u64 {
+    /// Returns the time from the start of the simulation until the last healthy node completed the image.
+    fn completion_time(&self) -> Duration {
         let healthy = self
             .nodes
             .iter()
@@ -270,30 +279,31 @@ impl ImageExchangeSimulation {
             .map(|node| node.last_received_at)
             .max()
             .unwrap()
+            .duration_since(MonotonicTime::ZERO)
     }
 }
 
 #[test]
 fn image_reaches_all_nodes_and_traffic_stops() {
     let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 30], 30);
-    world.run(600_000);
+    world.run(at(600_000));
     // Distribution should take about as long as sending the image to two nodes sequentially.
     let (max_sent, copy_time) = (
         world.nodes.iter().map(|node| node.sent).max().unwrap(),
-        PIECE_COUNT as u64 * SAME_ZONE_SEND_MS,
+        PIECE_COUNT as u32 * SAME_ZONE_SEND_TIME,
     );
     assert!(
         max_sent < 3 * PIECE_COUNT,
         "one machine has sent {max_sent} of {PIECE_COUNT} pieces"
     );
     assert!(
-        world.completion_time() < 2 * copy_time + 1000,
-        "{} ms, one copy takes {copy_time} ms",
+        world.completion_time() < 2 * copy_time + ms(1000),
+        "{:?}, one copy takes {copy_time:?}",
         world.completion_time()
     );
     let requests_before = world.request_count;
-    world.now += 3_600_000;
-    world.run(u64::MAX);
+    world.now += ms(3_600_000);
+    world.run(MonotonicTime::MAX);
     assert_eq!(world.request_count, requests_before);
     assert!(world.nodes.iter().all(|node| node.exchange.deadline().is_none()));
 }
@@ -311,8 +321,12 @@ fn faulty_peers_do_not_block_distribution() {
         ],
         6,
     );
-    world.run(60_000);
-    assert!(world.completion_time() < 20_000, "{}", world.completion_time());
+    world.run(at(60_000));
+    assert!(
+        world.completion_time() < ms(20_000),
+        "{:?}",
+        world.completion_time()
+    );
     let bans: Vec<String> = world.nodes[4].exchange.ban_messages().collect();
     assert!(bans[0].starts_with("1 sent corrupt data"), "{bans:?}");
 }
@@ -323,7 +337,7 @@ fn peer_that_withholds_blocks_is_banned() {
         &[SimulatedNodeBehavior::Withholding, SimulatedNodeBehavior::Healthy],
         2,
     );
-    world.run(40_000);
+    world.run(at(40_000));
     let bans: Vec<String> = world.nodes[1].exchange.ban_messages().collect();
     assert!(
         matches!(&bans[..], [one] if one.starts_with("0 announces image blocks")),
@@ -341,26 +355,26 @@ fn recovered_node_catches_up() {
         ],
         3,
     );
-    world.run(10_000);
-    assert!(world.completion_time() < 10_000 && world.nodes[2].disk.pieces.is_empty());
+    world.run(at(10_000));
+    assert!(world.completion_time() < ms(10_000) && world.nodes[2].disk.pieces.is_empty());
     world.nodes[2].kind = SimulatedNodeBehavior::Healthy;
     let recovered_at = world.now;
-    world.run(recovered_at + 120_000);
-    assert!(world.completion_time() < recovered_at + 10_000);
+    world.run(recovered_at + ms(120_000));
+    assert!(at(0) + world.completion_time() < recovered_at + ms(10_000));
 }
 
 #[test]
 fn each_piece_crosses_the_link_between_two_zones_once() {
     let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 10], 5);
-    world.run(600_000);
+    world.run(at(600_000));
     assert_eq!(
         (world.cross_zone_pieces, world.cross_zone_indexes),
         (PIECE_COUNT, 1)
     );
-    let link = PIECE_COUNT as u64 * CROSS_ZONE_SEND_MS;
+    let link = PIECE_COUNT as u32 * CROSS_ZONE_SEND_TIME;
     assert!(
         world.completion_time() < link + link / 10,
-        "{} ms, the link takes {link}",
+        "{:?}, the link takes {link:?}",
         world.completion_time()
     );
     let near = world.nodes[..5]
@@ -369,8 +383,8 @@ fn each_piece_crosses_the_link_between_two_zones_once() {
         .max()
         .unwrap();
     assert!(
-        near < 3 * PIECE_COUNT as u64 * SAME_ZONE_SEND_MS,
-        "the slow link has held up the near zone: {near} ms"
+        near < at(0) + 3 * PIECE_COUNT as u32 * SAME_ZONE_SEND_TIME,
+        "the slow link has held up the near zone: {near:?}"
     );
 }
 
@@ -382,9 +396,9 @@ fn blocks_available_in_zone_are_not_fetched_across_zones() {
         has_index: true,
         pieces: (4..PIECE_COUNT).collect(),
     };
-    world.run(600_000);
+    world.run(at(600_000));
     assert!(
-        world.completion_time() < 20_000 && world.cross_zone_pieces <= 6,
+        world.completion_time() < ms(20_000) && world.cross_zone_pieces <= 6,
         "{} pieces",
         world.cross_zone_pieces
     );
@@ -393,12 +407,12 @@ fn blocks_available_in_zone_are_not_fetched_across_zones() {
 #[test]
 fn zone_completes_download_after_one_of_its_nodes_dies() {
     let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 4], 1);
-    world.run(10_000);
+    world.run(at(10_000));
     world.nodes[1].kind = SimulatedNodeBehavior::Dead;
-    world.run(600_000);
+    world.run(at(600_000));
     assert!(
-        world.completion_time() < 2 * PIECE_COUNT as u64 * CROSS_ZONE_SEND_MS,
-        "{}",
+        world.completion_time() < 2 * PIECE_COUNT as u32 * CROSS_ZONE_SEND_TIME,
+        "{:?}",
         world.completion_time()
     );
 }

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::routes::DistributionApiRejection;
 use super::{configuration, reports, ImageDistributionProcess};
@@ -15,6 +16,7 @@ use crate::http::{HttpRequest, HttpResponse};
 use crate::image::description::MAX_DESCRIPTION_BYTES;
 use crate::image::layout::ImageBlockLayout;
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::time;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
 use crate::verwalter::distribution::manifest::{
     application_of, is_application_name, SignedReleaseManifest, CONFIGURATION,
@@ -23,7 +25,7 @@ use crate::verwalter::distribution::messages::{DeployPreflightInfo, MissingImage
 use crate::verwalter::distribution::{auth, block_ranges, listing, release_variables};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
-const MAX_CLOCK_SKEW_SECS: u64 = 600;
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 /// Maximum number of uploaded image indexes that are kept while no release refers to them. The limit applies
 /// separately to partial and to complete uploads.
 const MAX_PENDING_INDEX_UPLOADS: usize = 4;
@@ -57,8 +59,7 @@ fn authorize_request(
     now: ClockReading,
 ) -> Result<AuthorizedSigner, DistributionApiRejection> {
     process.reload_rules_and_keys();
-    let signer =
-        auth::authenticate(&process.rules, request, now.wall / 1000).map_err(|reason| (401, reason))?;
+    let signer = auth::authenticate(&process.rules, request, now.wall).map_err(|reason| (401, reason))?;
     if !is_application_name(application) && application != CONFIGURATION {
         return Err((400, format!("invalid application name {application:?}")));
     }
@@ -271,13 +272,13 @@ fn validate_release(
                 manifest.application,
                 existing.manifest.version,
                 reports::signer_name(&process.rules, existing),
-                UtcDateTime::from_seconds(existing.manifest.signed_at as i64)
+                UtcDateTime::from_seconds(existing.manifest.signed_at_secs as i64)
             ),
         )),
-        None if manifest.signed_at.abs_diff(now.wall / 1000) > MAX_CLOCK_SKEW_SECS => {
+        None if manifest.signed_at_secs.abs_diff(now.wall.as_secs()) > MAX_CLOCK_SKEW.as_secs() => {
             let (hostname, skew) = (
                 &process.settings.hostname,
-                units::seconds(manifest.signed_at.abs_diff(now.wall / 1000)),
+                units::seconds(manifest.signed_at_secs.abs_diff(now.wall.as_secs())),
             );
             Err((
                 403,
@@ -300,9 +301,9 @@ pub(super) fn handle_block_upload(
         .receive_limiter
         .record_transfer(request.body.len(), process.rules.rate(), now.monotonic);
     match process.store.write_blocks(image, &request.body, now.monotonic) {
-        Ok(true) => Ok(HttpResponse::json(
-            &process.receive_limiter.delay_ms(now.monotonic),
-        )),
+        Ok(true) => Ok(HttpResponse::json(&time::millis(
+            process.receive_limiter.delay(now.monotonic),
+        ))),
         Ok(false) => Err((
             422,
             "an uploaded block does not match its checksum; deploy again".into(),

@@ -17,6 +17,7 @@ mod routes;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use super::accept::DeployAcceptanceRules;
 use super::exchange::{ImageDistributionRequest, ImageExchangeStateMachine};
@@ -35,6 +36,7 @@ use super::MAX_BATCH_BYTES;
 use crate::cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
 use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use crate::sys::time::MonotonicTime;
 use crate::sys::{descriptors, inheritance, memory, random};
 
 /// Program name that makes the verwalter executable run as the distribution process.
@@ -47,14 +49,14 @@ const DAEMON_TOKEN: u64 = 1;
 const SERVER_POLLER_ID: u8 = 1;
 const CLIENT_POLLER_ID: u8 = 2;
 /// Delay before writing to the daemon socket again when it is full.
-const FLUSH_RETRY_INTERVAL_MS: u64 = 100;
+const FLUSH_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum size of a request body. Every connection may buffer this much before its request is authenticated.
 const MAX_BODY_BYTES: usize = 2 * MAX_BATCH_BYTES;
 
 /// Amount of freed memory that the allocator keeps for reuse while the process is busy.
 const RETAINED_HEAP_BYTES: i32 = 16 << 20;
 /// Idle time after which caches are dropped and free memory is returned to the kernel.
-const IDLE_TRIM_DELAY_MS: u64 = 3000;
+const IDLE_TRIM_DELAY: Duration = Duration::from_secs(3);
 
 /// The state of the distribution process.
 struct ImageDistributionProcess {
@@ -130,7 +132,7 @@ impl ImageDistributionProcess {
         let limits = HttpLimits {
             max_connections: 64,
             max_body_bytes: MAX_BODY_BYTES,
-            body_timeout_ms: 60_000,
+            body_timeout: Duration::from_secs(60),
             ..HttpLimits::default()
         };
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, limits);
@@ -176,7 +178,7 @@ impl ImageDistributionProcess {
         let mut trim_at = None;
         loop {
             let flush_at =
-                (!self.daemon_channel.flush()).then(|| self.clock.read().monotonic + FLUSH_RETRY_INTERVAL_MS);
+                (!self.daemon_channel.flush()).then(|| self.clock.read().monotonic + FLUSH_RETRY_INTERVAL);
             let deadlines = [
                 due,
                 trim_at,
@@ -206,7 +208,7 @@ impl ImageDistributionProcess {
                 || self.needs_reconcile
                 || due.is_some_and(|at| at <= now.monotonic)
             {
-                (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY_MS));
+                (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY));
             } else if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
                 self.store.indexes.clear_cache();
                 // If this fails, the process simply keeps the memory.
@@ -275,8 +277,8 @@ impl ImageDistributionProcess {
     /// Advances downloads, retention and configuration installation, then sends requests and reports.
     ///
     /// Returns the time at which it must be called again.
-    fn tick(&mut self, now: ClockReading) -> Option<u64> {
-        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.monotonic);
+    fn tick(&mut self, now: ClockReading) -> Option<MonotonicTime> {
+        let is_due = |at: Option<MonotonicTime>| at.is_some_and(|at| at <= now.monotonic);
         let must_reconcile =
             self.needs_reconcile || self.store.is_due(now.monotonic) || is_due(self.retention.deadline());
         if must_reconcile {
@@ -313,7 +315,7 @@ impl ImageDistributionProcess {
         let announcement = reports::build_announcement(self, active_versions, now);
         self.exchange.set_announcement(announcement);
         self.exchange
-            .pause_downloads(now.monotonic + self.receive_limiter.delay_ms(now.monotonic));
+            .pause_downloads(now.monotonic + self.receive_limiter.delay(now.monotonic));
         for request in self.exchange.next_requests(&self.store, now.monotonic) {
             peer_requests::send_request(self, request, now);
         }

@@ -1,6 +1,7 @@
 //! Sends the requests that the image exchange has planned, and verifies and stores the responses.
 
 use std::io;
+use std::time::Duration;
 
 use super::{reports, ImageDistributionProcess};
 use crate::cluster::{api_client, auth as cluster, ClockReading};
@@ -15,9 +16,9 @@ use crate::verwalter::distribution::{auth, block_ranges};
 /// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
 const MAX_REQUESTED_BLOCKS: usize = 32 << 10;
 /// Time without data from a peer after which a request fails.
-const PEER_IDLE_TIMEOUT_MS: u64 = 5000;
+const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lifetime of the authorization token in a request to a peer.
-const AUTH_TOKEN_LIFETIME_SECS: u64 = 60;
+const AUTH_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
 fn request_path(request: &ImageDistributionRequest) -> String {
     match request {
@@ -87,13 +88,13 @@ pub(super) fn send_request(
     let token = cluster::sign_request(
         key,
         signed_parts,
-        &(now.wall / 1000 + AUTH_TOKEN_LIFETIME_SECS).to_string(),
+        &(now.wall + AUTH_TOKEN_LIFETIME).as_secs().to_string(),
     );
     let call = OutgoingHttpRequest::new(method, address, &path).header("Authorization", &token);
     let call = call
         .body("application/octet-stream", body)
         .max_response_bytes(limit)
-        .idle_timeout_ms(PEER_IDLE_TIMEOUT_MS);
+        .idle_timeout(PEER_IDLE_TIMEOUT);
     process
         .pending_requests
         .insert(process.client.send(call), request);

@@ -149,7 +149,7 @@ fn serve_blocks(
         } else {
             MAX_CONCURRENT_BLOCK_RESPONSES.0
         }
-        || process.send_limiter.delay_ms(now.monotonic) > 0
+        || !process.send_limiter.delay(now.monotonic).is_zero()
     {
         return Err((503, "this node is busy; fetch the image from another node".into()));
     }

@@ -15,6 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use nix::fcntl::OFlag;
 
@@ -26,8 +27,8 @@ use crate::image::layout::{
 };
 use crate::sys::at;
 use crate::sys::fs::{replace, FileTimestamp};
-use crate::sys::monotonic;
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 use crate::verwalter::distribution::block_ranges;
 use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
@@ -35,7 +36,7 @@ use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 /// Name prefix of partial images. lithos and `lithos_clean` ignore entries with this prefix.
 const PARTIAL_IMAGE_PREFIX: &str = ".carry.";
 /// Time budget of one call to `ImageAssembler::search_local_blocks`, which blocks the event loop.
-const SEARCH_TIME_SLICE_MS: u64 = 50;
+const SEARCH_TIME_SLICE: Duration = Duration::from_millis(50);
 
 /// A complete local image whose files and blocks a new image can reuse instead of downloading them.
 #[derive(Debug, Clone)]
@@ -136,7 +137,7 @@ impl ImageAssembler {
     }
 
     /// Searches for data that does not need to be downloaded: in an earlier partial download and in existing
-    /// images. Each call works for at most about `SEARCH_TIME_SLICE_MS`. Returns `true` when the search is
+    /// images. Each call works for at most about `SEARCH_TIME_SLICE`. Returns `true` when the search is
     /// complete.
     ///
     /// All reused data is read and verified, so that corruption does not spread to the new image. Fails on a
@@ -145,10 +146,10 @@ impl ImageAssembler {
         let Some(mut search) = self.search.take() else {
             return Ok(true);
         };
-        let started_at = monotonic::millis();
+        let started_at = MonotonicTime::now();
         let layout = Rc::clone(&self.layout);
         while let Some(entry) = layout.entries.get(search.next_entry) {
-            if monotonic::millis() > started_at + SEARCH_TIME_SLICE_MS {
+            if MonotonicTime::now() > started_at + SEARCH_TIME_SLICE {
                 self.search = Some(search);
                 return Ok(false);
             }

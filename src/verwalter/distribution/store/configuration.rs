@@ -13,10 +13,11 @@ use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
 
 use super::releases::ReleaseManifestStore;
-use super::{load_state, save_state, ImageStore, RETRY_INTERVAL_MS};
+use super::{load_state, save_state, ImageStore, RETRY_INTERVAL};
 use crate::sys::calendar;
 use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptanceRules};
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::listing;
@@ -68,7 +69,7 @@ pub struct ConfigInstaller {
     /// from. A directory is never replaced by an older release.
     installed: BTreeMap<String, (u64, String)>,
     /// The last installation error and the time of the next attempt.
-    failure: Option<(String, u64)>,
+    failure: Option<(String, MonotonicTime)>,
 }
 
 impl ConfigInstaller {
@@ -96,7 +97,12 @@ impl ConfigInstaller {
 
     /// Installs the new configuration directories once all of them are downloaded. Returns whether it
     /// attempted an installation.
-    pub fn install_pending(&mut self, store: &ImageStore, rules: &DeployAcceptanceRules, now: u64) -> bool {
+    pub fn install_pending(
+        &mut self,
+        store: &ImageStore,
+        rules: &DeployAcceptanceRules,
+        now: MonotonicTime,
+    ) -> bool {
         self.failure.take_if(|(_, retry_at)| *retry_at <= now);
         let due = self.pending_directories(store);
         let is_downloaded = |(_, release): &(&String, &Rc<SignedReleaseManifest>)| {
@@ -109,11 +115,11 @@ impl ConfigInstaller {
             install(store, rules, name, release).map_err(|error| format!("configuration {name}: {error}"))?;
             self.installed.insert(
                 name.clone(),
-                (release.manifest.signed_at, release.manifest.version.clone()),
+                (release.manifest.signed_at_secs, release.manifest.version.clone()),
             );
             save_state(&self.file, &self.installed)
         });
-        self.failure = done.err().map(|error| (error, now + RETRY_INTERVAL_MS));
+        self.failure = done.err().map(|error| (error, now + RETRY_INTERVAL));
         true
     }
 
@@ -144,7 +150,7 @@ impl ConfigInstaller {
     }
 
     /// Returns the time at which a failed installation is retried.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.failure.as_ref().map(|(_, retry_at)| *retry_at)
     }
 }

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use super::assembly::{self, ImageAssembler};
 use super::indexes::ImageIndexStore;
 use super::send_counts::BlockSendCounts;
-use super::RETRY_INTERVAL_MS;
+use super::RETRY_INTERVAL;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
@@ -31,19 +32,19 @@ pub struct ImageStoreEntry {
     pub has_index: bool,
     pub state: ImageDownloadState,
     /// The error that prevents storing the image, and the time of the next attempt.
-    pub failure: Option<(String, u64)>,
+    pub failure: Option<(String, MonotonicTime)>,
     /// Whether a failure has been logged. Only the first failure is logged.
     has_failed: bool,
     pub is_wanted: bool,
     /// Time at which this node decided to download the image, or at which it last received a block.
-    pub last_progress_at: u64,
+    pub last_progress_at: MonotonicTime,
     pub send_counts: BlockSendCounts,
     /// Time of the last upload request for the image from a deployment client.
-    pub last_upload_at: Option<u64>,
+    pub last_upload_at: Option<MonotonicTime>,
 }
 
 impl ImageStoreEntry {
-    pub fn new(release: &Rc<SignedReleaseManifest>, now: u64) -> ImageStoreEntry {
+    pub fn new(release: &Rc<SignedReleaseManifest>, now: MonotonicTime) -> ImageStoreEntry {
         ImageStoreEntry {
             release: Rc::clone(release),
             dir: None,
@@ -66,7 +67,7 @@ impl ImageStoreEntry {
         name: &str,
         sandbox: Option<&SandboxImageSettings>,
         indexes: &ImageIndexStore,
-        now: u64,
+        now: MonotonicTime,
     ) {
         let dir = sandbox.map(|sandbox| sandbox.image_dir.clone());
         let exists = dir.as_ref().is_some_and(|dir| dir.join(name).exists());
@@ -123,7 +124,7 @@ impl ImageStoreEntry {
     }
 
     /// Records a failure, frees the disk space of the partial image and schedules a retry.
-    pub fn fail(&mut self, error: String, now: u64) {
+    pub fn fail(&mut self, error: String, now: MonotonicTime) {
         if let ImageDownloadState::Assembling(assembly) =
             std::mem::replace(&mut self.state, ImageDownloadState::NotStarted)
         {
@@ -132,6 +133,6 @@ impl ImageStoreEntry {
         if !std::mem::replace(&mut self.has_failed, true) {
             log::warn!("{error}");
         }
-        self.failure = Some((error, now + RETRY_INTERVAL_MS));
+        self.failure = Some((error, now + RETRY_INTERVAL));
     }
 }

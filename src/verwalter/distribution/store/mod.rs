@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::Serialize;
@@ -43,13 +44,14 @@ use super::sandbox::SandboxImageSettings;
 use crate::cluster::ClockReading;
 use crate::image::layout::ImageBlockLayout;
 use crate::sys::fs::{remove_tree, replace};
+use crate::sys::time::MonotonicTime;
 
 /// Delay before a failed download or installation is retried.
-const RETRY_INTERVAL_MS: u64 = 10_000;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Time without new blocks after which a transfer counts as stalled.
-const STALL_TIMEOUT_MS: u64 = 8000;
+const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for which the data of an interrupted upload is kept.
-const PARTIAL_UPLOAD_TTL_MS: u64 = 24 * 3_600_000;
+const PARTIAL_UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of existing images that are searched for blocks of a new image.
 const MAX_BASE_IMAGES: usize = 3;
 
@@ -74,7 +76,7 @@ pub struct ImageStore {
     /// name.
     effective_config: BTreeMap<String, Rc<SignedReleaseManifest>>,
     /// Time of the last call to `reconcile`.
-    reconciled_at: u64,
+    reconciled_at: MonotonicTime,
 }
 
 impl MissingImageDataLookup for ImageStore {
@@ -112,7 +114,7 @@ impl ImageStore {
             images: BTreeMap::new(),
             needed: BTreeSet::new(),
             effective_config: BTreeMap::new(),
-            reconciled_at: 0,
+            reconciled_at: MonotonicTime::ZERO,
         })
     }
 
@@ -200,7 +202,7 @@ impl ImageStore {
             let sandbox = sandboxes.get(&image.release.manifest.application);
             let has_partial_upload = image
                 .last_upload_at
-                .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL_MS)
+                .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL)
                 && !image.is_complete();
             image.is_wanted = sandbox.is_some()
                 && (newest.contains(name) || self.needed.contains(name) || has_partial_upload);
@@ -225,7 +227,7 @@ impl ImageStore {
     }
 
     /// Prunes old releases and updates `images` to match the remaining ones.
-    fn sync_with_releases(&mut self, now: u64) {
+    fn sync_with_releases(&mut self, now: MonotonicTime) {
         let (images, needed, effective_config) = (&self.images, &self.needed, &self.effective_config);
         self.releases.prune(|release| {
             let name = &release.image().name;
@@ -267,7 +269,7 @@ impl ImageStore {
         name: &str,
         sandboxes: &BTreeMap<String, SandboxImageSettings>,
         rules: &DeployAcceptanceRules,
-        now: u64,
+        now: MonotonicTime,
     ) {
         let Some(release) = self.release_for_image(name).cloned() else {
             return;
@@ -368,7 +370,7 @@ impl ImageStore {
 
     /// Records that a client is uploading the image `name`. This node then stores the image even if it does
     /// not belong to the newest version.
-    pub fn mark_uploading(&mut self, name: &str, now: u64) {
+    pub fn mark_uploading(&mut self, name: &str, now: MonotonicTime) {
         if !self.images.contains_key(name) {
             self.sync_with_releases(now);
         }
@@ -382,7 +384,7 @@ impl ImageStore {
     ///
     /// Returns two flags: whether the search is unfinished, and whether any image was installed or has
     /// failed.
-    pub fn advance_assemblies(&mut self, now: u64) -> (bool, bool) {
+    pub fn advance_assemblies(&mut self, now: MonotonicTime) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
         for image in self.images.values_mut() {
             let ImageDownloadState::Assembling(assembly) = &mut image.state else {
@@ -427,7 +429,7 @@ impl ImageStore {
     /// the batch and returns `false`.
     ///
     /// Fails if the image is unknown or cannot be written to disk.
-    pub fn write_blocks(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
+    pub fn write_blocks(&mut self, name: &str, body: &[u8], now: MonotonicTime) -> Result<bool, String> {
         let image = self
             .images
             .get_mut(name)
@@ -510,33 +512,33 @@ impl ImageStore {
     }
 
     /// Returns the images that a client is currently uploading to this node.
-    pub fn active_uploads(&self, now: u64) -> BTreeSet<String> {
+    pub fn active_uploads(&self, now: MonotonicTime) -> BTreeSet<String> {
         let uploading = self
             .images
             .iter()
-            .filter(|(_, image)| image.last_upload_at.is_some_and(|at| now < at + STALL_TIMEOUT_MS));
+            .filter(|(_, image)| image.last_upload_at.is_some_and(|at| now < at + STALL_TIMEOUT));
         uploading.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the wanted images whose download has stalled.
-    pub fn stalled_images(&self, now: u64) -> Vec<String> {
-        self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT_MS)
+    pub fn stalled_images(&self, now: MonotonicTime) -> Vec<String> {
+        self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT)
     }
 
     /// Returns whether the store has timed work to do, which means that the time from `deadline` has been
     /// reached.
-    pub fn is_due(&self, now: u64) -> bool {
+    pub fn is_due(&self, now: MonotonicTime) -> bool {
         self.deadline().is_some_and(|at| at <= now)
     }
 
     /// Returns the time at which `reconcile` must be called even if no event occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         let times = self.images.values().flat_map(|image| {
-            let upload_deadlines = [STALL_TIMEOUT_MS, PARTIAL_UPLOAD_TTL_MS]
-                .map(|time| image.last_upload_at.map(|at| at + time));
+            let upload_deadlines =
+                [STALL_TIMEOUT, PARTIAL_UPLOAD_TTL].map(|time| image.last_upload_at.map(|at| at + time));
             let stalled = image
                 .is_pending()
-                .then_some(image.last_progress_at + STALL_TIMEOUT_MS);
+                .then_some(image.last_progress_at + STALL_TIMEOUT);
             upload_deadlines
                 .into_iter()
                 .chain([stalled, image.failure.as_ref().map(|(_, retry_at)| *retry_at)])

@@ -164,7 +164,7 @@ mod tests {
         let key = keys().remove(0);
         let release = |number: u64| {
             let mut manifest = sample_manifest(&format!("v{number}"));
-            manifest.signed_at = number;
+            manifest.signed_at_secs = number;
             SignedReleaseManifest::new(manifest, &key).unwrap()
         };
         (1..=23).for_each(|number| versions.add(release(number)).unwrap());
@@ -179,7 +179,7 @@ mod tests {
         let remaining: Vec<u64> = versions
             .for_application("shop")
             .iter()
-            .map(|release| release.manifest.signed_at)
+            .map(|release| release.manifest.signed_at_secs)
             .collect();
         assert_eq!(
             (remaining.len(), remaining[0], &remaining[19..]),

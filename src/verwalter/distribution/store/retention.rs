@@ -7,26 +7,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use super::schedule_reader::ScheduleImageReader;
 use super::{load_state, save_state, ImageStore};
 use crate::daemon::executable;
 use crate::image::NEEDED_IMAGES_FILE;
 use crate::sys::fs::replace;
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
 use crate::verwalter::distribution::messages::ActiveVersionStatus;
 
 /// Time for which a version must run before it counts as known good.
-const KNOWN_GOOD_AFTER_MS: u64 = 10_000;
+const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);
 /// Number of images per application that are retained because they have run successfully on this node. More
 /// than one is kept, because the latest may still turn out to be faulty.
 const MAX_KNOWN_GOOD_IMAGES: usize = 2;
 /// Interval for checking again whether an image can be removed, if it was kept only because lithos uses it or
 /// a schedule backup refers to it.
-const RECHECK_INTERVAL_MS: u64 = 3_600_000;
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Interval between checks of whether `lithos_clean` has exited.
-const CLEANER_POLL_INTERVAL_MS: u64 = 200;
+const CLEANER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Tracks which images must be retained and triggers the removal of the others.
 #[derive(Debug)]
@@ -36,14 +38,14 @@ pub struct ImageRetentionTracker {
     known_good: BTreeMap<String, Vec<String>>,
     /// For each application, the image that is running but has not run long enough to count as known good.
     /// The number is the time at which the image started running.
-    probation: BTreeMap<String, (String, u64)>,
+    probation: BTreeMap<String, (String, MonotonicTime)>,
     /// The retention reason of each image, indexed by image name.
     reasons: BTreeMap<String, ImageRetentionReason>,
     /// The retained and removable images at the time of the last cleanup.
     last_lists: ImageRetentionLists,
     cleaner: Option<Child>,
     /// Time of the next check if nothing changes before then.
-    next_check_at: Option<u64>,
+    next_check_at: Option<MonotonicTime>,
     error: Option<String>,
 }
 
@@ -71,7 +73,7 @@ impl ImageRetentionTracker {
         &mut self,
         store: &ImageStore,
         active_versions: &BTreeMap<String, ActiveVersionStatus>,
-        now: u64,
+        now: MonotonicTime,
     ) {
         let mut probation = BTreeMap::new();
         for (application, running) in active_versions
@@ -92,7 +94,7 @@ impl ImageRetentionTracker {
                 .map_or(now, |(_, since)| *since);
             if good.first() == Some(image) {
                 continue;
-            } else if now < since + KNOWN_GOOD_AFTER_MS {
+            } else if now < since + KNOWN_GOOD_AFTER {
                 probation.insert(application.clone(), (image.clone(), since));
                 continue;
             }
@@ -113,7 +115,7 @@ impl ImageRetentionTracker {
         store: &ImageStore,
         rules: &DeployAcceptanceRules,
         schedule_reader: &ScheduleImageReader,
-        now: u64,
+        now: MonotonicTime,
     ) -> bool {
         let has_exited = self.reap(now);
         let mut reasons = self.current_reasons(store, rules);
@@ -128,12 +130,12 @@ impl ImageRetentionTracker {
         has_exited
     }
 
-    fn reap(&mut self, now: u64) -> bool {
+    fn reap(&mut self, now: MonotonicTime) -> bool {
         let Some(cleaner) = &mut self.cleaner else {
             return false;
         };
         let Some(exit_status) = cleaner.try_wait().transpose() else {
-            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL_MS);
+            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL);
             return false;
         };
         if !exit_status.is_ok_and(|status| status.success()) {
@@ -141,7 +143,7 @@ impl ImageRetentionTracker {
                 "cannot remove old images: lithos_clean failed; see the verwalter log for the reason".into(),
             );
         }
-        (self.cleaner, self.next_check_at) = (None, Some(now + RECHECK_INTERVAL_MS));
+        (self.cleaner, self.next_check_at) = (None, Some(now + RECHECK_INTERVAL));
         true
     }
 
@@ -185,13 +187,13 @@ impl ImageRetentionTracker {
         store: &ImageStore,
         schedule_reader: &ScheduleImageReader,
         reasons: &mut BTreeMap<String, ImageRetentionReason>,
-        now: u64,
+        now: MonotonicTime,
     ) -> Result<(), String> {
         if retention_lists(store, reasons)
             .values()
             .any(|(_, removable)| !removable.is_empty())
         {
-            self.next_check_at = Some(now + RECHECK_INTERVAL_MS);
+            self.next_check_at = Some(now + RECHECK_INTERVAL);
             for image in schedule_reader.images().map_err(|reason| {
                 format!(
                     "cannot remove old images: {reason}; all images are kept until verwalter can read that \
@@ -228,7 +230,7 @@ impl ImageRetentionTracker {
             })?);
         }
         if self.cleaner.is_some() {
-            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL_MS);
+            self.next_check_at = Some(now + CLEANER_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -248,10 +250,10 @@ impl ImageRetentionTracker {
 
     /// Returns the time at which `update_known_good` and `collect_garbage` must be called even if no event
     /// occurs.
-    pub fn deadline(&self) -> Option<u64> {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
         self.probation
             .values()
-            .map(|(_, since)| since + KNOWN_GOOD_AFTER_MS)
+            .map(|(_, since)| *since + KNOWN_GOOD_AFTER)
             .chain(self.next_check_at)
             .min()
     }

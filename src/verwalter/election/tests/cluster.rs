@@ -4,25 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
 use super::super::packet_filter::ElectionPacketFilter;
 use super::super::role::ElectionRole;
+use super::super::timing::random_duration;
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
     LeaderElectionStateMachine,
 };
 use crate::cluster::{MachineId, SeededRng};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::exchange::{self, ScheduleExchangeStateMachine};
 use crate::verwalter::schedule::ClusterSchedule;
 
 /// Interval at which each node receives its peer list.
-const PEER_LIST_INTERVAL_MS: u64 = 1000;
+const PEER_LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// Duration of one scheduler run.
-const SCHEDULER_RUN_MS: u64 = 100;
+const SCHEDULER_RUN: Duration = Duration::from_millis(100);
 /// Timeout of a request to an unreachable node.
-const REQUEST_TIMEOUT_MS: u64 = 3000;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The packet loss, duplication and latency of the simulated network.
 #[derive(Clone, Copy)]
@@ -31,8 +34,8 @@ pub struct SimulatedNetworkConditions {
     pub loss: u64,
     /// The number of packets per 1000 that are delivered twice.
     pub duplication: u64,
-    /// The minimum and maximum latency, in milliseconds.
-    pub delay: (u64, u64),
+    /// The minimum and maximum latency.
+    pub delay: (Duration, Duration),
 }
 
 pub struct SimulatedElectionNode {
@@ -48,16 +51,16 @@ pub struct SimulatedElectionNode {
     pub partition: usize,
     /// The nodes in this node's peer list.
     pub peer_list: Vec<MachineId>,
-    /// The offset of the node's clock from the simulation clock, in milliseconds.
-    pub clock_offset: u64,
+    /// The offset of the node's clock from the simulation clock.
+    pub clock_offset: Duration,
     /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
     durable: DurableElectionState,
     disk: Option<Rc<ClusterSchedule>>,
     settings: ElectionSettings,
     filter: ElectionPacketFilter,
-    next_peer_list_at: u64,
-    wakes_at: u64,
+    next_peer_list_at: MonotonicTime,
+    wakes_at: MonotonicTime,
     /// The last state that was written to the log for this node.
     logged_state: String,
 }
@@ -72,7 +75,7 @@ enum ElectionSimulationEvent {
 }
 
 pub struct SimulatedElectionCluster {
-    pub now: u64,
+    pub now: MonotonicTime,
     pub nodes: Vec<SimulatedElectionNode>,
     pub network: SimulatedNetworkConditions,
     pub random: SeededRng,
@@ -82,8 +85,8 @@ pub struct SimulatedElectionCluster {
     pub log: Vec<String>,
     /// Whether any node's state has changed, so that `run_until` must evaluate its stop condition again.
     changed: bool,
-    queue: BTreeMap<(u64, u64), ElectionSimulationEvent>,
-    timers: BTreeSet<(u64, usize)>,
+    queue: BTreeMap<(MonotonicTime, u64), ElectionSimulationEvent>,
+    timers: BTreeSet<(MonotonicTime, usize)>,
     sequence: u64,
 }
 
@@ -109,7 +112,7 @@ impl SimulatedElectionNode {
         view: Vec<MachineId>,
         random: &mut SeededRng,
     ) -> SimulatedElectionNode {
-        let clock_offset = random.between(1, 1_000_000);
+        let clock_offset = Duration::from_millis(random.between(1, 1_000_000));
         let durable = DurableElectionState::default();
         SimulatedElectionNode {
             id: settings.id,
@@ -117,7 +120,7 @@ impl SimulatedElectionNode {
                 settings,
                 durable,
                 SeededRng::new(random.next_u64()),
-                clock_offset,
+                MonotonicTime::ZERO + clock_offset,
             ),
             exchange: ScheduleExchangeStateMachine::new(None, SeededRng::new(random.next_u64())),
             up: true,
@@ -132,23 +135,22 @@ impl SimulatedElectionNode {
             disk: None,
             settings,
             filter: ElectionPacketFilter::default(),
-            next_peer_list_at: random.between(0, PEER_LIST_INTERVAL_MS),
-            wakes_at: 0,
+            next_peer_list_at: MonotonicTime::ZERO
+                + random_duration(random, (Duration::ZERO, PEER_LIST_INTERVAL)),
+            wakes_at: MonotonicTime::ZERO,
             logged_state: String::new(),
         }
     }
 
-    pub fn clock(&self, now: u64) -> u64 {
-        self.clock_offset + now + now * self.drift / 1000
+    pub fn clock(&self, now: MonotonicTime) -> MonotonicTime {
+        now + self.clock_offset + Duration::from_millis(now.as_millis() * self.drift / 1000)
     }
 
     /// Returns the simulation time at which this node's next timer fires.
-    fn due(&self) -> u64 {
+    fn due(&self) -> MonotonicTime {
         let deadline = self.election.deadline().min(self.exchange.deadline());
-        let local = deadline.saturating_sub(self.clock_offset);
-        (local * 1000)
-            .div_ceil(1000 + self.drift)
-            .min(self.next_peer_list_at)
+        let local = (deadline - self.clock_offset).as_millis();
+        MonotonicTime::from_millis((local * 1000).div_ceil(1000 + self.drift)).min(self.next_peer_list_at)
     }
 }
 
@@ -171,13 +173,13 @@ impl SimulatedElectionCluster {
         };
         let nodes: Vec<_> = ids.iter().map(node).collect();
         SimulatedElectionCluster {
-            now: 0,
-            timers: (0..count).map(|n| (0, n)).collect(),
+            now: MonotonicTime::ZERO,
+            timers: (0..count).map(|n| (MonotonicTime::ZERO, n)).collect(),
             nodes,
             network: SimulatedNetworkConditions {
                 loss: 0,
                 duplication: 0,
-                delay: (1, 3),
+                delay: (Duration::from_millis(1), Duration::from_millis(3)),
             },
             random,
             sent: 0,
@@ -190,7 +192,11 @@ impl SimulatedElectionCluster {
 
     /// Advances the simulation until `done` returns `true` or the time `end` is reached. Returns whether
     /// `done` was satisfied.
-    pub fn run_until(&mut self, end: u64, mut done: impl FnMut(&SimulatedElectionCluster) -> bool) -> bool {
+    pub fn run_until(
+        &mut self,
+        end: MonotonicTime,
+        mut done: impl FnMut(&SimulatedElectionCluster) -> bool,
+    ) -> bool {
         self.changed = true;
         loop {
             if std::mem::take(&mut self.changed) && done(self) {
@@ -213,13 +219,13 @@ impl SimulatedElectionCluster {
         }
     }
 
-    pub fn run(&mut self, ms: u64) {
-        self.run_until(self.now + ms, |_| false);
+    pub fn run(&mut self, duration: Duration) {
+        self.run_until(self.now + duration, |_| false);
     }
 
     fn wake(&mut self, n: usize) {
         if self.nodes[n].next_peer_list_at <= self.now {
-            self.nodes[n].next_peer_list_at = self.now + PEER_LIST_INTERVAL_MS;
+            self.nodes[n].next_peer_list_at = self.now + PEER_LIST_INTERVAL;
             if self.nodes[n].cantal_up {
                 let view = self.nodes[n].peer_list.clone();
                 self.step_election(n, ElectionEvent::Peers(&view));
@@ -245,7 +251,7 @@ impl SimulatedElectionCluster {
             ElectionSimulationEvent::Request(from, to) => {
                 let reached = self.reaches(from, to) && self.reaches(to, from);
                 let response = self.nodes[to].exchange.last().cloned().filter(|_| reached);
-                let after = if reached { self.delay() } else { REQUEST_TIMEOUT_MS };
+                let after = if reached { self.delay() } else { REQUEST_TIMEOUT };
                 self.enqueue(after, ElectionSimulationEvent::Response(from, to, response));
             }
             ElectionSimulationEvent::Response(from, to, schedule) if self.nodes[from].up => {
@@ -349,9 +355,13 @@ impl SimulatedElectionCluster {
                 .find(|m| !data.contains_key(m))
                 .map(|m| (m, Value::Null)),
         );
-        let schedule = ClusterSchedule::new(data, 1_900_000_000_000 + self.now, self.nodes[n].id);
+        let schedule = ClusterSchedule::new(
+            data,
+            UnixTime::from_millis(1_900_000_000_000 + self.now.as_millis()),
+            self.nodes[n].id,
+        );
         self.enqueue(
-            SCHEDULER_RUN_MS,
+            SCHEDULER_RUN,
             ElectionSimulationEvent::Computed(n, epoch, Rc::new(schedule)),
         );
     }
@@ -365,20 +375,20 @@ impl SimulatedElectionCluster {
         let due = if self.nodes[n].up {
             self.nodes[n].due()
         } else {
-            u64::MAX
+            MonotonicTime::MAX
         };
         self.timers.remove(&(self.nodes[n].wakes_at, n));
         self.timers.insert((due, n));
         self.nodes[n].wakes_at = due;
     }
 
-    fn delay(&mut self) -> u64 {
-        self.random.between(self.network.delay.0, self.network.delay.1)
+    fn delay(&mut self) -> Duration {
+        random_duration(&mut self.random, self.network.delay)
     }
 
-    fn enqueue(&mut self, ms: u64, event: ElectionSimulationEvent) {
+    fn enqueue(&mut self, duration: Duration, event: ElectionSimulationEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now + ms, self.sequence), event);
+        self.queue.insert((self.now + duration, self.sequence), event);
     }
 
     /// Sends `message` from node number `from` to the nodes with the IDs in `to`. If two nodes share a
@@ -431,9 +441,9 @@ impl SimulatedElectionCluster {
         self.reschedule(n);
     }
 
-    /// Moves the clock of node `n` forward by `ms` milliseconds.
-    pub fn jump_clock(&mut self, n: usize, ms: u64) {
-        self.nodes[n].clock_offset += ms;
+    /// Moves the clock of node `n` forward by `duration`.
+    pub fn jump_clock(&mut self, n: usize, duration: Duration) {
+        self.nodes[n].clock_offset += duration;
         self.reschedule(n);
     }
 
@@ -483,7 +493,8 @@ impl SimulatedElectionCluster {
 
     pub fn note(&mut self, n: usize, text: &str) {
         if self.nodes.len() <= 26 {
-            self.log.push(format!("{:>6} {} {text}", self.now, letter(n)));
+            self.log
+                .push(format!("{:>6} {} {text}", self.now.as_millis(), letter(n)));
         }
     }
 

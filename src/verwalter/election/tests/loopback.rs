@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket,
@@ -11,6 +11,7 @@ use super::super::{
 };
 use super::cluster::id;
 use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Returns the CPU time of the current thread in nanoseconds. See proc_pid_schedstat(5).
@@ -29,7 +30,7 @@ struct LoopbackElectionNode {
 impl LoopbackElectionNode {
     fn send(&self, message: ElectionMessage, to: &[MachineId]) {
         let stamp = ScheduleIdentityStamp {
-            timestamp: 1,
+            timestamp: UnixTime::from_millis(1),
             hash: "0f".repeat(20),
             origin: self.id,
         };
@@ -48,11 +49,11 @@ impl LoopbackElectionNode {
         }
     }
 
-    /// Runs the election for `seconds`. Returns the final status and the CPU usage during the last `measured`
-    /// seconds, in nanoseconds per second.
-    fn run(&self, seconds: u64, measured: u64) -> (ElectionStatus, u64) {
-        let start = Instant::now();
-        let clock = || start.elapsed().as_millis() as u64 + 1;
+    /// Runs the election for `duration`. Returns the final status and the CPU usage during the final `measured`
+    /// period, in nanoseconds per second.
+    fn run(&self, duration: Duration, measured: Duration) -> (ElectionStatus, u64) {
+        let clock = MonotonicTime::now;
+        let end = clock() + duration;
         let settings = ElectionSettings {
             id: self.id,
             allow_minority: false,
@@ -70,14 +71,15 @@ impl LoopbackElectionNode {
         let mut buffer = [0; MAX_PACKET_BYTES + 1];
         let (mut actions, mut before) = (Vec::new(), None);
         election.step(ElectionEvent::Peers(&ids), clock(), &mut actions);
-        while clock() < seconds * 1000 {
-            if before.is_none() && clock() >= (seconds - measured) * 1000 {
+        while clock() < end {
+            if before.is_none() && clock() >= end - measured {
                 before = Some(thread_cpu_time_ns());
             }
-            let wait = election.deadline().saturating_sub(clock()).max(1);
-            self.socket
-                .set_read_timeout(Some(Duration::from_millis(wait)))
-                .unwrap();
+            let wait = election
+                .deadline()
+                .duration_since(clock())
+                .max(Duration::from_millis(1));
+            self.socket.set_read_timeout(Some(wait)).unwrap();
             if let Ok((size, from)) = self.socket.recv_from(&mut buffer) {
                 let packet = filter.accept(&buffer[..size], from.ip(), clock()).unwrap();
                 election.step(
@@ -97,7 +99,7 @@ impl LoopbackElectionNode {
         }
         (
             election.status(),
-            (thread_cpu_time_ns() - before.unwrap()) / measured,
+            (thread_cpu_time_ns() - before.unwrap()) / measured.as_secs(),
         )
     }
 }
@@ -124,7 +126,7 @@ fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {
             },
         });
     let threads: Vec<_> = nodes
-        .map(|node| std::thread::spawn(move || node.run(20, 15)))
+        .map(|node| std::thread::spawn(move || node.run(Duration::from_secs(20), Duration::from_secs(15))))
         .collect();
     let results: Vec<_> = threads.into_iter().map(|t| t.join().unwrap()).collect();
     let leaders = results.iter().filter(|(status, _)| status.is_leader).count();

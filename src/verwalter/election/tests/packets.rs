@@ -11,8 +11,13 @@ use super::super::{
     MAX_NAME_BYTES, MAX_PACKET_BYTES,
 };
 use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::facts::{NodeZoneAndResources, MAX_ZONE_BYTES};
 use crate::verwalter::schedule::ScheduleIdentityStamp;
+
+const fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
 
 fn id(digit: u8) -> MachineId {
     MachineId::from_bytes(&[digit; 16]).unwrap()
@@ -47,7 +52,7 @@ fn packets() -> Vec<ElectionPacket> {
         },
     ];
     let stamp = ScheduleIdentityStamp {
-        timestamp: u64::MAX,
+        timestamp: UnixTime::MAX,
         hash: "0f".repeat(20),
         origin: id(0x33),
     };
@@ -55,7 +60,7 @@ fn packets() -> Vec<ElectionPacket> {
         id: id(0x11),
         message: ElectionMessage {
             epoch: (1 << 53) - n as u64,
-            sent: 1 << 53,
+            sent: at(1 << 53),
             body,
         },
         schedule: if n != 3 { Some(stamp.clone()) } else { None },
@@ -104,7 +109,7 @@ fn decodes_recorded_packets() {
     let (length, packet) = read(pong);
     let stamp = packet.schedule.unwrap();
     assert_eq!((length, packet.message.body), (146, ElectionMessageBody::Pong));
-    assert_eq!(stamp.timestamp, 0x0000_01a2_89d9_5adf);
+    assert_eq!(stamp.timestamp.as_millis(), 0x0000_01a2_89d9_5adf);
     assert_eq!(stamp.hash, "683c89e224a081145f32b00dd5296b297eabe599");
 }
 
@@ -174,7 +179,7 @@ fn rejects_truncated_forged_oversized_and_foreign_packets() {
 fn rejection_warnings_are_limited_to_one_per_minute() {
     let mut filter = ElectionPacketFilter::new(codec_with_key());
     let source: IpAddr = "127.0.0.9".parse().unwrap();
-    let mut warning_for = |bytes: &[u8], now| filter.accept(bytes, source, now).unwrap_err();
+    let mut warning_for = |bytes: &[u8], now| filter.accept(bytes, source, at(now)).unwrap_err();
     let text = "rejected an election packet from 127.0.0.9: not authenticated with this cluster's key; use the same cluster key on all nodes";
     assert_eq!(warning_for(b"x", 5).as_deref(), Some(text));
     for now in 6..106 {
@@ -193,38 +198,38 @@ fn rejection_warnings_are_limited_to_one_per_minute() {
 fn accepts_address_change_but_rejects_duplicate_id() {
     let mut filter = ElectionPacketFilter::default();
     let [one, two]: [IpAddr; 2] = ["127.0.0.1", "127.0.0.2"].map(|a| a.parse().unwrap());
-    assert_eq!(filter.check_sender(id(1), one, 0), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, at(0)), Ok(()));
     // The node changes its address after a reboot, and again at run time, which cantal reports.
-    assert_eq!(filter.check_sender(id(1), two, 6000), Ok(()));
+    assert_eq!(filter.check_sender(id(1), two, at(6000)), Ok(()));
     filter.set_listed_addresses([(id(1), one)].into());
-    assert_eq!(filter.check_sender(id(1), one, 6100), Ok(()));
-    assert_eq!(filter.check_sender(id(1), one, 6500), Ok(()));
-    assert_eq!(filter.duplicate_ids(6500).count(), 0);
+    assert_eq!(filter.check_sender(id(1), one, at(6100)), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, at(6500)), Ok(()));
+    assert_eq!(filter.duplicate_ids(at(6500)).count(), 0);
     // A second host starts with the same machine ID. The filter keeps accepting only the original host.
     for now in (7000..70_000).step_by(1000) {
         assert_eq!(
-            filter.check_sender(id(1), two, now),
+            filter.check_sender(id(1), two, at(now)),
             Err(ElectionPacketError::DuplicateId)
         );
-        assert_eq!(filter.check_sender(id(1), one, now + 1), Ok(()));
+        assert_eq!(filter.check_sender(id(1), one, at(now + 1)), Ok(()));
     }
     let found: Vec<_> = filter
-        .duplicate_ids(70_000)
+        .duplicate_ids(at(70_000))
         .map(|t| (t.id, t.accepted_address, t.rejected_address))
         .collect();
     assert_eq!(found, [(id(1), one, two)]);
     // The clone now has its own machine ID.
-    assert_eq!(filter.check_sender(id(2), two, 70_000), Ok(()));
-    assert_eq!(filter.check_sender(id(1), one, 85_000), Ok(()));
-    assert_eq!(filter.duplicate_ids(85_000).count(), 0);
+    assert_eq!(filter.check_sender(id(2), two, at(70_000)), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, at(85_000)), Ok(()));
+    assert_eq!(filter.duplicate_ids(at(85_000)).count(), 0);
     // A follower may receive packets from the second host with the same machine ID before it receives any
     // from the original host.
     let mut filter = ElectionPacketFilter::default();
     filter.set_listed_addresses([(id(1), one)].into());
-    assert_eq!(filter.check_sender(id(1), two, 0), Ok(()));
-    assert_eq!(filter.check_sender(id(1), one, 1), Ok(()));
+    assert_eq!(filter.check_sender(id(1), two, at(0)), Ok(()));
+    assert_eq!(filter.check_sender(id(1), one, at(1)), Ok(()));
     assert_eq!(
-        filter.check_sender(id(1), two, 2),
+        filter.check_sender(id(1), two, at(2)),
         Err(ElectionPacketError::DuplicateId)
     );
 }

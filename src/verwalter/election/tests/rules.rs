@@ -1,8 +1,10 @@
 //! Tests of a single election state machine with handcrafted messages.
 
+use std::time::Duration;
+
 use super::super::role::ElectionRole;
 use super::super::timing::{
-    ELECTION_TIMEOUT_RANGE_MS, HEARTBEAT_INTERVAL_MS, PEER_TIMEOUT_MS, RESIGN_BACKOFF_MS, VOTE_LOCK_MS,
+    ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, PEER_TIMEOUT, RESIGN_BACKOFF, VOTE_LOCK,
 };
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
@@ -10,6 +12,15 @@ use super::super::{
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
+use crate::sys::time::MonotonicTime;
+
+const fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
 
 fn settings() -> ElectionSettings {
     ElectionSettings {
@@ -21,8 +32,8 @@ fn settings() -> ElectionSettings {
 
 /// Returns node 0 of a three-node cluster, started at time 1 with the persisted state `durable`.
 fn started_node(durable: DurableElectionState) -> LeaderElectionStateMachine {
-    let mut election = LeaderElectionStateMachine::new(settings(), durable, SeededRng::new(1), 1);
-    election.step(ElectionEvent::Peers(&[id(1), id(2)]), 1, &mut Vec::new());
+    let mut election = LeaderElectionStateMachine::new(settings(), durable, SeededRng::new(1), at(1));
+    election.step(ElectionEvent::Peers(&[id(1), id(2)]), at(1), &mut Vec::new());
     election
 }
 
@@ -30,9 +41,9 @@ fn step(
     election: &mut LeaderElectionStateMachine,
     from: usize,
     epoch: u64,
-    sent: u64,
+    sent: MonotonicTime,
     body: ElectionMessageBody,
-    now: u64,
+    now: MonotonicTime,
 ) -> Vec<ElectionAction> {
     let mut actions = Vec::new();
     let message = ElectionMessage { epoch, sent, body };
@@ -52,9 +63,9 @@ fn candidate(n: usize) -> ElectionMessageBody {
 #[test]
 fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
     let mut voter = started_node(DurableElectionState::default());
-    let now = 1 + VOTE_LOCK_MS;
-    assert_eq!(step(&mut voter, 1, 1, 7, candidate(1), now - 1), []);
-    let actions = step(&mut voter, 1, 1, 7, candidate(1), now);
+    let now = at(1) + VOTE_LOCK;
+    assert_eq!(step(&mut voter, 1, 1, at(7), candidate(1), now - ms(1)), []);
+    let actions = step(&mut voter, 1, 1, at(7), candidate(1), now);
     let durable = DurableElectionState {
         epoch: 1,
         vote: Some(id(1)),
@@ -62,7 +73,7 @@ fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
     };
     let reply = ElectionMessage {
         epoch: 1,
-        sent: 7,
+        sent: at(7),
         body: candidate(1),
     };
     assert_eq!(
@@ -72,46 +83,46 @@ fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
             ElectionAction::Send(id(1), reply)
         ]
     );
-    assert_eq!(step(&mut voter, 2, 1, 8, candidate(2), now), []);
+    assert_eq!(step(&mut voter, 2, 1, at(8), candidate(2), now), []);
     // The vote is repeated, because the reply may have been lost or the disk may have been full.
-    let repeated = step(&mut voter, 1, 1, 7, candidate(1), now);
+    let repeated = step(&mut voter, 1, 1, at(7), candidate(1), now);
     assert_eq!(repeated, actions);
     let mut restarted = started_node(durable);
-    assert_eq!(step(&mut restarted, 2, 1, 8, candidate(2), now), []);
-    assert_eq!(step(&mut restarted, 2, 2, 9, candidate(2), now).len(), 2);
+    assert_eq!(step(&mut restarted, 2, 1, at(8), candidate(2), now), []);
+    assert_eq!(step(&mut restarted, 2, 2, at(9), candidate(2), now).len(), 2);
 }
 
 #[test]
 fn repeated_pings_do_not_keep_a_dead_leader_alive() {
     let mut follower = started_node(DurableElectionState::default());
-    let mut now = 10;
-    assert_eq!(step(&mut follower, 1, 5, 77, PING, now).len(), 1);
-    assert_eq!(step(&mut follower, 1, 5, 78, PING, now).len(), 1);
+    let mut now = at(10);
+    assert_eq!(step(&mut follower, 1, 5, at(77), PING, now).len(), 1);
+    assert_eq!(step(&mut follower, 1, 5, at(78), PING, now).len(), 1);
     while follower.status().is_stable {
-        now += HEARTBEAT_INTERVAL_MS;
-        for sent in [77, 78] {
+        now += HEARTBEAT_INTERVAL;
+        for sent in [at(77), at(78)] {
             assert_eq!(step(&mut follower, 1, 5, sent, PING, now), []);
         }
         follower.step(ElectionEvent::Timer, now, &mut Vec::new());
     }
     assert!(
-        now <= 10 + ELECTION_TIMEOUT_RANGE_MS.1 + HEARTBEAT_INTERVAL_MS,
-        "{now}"
+        now <= at(10) + ELECTION_TIMEOUT_RANGE.1 + HEARTBEAT_INTERVAL,
+        "{now:?}"
     );
 }
 
 #[test]
 fn follower_replies_only_to_valid_messages() {
     let mut follower = started_node(DurableElectionState::default());
-    step(&mut follower, 1, 5, 100, PING, 10);
+    step(&mut follower, 1, 5, at(100), PING, at(10));
     let pong = |epoch, sent| {
         let body = ElectionMessageBody::Pong;
         ElectionMessage { epoch, sent, body }
     };
     // A leader from an older epoch receives the newer epoch in the reply.
     assert_eq!(
-        step(&mut follower, 2, 4, 9, PING, 11),
-        [ElectionAction::Send(id(2), pong(5, 9))]
+        step(&mut follower, 2, 4, at(9), PING, at(11)),
+        [ElectionAction::Send(id(2), pong(5, at(9)))]
     );
     assert_eq!(follower.status().leader, Some(id(1)));
     // While the leader is up, no other node gets a vote and the epoch does not change.
@@ -123,34 +134,37 @@ fn follower_replies_only_to_valid_messages() {
         &mut follower,
         2,
         6,
-        9,
+        at(9),
         ElectionMessageBody::PreVote { cluster_size: 3 },
-        12,
+        at(12),
     );
     let message = ElectionMessage {
         epoch: 5,
-        sent: 9,
+        sent: at(9),
         body: refusal,
     };
     assert_eq!(actions, [ElectionAction::Send(id(2), message)]);
-    assert_eq!(step(&mut follower, 2, 6, 9, candidate(2), 13), []);
+    assert_eq!(step(&mut follower, 2, 6, at(9), candidate(2), at(13)), []);
     // A follower ignores pongs and the pings of a minority leader.
-    assert_eq!(step(&mut follower, 2, 9, 9, ElectionMessageBody::Pong, 14), []);
+    assert_eq!(
+        step(&mut follower, 2, 9, at(9), ElectionMessageBody::Pong, at(14)),
+        []
+    );
     assert_eq!(
         step(
             &mut follower,
             2,
             9,
-            9,
+            at(9),
             ElectionMessageBody::Ping { minority: true },
-            15
+            at(15)
         ),
         []
     );
     assert_eq!(follower.status().epoch, 5);
     assert_eq!(
-        step(&mut follower, 2, 6, 9, PING, 16),
-        [ElectionAction::Send(id(2), pong(6, 9))]
+        step(&mut follower, 2, 6, at(9), PING, at(16)),
+        [ElectionAction::Send(id(2), pong(6, at(9)))]
     );
     assert_eq!(follower.status().leader, Some(id(2)));
 }
@@ -171,13 +185,13 @@ fn leader_detects_unreachable_peer_within_seconds() {
     };
     step(&mut leader, 1, 1, now, vote, now);
     let elected = now;
-    while now < elected + 5000 {
+    while now < elected + ms(5000) {
         // Only node 1 replies.
         assert!(matches!(
             leader.role,
             ElectionRole::Leader { minority: false, .. }
         ));
-        let last = leader.deadline() - HEARTBEAT_INTERVAL_MS;
+        let last = leader.deadline() - HEARTBEAT_INTERVAL;
         step(&mut leader, 1, 1, last, ElectionMessageBody::Pong, now);
         now = leader.deadline();
         leader.step(ElectionEvent::Timer, now, &mut Vec::new());
@@ -186,15 +200,15 @@ fn leader_detects_unreachable_peer_within_seconds() {
         panic!("two others expected");
     };
     assert_eq!((one.is_up, one.since), (true, elected));
-    assert_eq!((two.is_up, two.since), (false, elected + PEER_TIMEOUT_MS));
+    assert_eq!((two.is_up, two.since), (false, elected + PEER_TIMEOUT));
     // Node 2 comes back. A stale pong does not count, but a current pong does.
-    step(&mut leader, 2, 1, 1, ElectionMessageBody::Pong, now);
+    step(&mut leader, 2, 1, at(1), ElectionMessageBody::Pong, now);
     assert!(!leader.members()[1].is_up);
-    let last = leader.deadline() - HEARTBEAT_INTERVAL_MS;
-    step(&mut leader, 2, 1, last, ElectionMessageBody::Pong, now + 1);
+    let last = leader.deadline() - HEARTBEAT_INTERVAL;
+    step(&mut leader, 2, 1, last, ElectionMessageBody::Pong, now + ms(1));
     assert_eq!(
         (leader.members()[1].is_up, leader.members()[1].since),
-        (true, now + 1)
+        (true, now + ms(1))
     );
 }
 
@@ -202,21 +216,21 @@ fn leader_detects_unreachable_peer_within_seconds() {
 fn ineligible_node_lets_other_nodes_stand_first() {
     let mut node = started_node(DurableElectionState::default());
     node.set_eligible(false);
-    step(&mut node, 1, 1, 7, PING, 100);
+    step(&mut node, 1, 1, at(7), PING, at(100));
     let mut actions = Vec::new();
-    let mut now = 100 + ELECTION_TIMEOUT_RANGE_MS.1;
+    let mut now = at(100) + ELECTION_TIMEOUT_RANGE.1;
     node.step(ElectionEvent::Timer, now, &mut actions);
     assert_eq!(
         (node.deadline(), &actions[..]),
-        (100 + RESIGN_BACKOFF_MS, &[][..])
+        (at(100) + RESIGN_BACKOFF, &[][..])
     );
     // An ineligible node still votes for other nodes.
-    assert_eq!(step(&mut node, 2, 2, 8, candidate(2), now).len(), 2);
+    assert_eq!(step(&mut node, 2, 2, at(8), candidate(2), now).len(), 2);
     while actions.is_empty() {
         now = node.deadline();
         node.step(ElectionEvent::Peers(&[id(1), id(2)]), now, &mut Vec::new());
         node.step(ElectionEvent::Timer, now, &mut actions);
     }
-    assert_eq!(now, 100 + RESIGN_BACKOFF_MS, "nobody could");
+    assert_eq!(now, at(100) + RESIGN_BACKOFF, "nobody could");
     assert!(matches!(node.role, ElectionRole::PreCandidate { .. }));
 }

@@ -22,6 +22,7 @@
 
 use std::fmt::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use super::cluster::{describe, id, letter, SimulatedElectionCluster};
 
@@ -46,7 +47,7 @@ fn execute(cluster: &mut SimulatedElectionCluster, line: &str) {
             *cluster =
                 SimulatedElectionCluster::new(parse_number(count) as usize, 1, has("minority"), has("force"));
         }
-        ["run", ms] => cluster.run(parse_number(ms)),
+        ["run", ms] => cluster.run(Duration::from_millis(parse_number(ms))),
         ["crash", _] => cluster.crash(n),
         ["restart", _] => cluster.restart(n),
         ["split", ref parts @ ..] => {
@@ -61,7 +62,7 @@ fn execute(cluster: &mut SimulatedElectionCluster, line: &str) {
         ["dumb", _] => cluster.nodes[n].can_send = false,
         ["well", _] => (cluster.nodes[n].can_receive, cluster.nodes[n].can_send) = (true, true),
         ["cantal", _, state] => cluster.nodes[n].cantal_up = state == "on",
-        ["clock", _, ms] => cluster.jump_clock(n, parse_number(ms)),
+        ["clock", _, ms] => cluster.jump_clock(n, Duration::from_millis(parse_number(ms))),
         ["drift", _, parts] => cluster.nodes[n].drift = parse_number(parts),
         ["know", _, others] => {
             cluster.nodes[n].peer_list = others.chars().map(|c| id(node_index(c))).collect()

@@ -16,22 +16,24 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 use super::super::role::ElectionRole;
-use super::super::timing::MINORITY_LEADER_DELAY_MS;
+use super::super::timing::MINORITY_LEADER_DELAY;
 use super::super::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
     ElectionSettings, LeaderElectionStateMachine,
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
+use crate::sys::time::MonotonicTime;
 
 const MAX_NODES: usize = 4;
 const MAX_EPOCHS: usize = 6;
 /// Size of the bit set of sent messages, in 64-bit words.
 const MESSAGE_BITSET_WORDS: usize = 8;
 /// The initial value of every node's clock.
-const START_TIME_MS: u64 = 1_000_000;
+const START_TIME: MonotonicTime = MonotonicTime::from_millis(1_000_000);
 
 /// The limits of the state space that the model checker explores.
 #[derive(Clone, Copy)]
@@ -64,7 +66,7 @@ enum InjectedPersistenceFault {
 struct ElectionModelNode {
     election: LeaderElectionStateMachine,
     disk: DurableElectionState,
-    now: u64,
+    now: MonotonicTime,
     timers: u8,
 }
 
@@ -127,8 +129,8 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
             vote: vote.map(id),
             known: bounds.nodes as u32,
         };
-        let mut node = search.start(n, disk, START_TIME_MS);
-        node.election.vote_locked_until = 0;
+        let mut node = search.start(n, disk, START_TIME);
+        node.election.vote_locked_until = MonotonicTime::ZERO;
         state.nodes[n] = search.intern_node(node);
         // Replies from the earlier epoch may still be in flight.
         if let (Some(target), Some(vote)) = (vote.filter(|to| *to != n), disk.vote) {
@@ -142,7 +144,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
                 target,
                 ElectionMessage {
                     epoch: 1,
-                    sent: START_TIME_MS,
+                    sent: START_TIME,
                     body,
                 },
             );
@@ -163,7 +165,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
 }
 
 impl ElectionModelChecker {
-    fn start(&self, n: usize, disk: DurableElectionState, now: u64) -> ElectionModelNode {
+    fn start(&self, n: usize, disk: DurableElectionState, now: MonotonicTime) -> ElectionModelNode {
         let settings = ElectionSettings {
             id: id(n),
             allow_minority: self.bounds.minority,
@@ -259,9 +261,9 @@ impl ElectionModelChecker {
             ElectionModelEvent::Timer => {
                 node.timers += 1;
                 let late = if self.bounds.minority {
-                    MINORITY_LEADER_DELAY_MS
+                    MINORITY_LEADER_DELAY
                 } else {
-                    0
+                    Duration::ZERO
                 };
                 node.now = node.election.deadline().max(node.now + late);
                 let all: Vec<_> = (0..self.bounds.nodes).map(id).collect();
@@ -279,7 +281,7 @@ impl ElectionModelChecker {
                 }
             }
             ElectionModelEvent::Restart => {
-                let fresh = self.start(n, node.disk, node.now + 1);
+                let fresh = self.start(n, node.disk, node.now + Duration::from_millis(1));
                 let timers = node.timers;
                 return vec![(
                     self.intern_node(ElectionModelNode { timers, ..fresh }),
@@ -297,7 +299,11 @@ impl ElectionModelChecker {
     }
 
     /// Simulates that all peers grant the node's pre-vote.
-    fn grant_pre_votes(&self, node: &mut ElectionModelNode, requested_at: u64) -> Vec<ElectionAction> {
+    fn grant_pre_votes(
+        &self,
+        node: &mut ElectionModelNode,
+        requested_at: MonotonicTime,
+    ) -> Vec<ElectionAction> {
         let mut actions = Vec::new();
         let yes = ElectionMessage {
             epoch: node.election.epoch + 1,
@@ -346,7 +352,7 @@ impl ElectionModelChecker {
                 }
             }
             if writes {
-                let fresh = self.start(n, node.disk, node.now + 1);
+                let fresh = self.start(n, node.disk, node.now + Duration::from_millis(1));
                 let timers = node.timers;
                 effects.push((
                     self.intern_node(ElectionModelNode { timers, ..fresh }),

@@ -77,7 +77,11 @@ mod built_in {
         let without = json!({"schedule": schedule(1)});
         let mut daemon = SchedulerTestDaemon::new("");
         let before = schedule(1).as_object().cloned().unwrap();
-        daemon.state.parents = vec![Rc::new(ClusterSchedule::new(before, 7, daemon.state.current_id))];
+        daemon.state.parents = vec![Rc::new(ClusterSchedule::new(
+            before,
+            UnixTime::from_millis(7),
+            daemon.state.current_id,
+        ))];
         let state = |actions: &[(u64, Value)]| daemon.state.to_json(&actions.iter().cloned().collect(), "");
         let at = state(&[]).find(r#""actions":{}"#).unwrap() + r#""actions":{"#.len();
         let code = conditional_scheduler(at, b'}', &without.to_string(), &with_action.to_string());
@@ -119,9 +123,9 @@ mod built_in {
                 function: "render_roles".into(),
                 input: json!({}),
             };
-            queries.start_query(7, &request, millis()).unwrap();
+            queries.start_query(7, &request, MonotonicTime::now()).unwrap();
             loop {
-                if let Some((7, response)) = queries.next_response(millis()) {
+                if let Some((7, response)) = queries.next_response(MonotonicTime::now()) {
                     return response;
                 }
                 poller

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use mlua::{
     ChunkMode, Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value as LuaValue, VmState,
@@ -31,7 +32,7 @@ pub struct LuaScheduler {
     scheduler: Function,
     metatables: JsonObjectMetatables,
     log: Rc<RefCell<SchedulerOutputBuffer>>,
-    cpu_deadline: Rc<Cell<u64>>,
+    cpu_deadline: Rc<Cell<Duration>>,
     limits: SchedulerResourceLimits,
     source_words: LuaSourceWords,
 }
@@ -167,22 +168,26 @@ impl LuaScheduler {
     }
 }
 
-/// Returns the CPU time in milliseconds at which a run that starts now exceeds its limit.
-fn cpu_deadline_from_now(limits: SchedulerResourceLimits) -> u64 {
-    thread_cpu_millis() + limits.time.as_millis() as u64
+fn thread_cpu_time() -> Duration {
+    Duration::from_millis(thread_cpu_millis())
+}
+
+/// Returns the CPU time at which a run that starts now exceeds its limit.
+fn cpu_deadline_from_now(limits: SchedulerResourceLimits) -> Duration {
+    thread_cpu_time() + limits.time
 }
 
 /// Installs a hook that raises an error with the current source line when the CPU time limit is exceeded. A
 /// script that catches the error is interrupted repeatedly until its process is killed.
 fn install_timeout_hook(
     lua: &Lua,
-    cpu_deadline: &Rc<Cell<u64>>,
+    cpu_deadline: &Rc<Cell<Duration>>,
     limits: SchedulerResourceLimits,
 ) -> mlua::Result<()> {
     let cpu_deadline = cpu_deadline.clone();
     let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_TIME_CHECK);
     lua.set_hook(triggers, move |lua, _| {
-        if thread_cpu_millis() < cpu_deadline.get() {
+        if thread_cpu_time() < cpu_deadline.get() {
             return Ok(VmState::Continue);
         }
         let seconds = limits.time.as_secs_f64();

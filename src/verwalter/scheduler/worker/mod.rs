@@ -36,6 +36,7 @@ use crate::sys::descriptors::take_inherited;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::time::UnixTime;
 use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::runtime::{self, files, RuntimeMetadataScan};
 use crate::verwalter::schedule::canonical;
@@ -248,7 +249,7 @@ fn read_metadata(config: &Path) -> RuntimeMetadataScan {
         Ok(cache) => (cache, None),
         Err(e) => (RuntimeMetadataCache::default(), Some(e)),
     };
-    let now = u64::try_from(calendar::now()).unwrap_or_default() * 1000;
+    let now = UnixTime::now();
     let mut scan = runtime::read(&runtime::open(config), &previous, now);
     scan.problems.extend(cache_error);
     if let Some(file) = file.filter(|_| scan.cache != previous) {

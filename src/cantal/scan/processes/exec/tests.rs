@@ -14,6 +14,7 @@ use crate::cantal::history::tests::LIMITS;
 use crate::cantal::history::MetricHistory;
 use crate::cantal::scan::MetricScanner;
 use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::time::MonotonicTime;
 
 /// The opcode of the FUSE request that closing a file sends.
 const FUSE_FLUSH: u32 = 25;
@@ -71,7 +72,7 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
         for _ in 0..6 {
             std::thread::sleep(Duration::from_millis(200));
             time += 2000;
-            history.begin_scan(time);
+            history.begin_scan(MonotonicTime::from_millis(time));
             scan.scan(&mut history).unwrap();
         }
         history.latest("processes.count").unwrap() as usize

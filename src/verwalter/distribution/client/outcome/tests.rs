@@ -3,8 +3,12 @@ use crate::verwalter::distribution::ipc::RolloutSummary;
 use crate::verwalter::distribution::manifest::tests::sample_manifest;
 use crate::verwalter::distribution::messages::ActiveVersionStatus;
 
-fn new_monitor(wait: u64) -> RolloutMonitor {
-    RolloutMonitor::new(&sample_manifest("v2"), wait, 0)
+const fn at(millis: u64) -> MonotonicTime {
+    MonotonicTime::from_millis(millis)
+}
+
+fn new_monitor(timeout: Duration) -> RolloutMonitor {
+    RolloutMonitor::new(&sample_manifest("v2"), timeout, at(0))
 }
 
 /// Returns a status in which alpha and beta have the image and run their scheduled `versions`.
@@ -51,25 +55,28 @@ fn set_state(status: &mut ReleaseRolloutStatus, name: &str, state: RoleHealthLev
 
 #[test]
 fn rollout_succeeds_after_all_nodes_stay_ready() {
-    let mut monitor = new_monitor(900_000);
-    let (lines, code) = monitor.step(&status_with(["v2", "v1"]), 0);
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let (lines, code) = monitor.step(&status_with(["v2", "v1"]), at(0));
     assert_eq!(
         (&lines[1..], code),
         (&["v2 is running on alpha".to_string()][..], None)
     );
     // Long pauses during a rollout are not a failure.
-    assert_eq!(monitor.step(&status_with(["v2", "v1"]), 300_000), (vec![], None));
+    assert_eq!(
+        monitor.step(&status_with(["v2", "v1"]), at(300_000)),
+        (vec![], None)
+    );
     let mut all = status_with(["v2", "v2"]);
-    assert_eq!(monitor.step(&all, 301_000).1, None);
+    assert_eq!(monitor.step(&all, at(301_000)).1, None);
     set_state(&mut all, "beta", RoleHealthLevel::Starting);
-    assert_eq!(monitor.step(&all, 305_000).1, None);
+    assert_eq!(monitor.step(&all, at(305_000)).1, None);
     set_state(&mut all, "beta", RoleHealthLevel::Running);
-    assert_eq!(monitor.step(&all, 307_000).1, None);
+    assert_eq!(monitor.step(&all, at(307_000)).1, None);
     all.rollout = rollout("v1", "v2");
-    assert_eq!(monitor.step(&all, 313_000).1, None);
+    assert_eq!(monitor.step(&all, at(313_000)).1, None);
     all.rollout = rollout("v2", "v2");
     assert_eq!(
-        monitor.step(&all, 314_000),
+        monitor.step(&all, at(314_000)),
         (
             vec!["shop v2 is running on 2 of 2 nodes after 5m14s".into()],
             Some(0)
@@ -82,48 +89,54 @@ fn success_waits_until_new_instances_have_stayed_up() {
     let mut observed = status_with(["v2", "v2"]);
     let beta = observed.nodes.get_mut("beta").unwrap();
     beta.active_version.as_mut().unwrap().is_observed = true;
-    let mut patient = new_monitor(900_000);
-    assert_eq!(patient.step(&observed, 0).1, None);
-    assert_eq!(patient.step(&observed, 19_000).1, None);
-    assert_eq!(patient.step(&status_with(["v2", "v2"]), 20_000).1, Some(0));
-    let mut hurried = new_monitor(10_000);
-    assert_eq!(hurried.step(&observed, 0).1, None);
-    assert_eq!(hurried.step(&observed, 10_000).1, Some(0));
+    let mut patient = new_monitor(Duration::from_secs(900));
+    assert_eq!(patient.step(&observed, at(0)).1, None);
+    assert_eq!(patient.step(&observed, at(19_000)).1, None);
+    assert_eq!(patient.step(&status_with(["v2", "v2"]), at(20_000)).1, Some(0));
+    let mut hurried = new_monitor(Duration::from_secs(10));
+    assert_eq!(hurried.step(&observed, at(0)).1, None);
+    assert_eq!(hurried.step(&observed, at(10_000)).1, Some(0));
 }
 
 #[test]
 fn version_name_with_different_content_is_not_a_success() {
     let mut other = status_with(["v2", "v2"]);
     other.content = Some("other".into());
-    let (lines, code) = new_monitor(0).step(&other, 0);
+    let (lines, code) = new_monitor(Duration::ZERO).step(&other, at(0));
     assert!(code == Some(EXIT_UNFINISHED) && lines[0].contains("same version name"));
     other.content = Some(sample_manifest("v2").content_digest());
-    assert_eq!(new_monitor(0).step(&other, 0).1, Some(0));
+    assert_eq!(new_monitor(Duration::ZERO).step(&other, at(0)).1, Some(0));
 }
 
 #[test]
 fn outranked_version_is_reported_within_seconds() {
     for (active, expected) in [("v10", Some(EXIT_UNFINISHED)), ("v1", None)] {
-        let (mut follower, course) = (new_monitor(900_000), status_with([active, active]));
-        assert_eq!(follower.step(&course, 0).1, None);
-        assert_eq!(follower.step(&course, 10_000).1, expected, "{active}");
+        let (mut follower, course) = (
+            new_monitor(Duration::from_secs(900)),
+            status_with([active, active]),
+        );
+        assert_eq!(follower.step(&course, at(0)).1, None);
+        assert_eq!(follower.step(&course, at(10_000)).1, expected, "{active}");
     }
 }
 
 #[test]
 fn rollback_is_reported_once_previous_version_runs() {
-    let mut monitor = new_monitor(900_000);
+    let mut monitor = new_monitor(Duration::from_secs(900));
     let mut tried = status_with(["v2", "v1"]);
     set_state(
         &mut tried,
         "alpha",
         RoleHealthLevel::Failing(vec!["web crashes".into(), "no such option".into()]),
     );
-    assert!(monitor.step(&tried, 0).0.contains(&"v2 failed on alpha".into()));
+    assert!(monitor
+        .step(&tried, at(0))
+        .0
+        .contains(&"v2 failed on alpha".into()));
     let mut rolled_back = status_with(["v1", "v1"]);
     set_state(&mut rolled_back, "alpha", RoleHealthLevel::Starting);
-    assert_eq!(monitor.step(&rolled_back, 11_000).1, None);
-    let (lines, code) = monitor.step(&status_with(["v1", "v1"]), 12_000);
+    assert_eq!(monitor.step(&rolled_back, at(11_000)).1, None);
+    let (lines, code) = monitor.step(&status_with(["v1", "v1"]), at(12_000));
     let expected = [
         "alpha: web crashes",
         "  | no such option",
@@ -139,7 +152,7 @@ fn rollback_is_reported_once_previous_version_runs() {
 fn previously_rolled_back_version_suggests_retry() {
     let mut rolled_back = status_with(["v1", "v1"]);
     assert_eq!(
-        new_monitor(900_000).step(&rolled_back, 0).1,
+        new_monitor(Duration::from_secs(900)).step(&rolled_back, at(0)).1,
         None,
         "it has not begun"
     );
@@ -148,7 +161,7 @@ fn previously_rolled_back_version_suggests_retry() {
         failure_reason: Some("it crashes".into()),
         ..rollout("v1", "v1").unwrap()
     });
-    let (lines, code) = new_monitor(900_000).step(&rolled_back, 0);
+    let (lines, code) = new_monitor(Duration::from_secs(900)).step(&rolled_back, at(0));
     assert!(
         code == Some(EXIT_ROLLED_BACK) && lines[1].ends_with("`verwalter retry shop`"),
         "{lines:?}"
@@ -159,7 +172,7 @@ fn previously_rolled_back_version_suggests_retry() {
 fn a_newer_version_ends_the_wait() {
     let mut later = status_with(["v3", "v1"]);
     later.newer_versions.insert("v3".into());
-    let (lines, code) = new_monitor(900_000).step(&later, 0);
+    let (lines, code) = new_monitor(Duration::from_secs(900)).step(&later, at(0));
     assert!(
         code == Some(EXIT_UNFINISHED) && lines[1].contains("was superseded by v3"),
         "{lines:?}"
@@ -186,12 +199,15 @@ fn persistent_problem_is_reported_after_a_minute() {
         (unused, "no role uses the image"),
         (partitioned, "is waiting: no quorum"),
     ] {
-        let mut monitor = new_monitor(900_000);
+        let mut monitor = new_monitor(Duration::from_secs(900));
         assert_eq!(
-            (monitor.step(&status, 0).1, monitor.step(&status, 59_000).1),
+            (
+                monitor.step(&status, at(0)).1,
+                monitor.step(&status, at(59_000)).1
+            ),
             (None, None)
         );
-        let (lines, code) = monitor.step(&status, 60_000);
+        let (lines, code) = monitor.step(&status, at(60_000));
         assert!(
             code == Some(EXIT_UNFINISHED) && lines.iter().any(|line| line.contains(expected)),
             "{lines:?}"
@@ -203,7 +219,7 @@ fn persistent_problem_is_reported_after_a_minute() {
 fn zero_wait_ends_when_second_node_has_image() {
     let mut two = status_with(["v1", "v1"]);
     two.nodes.insert("gamma".into(), NodeRolloutStatus::default());
-    assert_eq!(new_monitor(0).step(&two, 0).1, Some(0));
+    assert_eq!(new_monitor(Duration::ZERO).step(&two, at(0)).1, Some(0));
     two.nodes.get_mut("beta").unwrap().image_fraction = 0.9;
-    assert_eq!(new_monitor(0).step(&two, 0).1, None);
+    assert_eq!(new_monitor(Duration::ZERO).step(&two, at(0)).1, None);
 }
