@@ -1,13 +1,10 @@
 //! Checksums in apk's format: `Q1` followed by a base64 SHA-1 digest, or `Q2` followed by a base64 SHA-256
 //! digest. Tar headers use hex instead.
 
-use ring::digest::{self, Algorithm, Context};
+use ring::digest::{self, Context};
 use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use rustc_serialize::hex::ToHex;
-
-/// The SHA-1 algorithm, which the apk format requires for the checksums of packages and files. SHA-1 is not
-/// collision resistant, so it does not protect against a malicious packager.
-static SHA1: &Algorithm = &digest::SHA1_FOR_LEGACY_USE_ONLY;
+use sha1::{Digest, Sha1};
 
 /// An apk checksum that identifies a file, or a package by its control section.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,18 +23,19 @@ impl ApkChecksum {
             .then(|| ApkChecksum(text.to_string()))
     }
 
-    /// Computes the SHA-1 checksum of `bytes`.
+    /// Computes the SHA-1 checksum of `bytes`, which the apk format requires for packages and files. SHA-1 is
+    /// not collision resistant, so it does not protect against a malicious packager.
     pub fn sha1(bytes: &[u8]) -> ApkChecksum {
-        ApkChecksum(encode("Q1", digest::digest(SHA1, bytes).as_ref()))
+        ApkChecksum(encode("Q1", &Sha1::digest(bytes)))
     }
 
     /// Returns whether `bytes` has this checksum.
     pub fn matches(&self, bytes: &[u8]) -> bool {
-        let (prefix, algorithm) = match self.0.starts_with("Q2") {
-            true => ("Q2", &digest::SHA256),
-            false => ("Q1", SHA1),
-        };
-        encode(prefix, digest::digest(algorithm, bytes).as_ref()) == self.0
+        if self.0.starts_with("Q2") {
+            encode("Q2", digest::digest(&digest::SHA256, bytes).as_ref()) == self.0
+        } else {
+            ApkChecksum::sha1(bytes) == *self
+        }
     }
 
     /// Returns the checksum as it is written in a package index.

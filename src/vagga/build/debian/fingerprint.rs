@@ -2,6 +2,7 @@
 //! key.
 
 use rustc_serialize::hex::ToHex;
+use sha1::Sha1;
 use sha2::{Digest, Sha256};
 
 /// OpenPGP packet tags for public keys and public subkeys.
@@ -85,7 +86,7 @@ fn fingerprint(body: &[u8]) -> Option<String> {
             let mut bytes = vec![0x99];
             bytes.extend(u16::try_from(body.len()).ok()?.to_be_bytes());
             bytes.extend(body);
-            Some(sha1(&bytes).as_slice().to_hex().to_ascii_uppercase())
+            Some(Sha1::digest(&bytes).as_slice().to_hex().to_ascii_uppercase())
         }
         6 => {
             let mut digest = Sha256::new();
@@ -98,95 +99,10 @@ fn fingerprint(body: &[u8]) -> Option<String> {
     }
 }
 
-/// Computes a SHA-1 digest (FIPS 180-4). Use this only for version 4 fingerprints, which are defined in terms
-/// of SHA-1.
-fn sha1(message: &[u8]) -> [u8; 20] {
-    let mut state: [u32; 5] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0];
-    let mut padded = message.to_vec();
-    padded.push(0x80);
-    while padded.len() % 64 != 56 {
-        padded.push(0);
-    }
-    padded.extend((message.len() as u64 * 8).to_be_bytes());
-    for block in padded.chunks_exact(64) {
-        sha1_block(&mut state, block);
-    }
-    let mut digest = [0; 20];
-    for (out, word) in digest.chunks_exact_mut(4).zip(state) {
-        out.copy_from_slice(&word.to_be_bytes());
-    }
-    digest
-}
-
-fn sha1_block(state: &mut [u32; 5], block: &[u8]) {
-    let mut words: Vec<u32> = block
-        .chunks_exact(4)
-        .map(|c| c.iter().fold(0, |n, b| (n << 8) | u32::from(*b)))
-        .collect();
-    for i in 16..80 {
-        let at = |back: usize| words.get(i - back).copied().unwrap_or(0);
-        let word = (at(3) ^ at(8) ^ at(14) ^ at(16)).rotate_left(1);
-        words.push(word);
-    }
-    let [mut a, mut b, mut c, mut d, mut e] = *state;
-    for (i, word) in words.iter().enumerate() {
-        let (f, k) = match i {
-            0..=19 => ((b & c) | (!b & d), 0x5a82_7999_u32),
-            20..=39 => (b ^ c ^ d, 0x6ed9_eba1),
-            40..=59 => ((b & c) | (b & d) | (c & d), 0x8f1b_bcdc),
-            _ => (b ^ c ^ d, 0xca62_c1d6),
-        };
-        let next = a
-            .rotate_left(5)
-            .wrapping_add(f)
-            .wrapping_add(e)
-            .wrapping_add(k)
-            .wrapping_add(*word);
-        (a, b, c, d, e) = (next, a, b.rotate_left(30), c, d);
-    }
-    for (word, add) in state.iter_mut().zip([a, b, c, d, e]) {
-        *word = word.wrapping_add(add);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
-
-    #[test]
-    fn sha1_vectors() {
-        assert_eq!(sha1(b"abc").to_hex(), "a9993e364706816aba3e25717850c26c9cd0d89d");
-        assert_eq!(sha1(b"").to_hex(), "da39a3ee5e6b4b0d3255bfef95601890afd80709");
-        assert_eq!(
-            sha1(&[b'a'; 1_000]).to_hex(),
-            "291e9a6c66994949b57ba5e650361e98fc36b1ba"
-        );
-        assert_eq!(
-            sha1(&[b'a'; 56]).to_hex(),
-            "c2db330f6083854c99d4b5bfb6e8f29f201be699"
-        );
-        assert_eq!(
-            sha1(&[b'a'; 64]).to_hex(),
-            "0098ba824b5c16427bd7a1122a5a442a25ec644d"
-        );
-    }
-
-    #[test]
-    fn sha1_handles_block_boundaries() {
-        assert_eq!(
-            sha1(&[b'a'; 55]).to_hex(),
-            "c1c8bbdc22796e28c0e15163d20899b65621d65a"
-        );
-        assert_eq!(
-            sha1(&[b'a'; 63]).to_hex(),
-            "03f09f5b158a7a8cdad920bddc29b81c18a551f5"
-        );
-        assert_eq!(
-            sha1(&[b'a'; 119]).to_hex(),
-            "ee971065aaa017e0632a8ca6c77bb3bf8b1dfc56"
-        );
-    }
 
     #[test]
     fn finds_debian_release_key_in_keyring() {
@@ -207,7 +123,6 @@ mod tests {
         #[test]
         fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = fingerprints(&bytes);
-            let _ = sha1(&bytes);
         }
     }
 }
