@@ -75,35 +75,55 @@ impl ProgramInvocation {
 
     /// Replaces the current process with the program. Returns only on failure, with exit code 124.
     pub fn exec(&self, environ: &EnvironmentVariableMap) -> VaggaError {
-        let Some(name) = self.argv.first() else {
-            return VaggaError::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
+        let paths = match self.candidate_paths(environ) {
+            Ok(paths) => paths,
+            Err(failure) => return failure,
         };
-        let variables: Vec<_> = environ.iter().map(|(n, v)| (n.clone(), v.clone())).collect();
-        if !self.search {
-            let path = Path::new(name);
-            return exec_failure(path, &process::exec(path, &self.argv, &variables));
+        let variables: Vec<_> = environ.clone().into_iter().collect();
+        let mut errors = Vec::new();
+        for path in &paths {
+            errors.push(process::exec(path, &self.argv, &variables));
+            if !errors.last().is_some_and(process::continues_path_search) {
+                break;
+            }
         }
-        let path = environ
-            .get(OsStr::new("PATH"))
-            .map_or("".as_ref(), OsString::as_os_str);
-        let (dirs, skipped) = split_search_path(path);
+        self.explain_failure(environ, &paths, &errors)
+    }
+
+    /// Returns the paths at which to try to execute the program, in order.
+    pub fn candidate_paths(&self, environ: &EnvironmentVariableMap) -> Result<Vec<PathBuf>, VaggaError> {
+        let Some(name) = self.argv.first() else {
+            return Err(
+                VaggaError::new("the command is empty; specify a program to run").with_exit(exit::SETUP)
+            );
+        };
+        if !self.search {
+            return Ok(vec![name.into()]);
+        }
+        let (dirs, skipped) = split_search_path(search_path(environ));
         for dir in skipped {
             log::warn!(
                 "ignoring the relative path {dir:?} in PATH; only absolute directories are searched \
                  for the program"
             );
         }
-        let mut failed = Vec::new();
-        for dir in dirs {
-            let candidate = dir.join(name);
-            let e = process::exec(&candidate, &self.argv, &variables);
-            match e.raw_os_error() {
-                Some(libc::ENOENT | libc::ENOTDIR | libc::EACCES) => failed.push((candidate, e)),
-                _ => return exec_failure(&candidate, &e),
-            }
-        }
+        Ok(dirs.iter().map(|dir| dir.join(name)).collect())
+    }
+
+    /// Explains why the program could not be executed. `errors` holds the result for each of `paths` that was
+    /// tried.
+    pub fn explain_failure(
+        &self,
+        environ: &EnvironmentVariableMap,
+        paths: &[PathBuf],
+        errors: &[io::Error],
+    ) -> VaggaError {
+        let name = self.argv.first().map_or("".as_ref(), OsString::as_os_str);
+        let path = search_path(environ);
+        let attempts = || paths.iter().zip(errors);
+        let decisive = attempts().find(|(_, e)| !self.search || !process::continues_path_search(e));
         // If the file exists but `execve` reports that it was not found, its interpreter is missing.
-        match failed.iter().find(|(candidate, _)| candidate.exists()) {
+        match decisive.or_else(|| attempts().find(|(candidate, _)| candidate.exists())) {
             Some((candidate, e)) => exec_failure(candidate, e),
             None => {
                 let failure = VaggaError::new(format!(
@@ -120,6 +140,12 @@ impl ProgramInvocation {
             }
         }
     }
+}
+
+fn search_path(environ: &EnvironmentVariableMap) -> &OsStr {
+    environ
+        .get(OsStr::new("PATH"))
+        .map_or("".as_ref(), OsString::as_os_str)
 }
 
 fn shell_argv(shell: &[String], text: &str) -> Vec<OsString> {

@@ -5,9 +5,10 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 
-use crate::sys::descriptors;
 use crate::sys::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{
+    self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkOutcome, NamespaceFlags,
+};
 
 /// Locks all current mounts by entering a nested user and mount namespace in which every ID maps to itself.
 /// `uid` and `gid` are the ID maps of the current user namespace. `method` is the method by which those maps
@@ -48,29 +49,21 @@ pub fn lock(uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap, method: &IdMapWr
     }
 }
 
-/// Runs `work` in a child process that cannot unmount the current mounts (see [`lock`]). The child shares
-/// this process's memory, as with `process::vfork`.
+/// Starts a program that cannot unmount the current mounts (see [`lock`]).
 ///
-/// The caller stays in its namespaces, and no helper process is needed. Both processes become non-dumpable,
-/// so programs started later cannot inspect them.
+/// The caller stays in its namespaces, and no helper process is needed. The caller becomes non-dumpable, so
+/// the program cannot inspect it.
 ///
-/// Fails with the same errors as [`lock`]. In that case `work` has not started.
-pub fn vfork_locked<T>(
+/// The errors of [`lock`] are returned as `ExecPlanError::Clone`.
+pub fn start_locked(
     uid: &UserNamespaceIdMap,
     gid: &UserNamespaceIdMap,
-    work: impl FnOnce() -> T,
-) -> io::Result<(ChildProcess, Option<T>)> {
-    if owns_network()? {
-        return Err(io::Error::from_raw_os_error(libc::EBUSY));
+    plan: &ExecPlan<'_>,
+) -> Result<ChildProcess, ExecPlanError> {
+    if owns_network().map_err(ExecPlanError::Clone)? {
+        return Err(ExecPlanError::Clone(io::Error::from_raw_os_error(libc::EBUSY)));
     }
-    // Write the ID maps before marking this process as non-dumpable. The child shares that flag, because it
-    // shares the address space. The `/proc` files of a non-dumpable process belong to the host's root, so the
-    // maps could not be written afterwards.
-    let prepare = |pid| {
-        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &IdMapWriteMethod::Direct)?;
-        descriptors::set_non_dumpable()
-    };
-    process::vfork_into(NamespaceFlags::USER | NamespaceFlags::MOUNT, prepare, work)
+    plan.start_in_namespaces(&uid.identity(), &gid.identity())
 }
 
 /// Locks all current mounts by entering the existing user namespace `user` and creating a new mount

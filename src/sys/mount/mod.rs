@@ -31,7 +31,7 @@ pub use detached::{
     attach, attach_to_path, clone_tree, detached_bind, detached_disk, detached_filesystem,
     detached_private_bind,
 };
-pub use lock::{lock, lock_in, vfork_locked};
+pub use lock::{lock, lock_in, start_locked};
 
 /// A set of mount flags. All of them are restrictions, so adding them to a mount is always permitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

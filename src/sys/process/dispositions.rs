@@ -6,7 +6,7 @@ use std::ptr;
 use super::check_errno;
 
 /// Highest Linux signal number on the supported architectures.
-pub(super) const MAX_SIGNAL: i32 = 64;
+const MAX_SIGNAL: i32 = 64;
 
 /// Builds a signal mask from `signals`, ignoring numbers outside 1 to 64.
 pub(super) fn signal_mask(signals: &[i32]) -> u64 {
@@ -24,8 +24,16 @@ pub fn ignored_signals() -> u64 {
 /// it would from a login shell. This is needed because the Rust runtime ignores `SIGPIPE`, and the parent
 /// process may have ignored other signals.
 pub fn reset_signals() -> io::Result<()> {
+    reset_handlers_and(u64::MAX)
+}
+
+/// Resets every signal that has a handler, and the ignored signals in the mask `ignored`, to the default
+/// action. Then clears the signal mask. Does not allocate, so a vfork child may call it.
+pub(super) fn reset_handlers_and(ignored: u64) -> io::Result<()> {
+    let to_reset =
+        |status: &str| Some(non_default_signals(status)? & (ignored | parse_signal_mask(status, "SigCgt:")?));
     // Reset all signals if `/proc` cannot be read.
-    let changed = mask_from_proc_status(non_default_signals).unwrap_or(u64::MAX);
+    let changed = mask_from_proc_status(to_reset).unwrap_or(u64::MAX);
     for signal in 1..=MAX_SIGNAL {
         let is_unchangeable = signal == libc::SIGKILL || signal == libc::SIGSTOP;
         if changed & (1 << (signal - 1)) != 0 && !is_unchangeable {
@@ -38,11 +46,27 @@ pub fn reset_signals() -> io::Result<()> {
 /// Reads `/proc/self/status` and passes its contents to `parse`.
 fn mask_from_proc_status(parse: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
     // Use a single read, because this runs every time a program is started.
-    let mut status = [0; 4096];
-    let n = std::fs::File::open("/proc/self/status")
-        .and_then(|mut file| io::Read::read(&mut file, &mut status))
-        .ok()?;
-    parse(&String::from_utf8_lossy(status.get(..n)?))
+    let mut status = [0u8; 4096];
+    let (path, flags) = (c"/proc/self/status", libc::O_RDONLY | libc::O_CLOEXEC);
+    // SAFETY: `path` is NUL-terminated, `status` is writable for its length, and only this block uses the new
+    // descriptor. These are raw system calls because a vfork child must not touch the state of libc.
+    let length = unsafe {
+        let fd = libc::syscall(libc::SYS_openat, libc::AT_FDCWD, path.as_ptr(), flags);
+        if fd < 0 {
+            return None;
+        }
+        let length = libc::syscall(libc::SYS_read, fd, status.as_mut_ptr(), status.len());
+        libc::syscall(libc::SYS_close, fd);
+        length
+    };
+    // Only the process name in the first line can be invalid UTF-8.
+    parse(
+        status
+            .get(..usize::try_from(length).ok()?)?
+            .utf8_chunks()
+            .last()?
+            .valid(),
+    )
 }
 
 /// Returns the mask of ignored or caught signals, given the contents of `/proc/PID/status`.

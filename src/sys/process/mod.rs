@@ -1,14 +1,14 @@
 //! Process management: forking into namespaces, exec, waiting, signals, user and group IDs, and parent-death
 //! signals.
 //!
-//! [`fork()`] creates a copy of the current process, and [`spawn()`] starts a program. [`vfork()`] is the
-//! mechanism behind `spawn`, and can also run other short tasks in a child.
+//! [`fork()`] creates a copy of the current process, and [`spawn()`] starts a program. [`ExecPlan`] is the
+//! mechanism behind `spawn`, and can also switch IDs and create namespaces.
 //!
 //! The tools are single-threaded whenever they fork, so a forked child may run ordinary Rust code (allocate,
 //! open files) until it calls [`exec`] or [`exit_now`]. Other helper programs may still be started with
 //! `std::process::Command`.
 
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{CStr, CString, OsStr, OsString};
 use std::io;
 use std::ops::BitOr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -17,6 +17,7 @@ use std::path::Path;
 use std::ptr;
 
 mod dispositions;
+mod exec_plan;
 mod fork;
 mod parent;
 mod signal;
@@ -27,13 +28,13 @@ use super::pidfd;
 pub use super::wait::{wait, ChildWaitOptions, ChildWaitStatus};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
+pub use exec_plan::{continues_path_search, ExecPlan, ExecPlanError};
 pub use fork::{fork, ForkOptions, ForkOutcome};
 pub use parent::set_parent_death_signal;
 pub use signal::{
     kill, kill_all_except_init, kill_group, kill_namespace, kill_own_group, name_of_signal, signal_by_name,
 };
 pub use spawn::{spawn, ProcessSpawnOptions};
-pub use vfork::{vfork, vfork_into};
 
 /// A set of Linux namespace types, stored as `CLONE_NEW*` flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,16 +109,19 @@ impl ChildProcess {
 /// Returns only on failure, with the errno of execve(2) or with `InvalidInput` if a string contains a NUL
 /// byte.
 pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Error {
-    match PreparedExecveArgs::new(program, argv, env) {
-        Ok(program) => program.exec(),
-        Err(e) => e,
+    match (
+        CString::new(program.as_os_str().as_bytes()),
+        PreparedExecveArgs::new(argv, env),
+    ) {
+        (Ok(path), Ok(arguments)) => arguments.exec(&path),
+        (Err(e), _) => e.into(),
+        (_, Err(e)) => e,
     }
 }
 
-/// A program path, arguments and environment, converted in advance to the form that execve(2) takes.
+/// Arguments and environment, converted in advance to the form that execve(2) takes.
 #[derive(Debug)]
-pub struct PreparedExecveArgs {
-    path: CString,
+struct PreparedExecveArgs {
     /// Owns the strings that `argv` and `env` point to.
     _strings: Vec<CString>,
     argv: Vec<*const libc::c_char>,
@@ -127,11 +131,7 @@ pub struct PreparedExecveArgs {
 impl PreparedExecveArgs {
     /// Converts the arguments, which have the same meaning as for [`exec`]. Fails with `InvalidInput` if a
     /// string contains a NUL byte.
-    pub fn new(
-        path: &Path,
-        argv: &[OsString],
-        env: &[(OsString, OsString)],
-    ) -> io::Result<PreparedExecveArgs> {
+    fn new(argv: &[OsString], env: &[(OsString, OsString)]) -> io::Result<PreparedExecveArgs> {
         let c_string = |s: &OsStr| CString::new(s.as_bytes()).map_err(io::Error::from);
         let pair = |(name, value): &(OsString, OsString)| {
             c_string(&[name, value].map(|s| s.as_os_str()).join("=".as_ref()))
@@ -140,7 +140,6 @@ impl PreparedExecveArgs {
         let strings: Vec<CString> = words.chain(env.iter().map(pair)).collect::<io::Result<_>>()?;
         let (words, variables) = strings.split_at(argv.len());
         Ok(PreparedExecveArgs {
-            path: c_string(path.as_os_str())?,
             argv: pointers(words),
             env: pointers(variables),
             _strings: strings,
@@ -148,9 +147,9 @@ impl PreparedExecveArgs {
     }
 
     /// Replaces the current process without allocating. Returns only on failure, with the errno of execve(2).
-    pub fn exec(&self) -> io::Error {
+    fn exec(&self, path: &CStr) -> io::Error {
         // SAFETY: all strings are valid and NUL-terminated, and both arrays end with a null pointer.
-        unsafe { libc::execve(self.path.as_ptr(), self.argv.as_ptr(), self.env.as_ptr()) };
+        unsafe { libc::execve(path.as_ptr(), self.argv.as_ptr(), self.env.as_ptr()) };
         io::Error::last_os_error()
     }
 }

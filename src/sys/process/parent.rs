@@ -28,18 +28,6 @@ pub(super) fn init_child_state(parent: i32, watch: Option<OwnedFd>) {
     super::fork::clear_sigchld_flag();
 }
 
-/// Calls `run`, which creates a child that shares this process's memory. During the call, `PARENT_PID` and
-/// `PARENT_EXIT_FD` hold the values that the child needs to detect its parent's death. They are restored
-/// afterwards.
-pub(super) fn with_vfork_child_state<T>(run: impl FnOnce() -> T) -> T {
-    let parent = PARENT_PID.swap(std::process::id() as i32, Ordering::Relaxed);
-    let watch = PARENT_EXIT_FD.swap(-1, Ordering::Relaxed);
-    let result = run();
-    PARENT_PID.store(parent, Ordering::Relaxed);
-    PARENT_EXIT_FD.store(watch, Ordering::Relaxed);
-    result
-}
-
 /// Returns a descriptor that becomes ready (`POLLIN` or `POLLHUP`) when this process exits.
 pub(super) fn open_self_exit_fd(pid: i32) -> io::Result<OwnedFd> {
     if let Ok(fd) = pidfd::open(pid) {

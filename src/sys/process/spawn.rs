@@ -5,9 +5,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use super::dispositions::{set_default_action, set_mask, MAX_SIGNAL};
-use super::{vfork, wait, ChildProcess, ChildWaitOptions, PreparedExecveArgs};
-use crate::sys::descriptors::remap_for_exec;
+use super::{ChildProcess, ExecPlan};
 
 /// The program, arguments, environment and descriptors of a process to start with [`spawn`].
 #[derive(Debug, Clone, Copy)]
@@ -31,32 +29,21 @@ pub struct ProcessSpawnOptions<'a> {
 /// Fails with the errno of clone(2), fcntl(2), dup2(2) or execve(2), and leaves no child behind. Fails with
 /// `InvalidInput` if a string contains a NUL byte.
 pub fn spawn(options: &ProcessSpawnOptions<'_>) -> io::Result<ChildProcess> {
-    let program = PreparedExecveArgs::new(options.program, options.argv, options.env)?;
-    let (child, exec_error) = vfork(|| match prepare(options) {
-        Ok(()) => program.exec(),
-        Err(e) => e,
-    })?;
-    match exec_error {
-        None => Ok(child),
-        Some(e) => {
-            let _ = wait(Some(child.pid), ChildWaitOptions::default());
-            Err(e)
-        }
-    }
-}
-
-/// Sets up descriptors and signals in the child before the exec.
-fn prepare(options: &ProcessSpawnOptions<'_>) -> io::Result<()> {
-    remap_for_exec(options.descriptors)?;
-    let mut ignored = (1..=MAX_SIGNAL).filter(|signal| options.signals_to_reset & (1 << (signal - 1)) != 0);
-    ignored.try_for_each(set_default_action)?;
-    set_mask(0).map(drop)
+    let plan = ExecPlan {
+        paths: &[options.program.to_path_buf()],
+        argv: options.argv,
+        env: options.env,
+        descriptors: options.descriptors,
+        signals_to_reset: options.signals_to_reset,
+        ..ExecPlan::default()
+    };
+    Ok(plan.start()?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{pipe, ChildWaitStatus};
+    use crate::sys::process::{pipe, wait, ChildWaitOptions, ChildWaitStatus};
     use std::fs::File;
     use std::io::Read;
     use std::os::fd::{AsFd, AsRawFd};

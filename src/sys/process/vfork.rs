@@ -1,9 +1,9 @@
-//! Runs a closure in a child process that shares the parent's memory while the parent waits. This is
-//! vfork(2), implemented with clone(2).
+//! Creates a child that shares the parent's memory until it calls exec. This is vfork(2), implemented with
+//! clone(2). Copying the page tables for a fork takes longer than the work that precedes most execs.
 //!
-//! Copying the page tables and handling copy-on-write faults takes longer than the work that most children do
-//! before exec. Only memory is shared. The child has its own descriptors, signal actions, IDs, seccomp
-//! filters and resource limits.
+//! The child runs only [`PreparedExecPlan::run`] and never code supplied by a caller. It writes to nothing but
+//! its own stack, `errno` and a few atomic integers, so the parent's memory is consistent wherever the child
+//! is killed. Descriptors, signal actions and IDs are not shared.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -11,51 +11,51 @@ use std::ptr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::dispositions::set_mask;
+use super::exec_plan::PreparedExecPlan;
 use super::fork::ensure_default_sigchld;
-use super::parent::with_vfork_child_state;
-use super::{check_errno, exit_now, pipe, wait, ChildProcess, ChildWaitOptions, NamespaceFlags};
+use super::{check_errno, exit_now, pipe, wait, ChildProcess, ChildWaitOptions};
+use crate::sys::descriptors::set_non_dumpable;
+use crate::sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
 
 /// Size of the child's stack mapping. Only the pages that the child touches use memory.
 const CHILD_STACK_BYTES: usize = 256 << 10;
 
-/// Runs `work` in a child process that shares this process's memory but has its own stack. Returns once the
-/// child has called exec or exited. The result of `work` is `None` if the child called exec or was killed.
-///
-/// `work` starts with all signals blocked and may do anything that a child of [`super::fork()`] may do.
-/// Memory that it has not freed before exec leaks in the parent, so store such allocations in a variable
-/// owned by the caller. Must be called from a single-threaded process.
-///
-/// Fails with `EAGAIN` at the process limit, or with `ENOMEM`.
-pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(ChildProcess, Option<T>)> {
-    let mut job = VforkTask::new(work, None);
+/// Runs `plan` in a new child. Returns once the child has called exec or exited.
+pub(super) fn vfork(plan: &PreparedExecPlan<'_>) -> io::Result<ChildProcess> {
+    let task = VforkTask {
+        start_pipe: None,
+        plan,
+    };
     // SAFETY: with `CLONE_VFORK`, the call returns only after the child has called exec or exited.
-    let child =
-        with_child_stack(|stack| unsafe { clone(stack, &raw mut job, libc::CLONE_VFORK, ptr::null_mut()) })?;
-    Ok((child, job.result))
+    with_child_stack(|stack| unsafe { clone(stack, &task, libc::CLONE_VFORK, ptr::null_mut()) })
 }
 
-/// Runs `work` in a child that shares this process's memory, as [`vfork`] does, and creates new `namespaces`
-/// for it.
+/// Runs `plan` as [`vfork`] does, in new user and mount namespaces with the ID maps `uid` and `gid`. Makes
+/// both processes non-dumpable.
 ///
-/// The child waits until `prepare` has run in the parent, for example to write the child's ID maps. Parent
-/// and child take turns: one is blocked in the kernel while the other runs.
-///
-/// If clone(2) or `prepare` fails, `work` is not run and no child is left behind.
-pub fn vfork_into<T>(
-    namespaces: NamespaceFlags,
-    prepare: impl FnOnce(i32) -> io::Result<()>,
-    work: impl FnOnce() -> T,
-) -> io::Result<(ChildProcess, Option<T>)> {
+/// After an error, the plan has not started and no child is left behind.
+pub(super) fn vfork_into_namespaces(
+    plan: &PreparedExecPlan<'_>,
+    uid: &UserNamespaceIdMap,
+    gid: &UserNamespaceIdMap,
+) -> io::Result<ChildProcess> {
     let (start_read, start_write) = pipe()?;
-    let mut job = VforkTask::new(work, Some([start_read.as_raw_fd(), start_write.as_raw_fd()]));
+    let task = VforkTask {
+        start_pipe: Some([start_read.as_raw_fd(), start_write.as_raw_fd()]),
+        plan,
+    };
     // The kernel clears this futex word and wakes the parent when the child calls exec or exits.
     let child_shares_memory = AtomicU32::new(1);
-    let child = with_child_stack(|stack| {
-        let flags = namespaces.bits() as libc::c_int | libc::CLONE_CHILD_CLEARTID;
-        // SAFETY: the child only reads from the start pipe until a byte arrives. This closure does not return
-        // before the child has stopped using the shared memory.
-        let child = unsafe { clone(stack, &raw mut job, flags, child_shares_memory.as_ptr()) }?;
-        let started = prepare(child.pid).and_then(|()| Ok(nix::unistd::write(&start_write, b"g")?));
+    with_child_stack(|stack| {
+        let flags = libc::CLONE_NEWUSER | libc::CLONE_NEWNS | libc::CLONE_CHILD_CLEARTID;
+        // SAFETY: the child only reads from the start pipe until a byte arrives. Nothing below returns or
+        // panics before `wait_until_cleared` has seen that the child no longer uses the shared memory.
+        let child = unsafe { clone(stack, &task, flags, child_shares_memory.as_ptr()) }?;
+        // The child shares the dumpable flag, and the `/proc` files of a non-dumpable process belong to the
+        // host's root. The maps must therefore be written first.
+        let started = write_maps(child.pid, uid, gid, &IdMapWriteMethod::Direct)
+            .and_then(|()| set_non_dumpable())
+            .and_then(|()| Ok(nix::unistd::write(&start_write, b"g")?));
         if started.is_err() {
             // This cannot fail, because the child has not been reaped yet.
             let _ = child.signal(libc::SIGKILL);
@@ -65,8 +65,7 @@ pub fn vfork_into<T>(
             Ok(_) => Ok(child),
             Err(e) => wait(Some(child.pid), ChildWaitOptions::default()).and(Err(e)),
         }
-    })?;
-    Ok((child, job.result))
+    })
 }
 
 /// Allocates a stack and calls `start` to create a child that shares this process's memory. The child must
@@ -76,7 +75,7 @@ fn with_child_stack(start: impl FnOnce(&VforkStack) -> io::Result<ChildProcess>)
     ensure_default_sigchld()?;
     // Block all signals so that none of the parent's handlers runs on the child's stack.
     let old = set_mask(u64::MAX)?;
-    let child = with_vfork_child_state(|| start(&stack));
+    let child = start(&stack);
     set_mask(old)?;
     child
 }
@@ -93,31 +92,20 @@ fn wait_until_cleared(word: &AtomicU32) {
     }
 }
 
-/// The closure that a vfork child runs and its result, in memory shared with the parent.
-struct VforkTask<F, T> {
-    /// Read and write ends of a pipe. If set, the child waits for one byte before it runs `work`.
+/// The argument of `child_main`.
+struct VforkTask<'a> {
+    /// Read and write ends of a pipe. If set, the child waits for one byte before it runs `plan`.
     start_pipe: Option<[libc::c_int; 2]>,
-    work: Option<F>,
-    result: Option<T>,
+    plan: &'a PreparedExecPlan<'a>,
 }
 
-impl<F, T> VforkTask<F, T> {
-    fn new(work: F, start_pipe: Option<[libc::c_int; 2]>) -> Self {
-        VforkTask {
-            start_pipe,
-            work: Some(work),
-            result: None,
-        }
-    }
-}
-
-/// Creates a child that shares this process's memory and runs `job` on `stack`.
+/// Creates a child that shares this process's memory and runs `task` on `stack`.
 ///
-/// SAFETY: the caller must keep `stack`, `job` and `cleared` valid until the child has called exec or exited,
-/// and must not run while the child is working.
-unsafe fn clone<F: FnOnce() -> T, T>(
+/// SAFETY: the caller must keep `stack`, `task` and `cleared` valid until the child has called exec or exited.
+/// The child shares the calling thread's `errno`, so that thread must be blocked while the plan runs.
+unsafe fn clone(
     stack: &VforkStack,
-    job: *mut VforkTask<F, T>,
+    task: &VforkTask<'_>,
     flags: libc::c_int,
     cleared: *mut u32,
 ) -> io::Result<ChildProcess> {
@@ -125,14 +113,14 @@ unsafe fn clone<F: FnOnce() -> T, T>(
     let flags = flags | libc::CLONE_VM | libc::CLONE_PIDFD | libc::SIGCHLD;
     let no_tls = ptr::null_mut::<libc::c_void>();
     // SAFETY: the stack is aligned and grows down from its top. The kernel writes the new descriptor to
-    // `pidfd`. The caller keeps `stack`, `job` and `cleared` valid, and does not run while the child is
+    // `pidfd`. The caller keeps `stack`, `task` and `cleared` valid, and does not run while the child is
     // working.
     let pid = unsafe {
         libc::clone(
-            child_main::<F, T>,
+            child_main,
             stack.top(),
             flags,
-            job.cast(),
+            ptr::from_ref(task).cast_mut().cast(),
             &raw mut pidfd,
             no_tls,
             cleared,
@@ -150,12 +138,11 @@ unsafe fn clone<F: FnOnce() -> T, T>(
 }
 
 /// Entry point of the child process.
-extern "C" fn child_main<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int {
-    // SAFETY: `clone` passes a `VforkTask<F, T>` that outlives this function, and the parent does not access
-    // it in the meantime.
-    let job = unsafe { &mut *job.cast::<VforkTask<F, T>>() };
-    if job.start_pipe.is_none_or(wait_for_start) {
-        job.result = job.work.take().map(|work| work());
+extern "C" fn child_main(task: *mut libc::c_void) -> libc::c_int {
+    // SAFETY: `clone` passes a shared reference to a `VforkTask` that outlives this function.
+    let task = unsafe { &*task.cast::<VforkTask<'_>>() };
+    if task.start_pipe.is_none_or(wait_for_start) {
+        task.plan.run();
     }
     exit_now(127)
 }
@@ -217,74 +204,5 @@ impl Drop for VforkStack {
     fn drop(&mut self) {
         // SAFETY: `self` owns the mapping, and no process is running on it any more.
         unsafe { libc::munmap(self.start, self.size) };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::sys::process::{ChildWaitStatus, PreparedExecveArgs};
-    use std::path::Path;
-
-    fn status(child: &ChildProcess) -> ChildWaitStatus {
-        wait(Some(child.pid), ChildWaitOptions::default())
-            .unwrap()
-            .unwrap()
-            .1
-    }
-
-    #[test]
-    fn returns_child_result_and_does_not_share_descriptors() {
-        let file = std::fs::File::open("/dev/null").unwrap();
-        let (child, result) = vfork(|| {
-            nix::unistd::close(std::os::fd::AsRawFd::as_raw_fd(&file)).unwrap();
-            format!("{} was here", "child")
-        })
-        .unwrap();
-        assert_eq!(result.as_deref(), Some("child was here"));
-        assert!(file.metadata().is_ok() && child.pidfd.is_some());
-        assert_eq!(status(&child), ChildWaitStatus::Exited(127));
-    }
-
-    #[test]
-    fn child_runs_only_after_prepare_succeeds() {
-        let prepared = std::cell::Cell::new(0);
-        let prepare = |pid| {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-            prepared.set(pid);
-            Ok(())
-        };
-        let work = || {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-            prepared.get()
-        };
-        let (child, seen) = vfork_into(NamespaceFlags::empty(), prepare, work).unwrap();
-        assert_eq!(
-            (seen, status(&child)),
-            (Some(child.pid), ChildWaitStatus::Exited(127))
-        );
-        let failing_prepare = |pid| {
-            prepared.set(pid);
-            Err(io::Error::other("no"))
-        };
-        let e = vfork_into(NamespaceFlags::empty(), failing_prepare, || prepared.set(0)).unwrap_err();
-        assert_eq!(e.to_string(), "no");
-        assert!(prepared.get() > 0 && !Path::new(&format!("/proc/{}", prepared.get())).exists());
-    }
-
-    #[test]
-    fn child_execs_with_arguments_owned_by_parent() {
-        let mut prepared_exec = None;
-        let (child, exec_error) = vfork(|| {
-            let argv = ["sh", "-c", "exit $CODE"].map(Into::into);
-            let env = [("CODE".into(), "5".into())];
-            match PreparedExecveArgs::new(Path::new("/bin/sh"), &argv, &env) {
-                Ok(program) => prepared_exec.insert(program).exec(),
-                Err(e) => e,
-            }
-        })
-        .unwrap();
-        assert!(exec_error.is_none() && prepared_exec.is_some());
-        assert_eq!(status(&child), ChildWaitStatus::Exited(5));
     }
 }

@@ -22,7 +22,7 @@ use super::failure::VaggaError;
 use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 
 pub use caller::{CallingUser, IdMapHelperPrograms, SubordinateIdFile};
-pub use mounts::{lock_mounts, vfork_with_locked_mounts};
+pub use mounts::{lock_mounts, start_with_locked_mounts};
 pub use nested::{method_inside, translate_to_namespace};
 pub use privileges::CommandCredentials;
 

@@ -3,37 +3,41 @@
 use std::io;
 
 use super::ContainerIdMaps;
-use crate::sys::process::{self, ChildProcess};
+use crate::sys::process::{ChildProcess, ExecPlan, ExecPlanError};
 use crate::sys::{capability, descriptors, mount};
 
-/// Runs `work` in a child process ([`process::vfork`]) whose mounts are locked as by `lock_mounts`.
+/// Starts a program whose mounts are locked as by `lock_mounts`.
 ///
 /// The calling process stays outside the child's namespaces, and container processes cannot inspect it.
-pub fn vfork_with_locked_mounts<T>(
+pub fn start_with_locked_mounts(
     maps: &ContainerIdMaps,
     may_mount: bool,
-    work: &dyn Fn() -> T,
-) -> io::Result<(ChildProcess, Option<T>)> {
-    let locked =
-        (may_mount && !maps.maps_host_root()).then(|| mount::vfork_locked(&maps.uid, &maps.gid, work));
-    let started = match locked {
-        Some(Ok(started)) => started,
-        _ => {
-            if let Some(Err(e)) = locked {
+    plan: &ExecPlan<'_>,
+) -> Result<ChildProcess, ExecPlanError> {
+    let start_without_mounting = || {
+        capability::forbid_mounting()
+            .and_then(|()| descriptors::set_non_dumpable())
+            .map_err(ExecPlanError::Clone)?;
+        plan.start()
+    };
+    let child = if may_mount && !maps.maps_host_root() {
+        match mount::start_locked(&maps.uid, &maps.gid, plan) {
+            Err(ExecPlanError::Clone(e)) => {
                 log::info!(
                     "cannot lock the container's mounts: {e}; the command still runs, but cannot mount \
                      file systems"
                 );
+                start_without_mounting()
             }
-            capability::forbid_mounting()?;
-            descriptors::set_non_dumpable()?;
-            process::vfork(work)?
+            result => result,
         }
-    };
+    } else {
+        start_without_mounting()
+    }?;
     // The child changed IDs while sharing this process's memory, which reset the dumpable flag to
     // `fs.suid_dumpable`.
-    descriptors::set_non_dumpable()?;
-    Ok(started)
+    descriptors::set_non_dumpable().map_err(ExecPlanError::Clone)?;
+    Ok(child)
 }
 
 /// Locks the existing mounts. The container's first process calls this after setting up the root file system

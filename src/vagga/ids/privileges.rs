@@ -55,6 +55,18 @@ pub fn drop_privileges(
     terminal: bool,
     first_closed: i32,
 ) -> Result<(), VaggaError> {
+    isolate_from_session(terminal)?;
+    process::reset_signals().map_err(signals_error)?;
+    let (uid, gid, groups) = ids;
+    process::set_ids(uid, gid, groups).map_err(|e| ids_error(ids, e))?;
+    descriptors::close_at_exec(first_closed);
+    // Set the parent-death signal last, because the kernel clears it when IDs change.
+    process::set_parent_death_signal(libc::SIGKILL).map_err(parent_death_error)
+}
+
+/// Drops the caller's session keyring and, if `terminal` is set, blocks input injection. Child processes
+/// inherit both restrictions.
+pub fn isolate_from_session(terminal: bool) -> Result<(), VaggaError> {
     if terminal {
         seccomp::deny_tty_injection().map_err(|e| {
             fail(format!(
@@ -65,28 +77,32 @@ pub fn drop_privileges(
     }
     // Ignore errors: without keyring support, there are no keys to hide.
     let _ = keyring::join_new_session_keyring();
-    process::reset_signals().map_err(|e| {
-        fail(format!(
-            "cannot reset signals before starting the command: {e}; a seccomp policy on this host may \
+    Ok(())
+}
+
+/// Describes a failure to reset the command's signals.
+pub fn signals_error(e: io::Error) -> VaggaError {
+    fail(format!(
+        "cannot reset signals before starting the command: {e}; a seccomp policy on this host may \
          be blocking the system call"
-        ))
-    })?;
-    let (uid, gid, groups) = ids;
-    process::set_ids(uid, gid, groups).map_err(|e| {
-        let groups = groups.unwrap_or_default();
-        fail(format!(
-            "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?} (check the \
+    ))
+}
+
+/// Describes a failure to switch to the command's user and groups.
+pub fn ids_error((uid, gid, groups): (u32, u32, Option<&[u32]>), e: io::Error) -> VaggaError {
+    let groups = groups.unwrap_or_default();
+    fail(format!(
+        "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?} (check the \
              container's `uids` and `gids`): {e}"
-        ))
-    })?;
-    descriptors::close_at_exec(first_closed);
-    // Set the parent-death signal last, because the kernel clears it when IDs change.
-    process::set_parent_death_signal(libc::SIGKILL).map_err(|e| {
-        fail(format!(
-            "cannot make the command exit together with vagga (PR_SET_PDEATHSIG): {e}; a seccomp \
+    ))
+}
+
+/// Describes a failure to set the command's parent-death signal.
+pub fn parent_death_error(e: io::Error) -> VaggaError {
+    fail(format!(
+        "cannot make the command exit together with vagga (PR_SET_PDEATHSIG): {e}; a seccomp \
              policy on this host may be blocking the system call"
-        ))
-    })
+    ))
 }
 
 impl CommandCredentials {
@@ -109,6 +125,12 @@ impl CommandCredentials {
                 ))
             })?;
         }
+        self.prepare_files(work_dir)?;
+        drop_privileges(self.ids(maps), terminal, first_closed)
+    }
+
+    /// Changes to `work_dir` and lets the command's user reopen the standard streams.
+    pub fn prepare_files(&self, work_dir: &Path) -> Result<(), VaggaError> {
         std::env::set_current_dir(work_dir).map_err(|e| {
             fail(format!(
                 "cannot change to the working directory {work_dir:?}: {e}; it must exist in the container \
@@ -118,8 +140,13 @@ impl CommandCredentials {
         if (self.uid, self.external) != (0, None) {
             share_streams();
         }
+        Ok(())
+    }
+
+    /// Returns the user, group and supplementary groups to switch to.
+    pub fn ids<'a>(&'a self, maps: &'a ContainerIdMaps) -> (u32, u32, Option<&'a [u32]>) {
         let groups = maps.supplementary_groups(self.external.unwrap_or(self.uid), &self.groups);
-        drop_privileges((self.uid, self.gid, groups), terminal, first_closed)
+        (self.uid, self.gid, groups)
     }
 
     /// Enters a nested user namespace that maps `self.uid` to `external` and leaves group IDs unchanged. A

@@ -19,7 +19,7 @@ use crate::sys::capability;
 use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use crate::sys::handover::inheritable;
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags, PreparedExecveArgs};
+use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags};
 
 /// Maximum length of the error message that a failed child sends.
 const MAX_ERROR_BYTES: u64 = 4096;
@@ -45,13 +45,7 @@ pub fn start(
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
-    // The child shares our memory, so it stores its `execve` arguments here for the parent to free.
-    let mut program = None;
-    let (child, failed) = process::vfork(|| exec_service(process, ids, descriptors, None, &mut program))?;
-    match failed {
-        None => Ok(child),
-        Some((step, error)) => Err(reap_failed_child(&child, describe_failure(&step, &error))),
-    }
+    fork_service(process, ids, descriptors, None)
 }
 
 fn describe_failure(step: &str, error: &io::Error) -> String {
@@ -75,31 +69,47 @@ pub fn start_with_timeout(
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
+    fork_service(process, ids, descriptors, Some(EXEC_TIMEOUT))
+}
+
+fn fork_service(
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+    descriptors: &ServiceFileDescriptors<'_>,
+    timeout: Option<Duration>,
+) -> io::Result<ChildProcess> {
     let (parent_end, child_end) = UnixStream::pair()?;
+    // Move the error socket off the descriptor numbers that the process gets, so that none of them overwrites
+    // it.
+    let mut child_end = OwnedFd::from(child_end);
+    while descriptors
+        .sockets
+        .iter()
+        .any(|(_, fd)| *fd == child_end.as_raw_fd())
+    {
+        child_end = dup_at_least(child_end.as_fd(), child_end.as_raw_fd() + 1)?;
+    }
     match process::fork(NamespaceFlags::empty())? {
         ForkOutcome::Child => {
             drop(parent_end);
-            // Move the error socket above all descriptor numbers that the process gets, so that none of them
-            // overwrites it.
-            let above = descriptors.sockets.iter().map(|(_, fd)| fd + 1).fold(3, i32::max);
-            if let Ok(error_fd) = dup_at_least(child_end.as_fd(), above) {
-                drop(child_end);
-                let (step, error) =
-                    exec_service(process, ids, descriptors, Some(error_fd.as_fd()), &mut None);
-                let _ = write!(File::from(error_fd), "{}", describe_failure(&step, &error));
-            }
+            let (step, error) = exec_service(process, ids, descriptors, child_end.as_fd());
+            let _ = write!(File::from(child_end), "{}", describe_failure(&step, &error));
             process::exit_now(1)
         }
         ForkOutcome::Parent(child) => {
             drop(child_end);
-            wait_for_exec(child, parent_end, EXEC_TIMEOUT)
+            wait_for_exec(child, parent_end, timeout)
         }
     }
 }
 
 /// Waits until execve(2) closes the child's end of `channel`, or returns the error that the child sent.
-fn wait_for_exec(child: ChildProcess, channel: UnixStream, timeout: Duration) -> io::Result<ChildProcess> {
-    channel.set_read_timeout(Some(timeout))?;
+fn wait_for_exec(
+    child: ChildProcess,
+    channel: UnixStream,
+    timeout: Option<Duration>,
+) -> io::Result<ChildProcess> {
+    channel.set_read_timeout(timeout)?;
     let mut message = Vec::new();
     let read = channel.take(MAX_ERROR_BYTES).read_to_end(&mut message);
     match (message.as_slice(), read) {
@@ -130,24 +140,24 @@ fn exec_service(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
-    error_fd: Option<BorrowedFd<'_>>,
-    program: &mut Option<PreparedExecveArgs>,
+    error_fd: BorrowedFd<'_>,
 ) -> ServiceStartFailure {
-    match prepare(process, ids, descriptors, error_fd).and_then(|()| build_program(process)) {
-        Err(failed) => failed,
-        Ok(prepared) => {
-            let program = program.insert(prepared);
-            if process.seccomp {
-                if let Err(e) = seccomp_profile::install() {
-                    return (
-                        "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
-                        e,
-                    );
-                }
-            }
-            (format!("cannot execute {:?}", process.program), program.exec())
+    if let Err(failure) = prepare(process, ids, descriptors, error_fd) {
+        return failure;
+    }
+    let words = std::iter::once(&process.program).chain(&process.arguments);
+    let argv: Vec<_> = words.map(Into::into).collect();
+    let environment = environment(process);
+    if process.seccomp {
+        if let Err(e) = seccomp_profile::install() {
+            return (
+                "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
+                e,
+            );
         }
     }
+    let error = process::exec(Path::new(&process.program), &argv, &environment);
+    (format!("cannot execute {:?}", process.program), error)
 }
 
 fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {
@@ -166,18 +176,11 @@ fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<Owned
         .transpose()
 }
 
-fn build_program(process: &ContainerProcessSpec) -> Result<PreparedExecveArgs, ServiceStartFailure> {
-    let words = std::iter::once(&process.program).chain(&process.arguments);
-    let argv: Vec<_> = words.map(Into::into).collect();
-    PreparedExecveArgs::new(Path::new(&process.program), &argv, &environment(process))
-        .map_err(step(format!("cannot execute {:?}", process.program)))
-}
-
 fn prepare(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
-    error_fd: Option<BorrowedFd<'_>>,
+    error_fd: BorrowedFd<'_>,
 ) -> Result<(), ServiceStartFailure> {
     if !descriptors.terminal {
         // Start a new session. A kill(2) that targets the caller's own process group ignores namespaces.
@@ -200,8 +203,8 @@ fn prepare(
     )))?;
     capability::restrict_to(process.capabilities, process.ambient)
         .map_err(step("cannot drop capabilities"))?;
-    // Changing the user and group IDs may have made this process dumpable. That would expose the memory that
-    // it shares with the container's init process.
+    // Changing the user and group IDs may have made this process dumpable. That would expose its copy of the
+    // memory of the container's init process.
     set_non_dumpable().map_err(step(
         "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
     ))?;
@@ -221,9 +224,8 @@ fn prepare(
             .filter_map(|(fd, n)| Some((fd?, n))),
     );
     process::reset_signals().map_err(step("cannot reset signal handlers"))?;
-    fd_map.extend(error_fd.map(|fd| (fd, fd.as_raw_fd())));
-    let arranged =
-        remap_for_exec(&fd_map).and_then(|()| error_fd.map_or(Ok(()), |fd| inheritable(fd, false)));
+    fd_map.push((error_fd, error_fd.as_raw_fd()));
+    let arranged = remap_for_exec(&fd_map).and_then(|()| inheritable(error_fd, false));
     let arranged = arranged.map_err(step(
         "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
     ));
@@ -265,7 +267,7 @@ mod tests {
         };
         drop(child_end);
         let pid = child.pid;
-        assert!(wait_for_exec(child, parent_end, Duration::from_millis(50)).is_err());
+        assert!(wait_for_exec(child, parent_end, Some(Duration::from_millis(50))).is_err());
         assert!(process::kill(pid, 0).is_err(), "it is still there");
     }
 }

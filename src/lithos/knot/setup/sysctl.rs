@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use crate::sys::monotonic;
-use crate::sys::process::{self, ChildWaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 
 /// Maximum length of a hostname label (RFC 1123, section 2.1).
 const MAX_LABEL_BYTES: usize = 63;
@@ -48,15 +48,25 @@ impl ContainerKernelSettings {
             return Ok(());
         }
         // Write the sysctls in a child process, because that may require switching users.
-        let (child, result) =
-            process::vfork(|| self.sysctls.iter().try_for_each(|(name, value)| set(name, value)))?;
-        process::wait(Some(child.pid), ChildWaitOptions::default())?;
-        result.unwrap_or_else(|| {
-            Err(io::Error::other(
+        let (error_read, error_write) = process::pipe()?;
+        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty())? else {
+            let result = self.sysctls.iter().try_for_each(|(name, value)| set(name, value));
+            if let Err(e) = &result {
+                let _ = write!(File::from(error_write), "{e}");
+            }
+            process::exit_now(result.is_err().into())
+        };
+        drop(error_write);
+        let mut message = String::new();
+        File::from(error_read).read_to_string(&mut message)?;
+        match process::wait(Some(child.pid), ChildWaitOptions::default())? {
+            Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
+            Some((_, ChildWaitStatus::Exited(_))) => Err(io::Error::other(message)),
+            _ => Err(io::Error::other(
                 "sysctls: the helper process that sets them was killed; check the kernel log for \
                      the OOM killer",
-            ))
-        })
+            )),
+        }
     }
 }
 

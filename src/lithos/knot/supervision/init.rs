@@ -108,8 +108,8 @@ impl ContainerInitProcess {
 
     /// Restarts the service in the same container.
     ///
-    /// Leftover processes could suspend the child before `execve`. This method therefore avoids `vfork`,
-    /// which would block init and keep it from handling stop requests.
+    /// Leftover processes could suspend the child before `execve`. The wait for `execve` therefore has a
+    /// timeout, so that init can still handle stop requests.
     fn restart(&self, health: &ServiceHealthMonitor) -> io::Result<ChildProcess> {
         self.log_start();
         self.relay

@@ -18,12 +18,13 @@ use crate::sys::namespace;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ExecPlan, ExecPlanError, ForkOutcome,
+    NamespaceFlags,
 };
 use crate::sys::{descriptors, loopback, mount};
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids::{lock_mounts, privileges, vfork_with_locked_mounts};
+use crate::vagga::ids::{lock_mounts, privileges, start_with_locked_mounts};
 use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
 
@@ -81,10 +82,13 @@ fn try_run(
     close_unneeded_fds(process, &channel, terminal).map_err(start_error)?;
     let mut environ = environment(process, terminal)?;
     // The command can create its own namespaces if no other process, such as a readiness check, has to share
-    // them.
-    let needs_no_shared_namespaces =
-        process.probe.is_none() && !process.isolate_network && process.pid1 != Pid1Mode::exec;
-    if process.user_namespace.is_none() && !needs_no_shared_namespaces {
+    // them. An external user ID needs a helper process, which an `ExecPlan` cannot start.
+    let uses_exec_plan = process.user_namespace.is_none()
+        && process.probe.is_none()
+        && !process.isolate_network
+        && process.pid1 != Pid1Mode::exec
+        && process.ids.external.is_none();
+    if process.user_namespace.is_none() && !uses_exec_plan {
         lock_mounts(&process.maps, !process.forbid_mounts).map_err(start_error)?;
     }
     if process.isolate_network {
@@ -114,8 +118,8 @@ fn try_run(
     terminal.cancel_lend_if_suspended();
     match signals {
         Some(signals) => ContainerInitState {
-            command: match process.user_namespace.is_none() && needs_no_shared_namespaces {
-                true => vfork_program(process, program, &environ, terminal)?,
+            command: match uses_exec_plan {
+                true => spawn_program(process, program, &environ, terminal)?,
                 false => fork_program(process, program, &environ, terminal)?,
             },
             prober,
@@ -293,18 +297,44 @@ fn fork_program(
     }
 }
 
-/// Starts the command with vfork, and lets the child lock its own mounts. This avoids copying our address
-/// space, which would take a tenth of the total startup time.
-fn vfork_program(
+/// Starts the command in its own user and mount namespaces, which lock its mounts. Unlike `fork_program`,
+/// this does not copy our address space, which would take a tenth of the total startup time.
+///
+/// The result must match `prepare_command`. This process makes the changes that a child inherits, and the
+/// `ExecPlan` describes the others.
+fn spawn_program(
     process: &VaggaProcessSpec,
     program: &ProgramInvocation,
     environ: &EnvironmentVariableMap,
     terminal: &ControllingTerminal,
 ) -> Result<i32, VaggaError> {
-    let work = || exec_command(process, program, environ, terminal);
-    match vfork_with_locked_mounts(&process.maps, !process.forbid_mounts, &work).map_err(start_error)? {
-        (_, Some(failure)) => Err(failure),
-        (child, None) => Ok(child.pid),
+    reopen_console(terminal);
+    process.ids.prepare_files(&process.work_dir)?;
+    privileges::isolate_from_session(terminal.exists())?;
+    let ids = process.ids.ids(&process.maps);
+    let paths = program.candidate_paths(environ)?;
+    let socket = process
+        .socket
+        .as_ref()
+        .map(|socket| (socket.as_fd(), PASSED_SOCKET_FD));
+    let plan = ExecPlan {
+        paths: &paths,
+        argv: &program.argv,
+        env: &environ.clone().into_iter().collect::<Vec<_>>(),
+        new_process_group: true,
+        foreground_terminal: terminal.lent_fd(),
+        descriptors: socket.as_slice(),
+        signals_to_reset: u64::MAX,
+        ids: Some(ids),
+        dies_with_parent: true,
+    };
+    match start_with_locked_mounts(&process.maps, !process.forbid_mounts, &plan) {
+        Ok(child) => Ok(child.pid),
+        Err(ExecPlanError::Clone(e) | ExecPlanError::Descriptors(e)) => Err(start_error(e)),
+        Err(ExecPlanError::Signals(e)) => Err(privileges::signals_error(e)),
+        Err(ExecPlanError::Ids(e)) => Err(privileges::ids_error(ids, e)),
+        Err(ExecPlanError::ParentDeathSignal(e)) => Err(privileges::parent_death_error(e)),
+        Err(ExecPlanError::Exec(errors)) => Err(program.explain_failure(environ, &paths, &errors)),
     }
 }
 
@@ -343,11 +373,7 @@ fn prepare_command(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -
     // This may fail if the command is PID 1, which already leads its process group.
     let _ = process::set_process_group(0, 0);
     terminal.take_lent();
-    if terminal.exists() {
-        if let Err(e) = console::reopen_streams() {
-            log::info!("cannot create a terminal device in the container: {e}");
-        }
-    }
+    reopen_console(terminal);
     let first_closed = match &process.socket {
         Some(socket) => {
             process::dup_to(socket.as_fd(), PASSED_SOCKET_FD).map_err(start_error)?;
@@ -360,6 +386,14 @@ fn prepare_command(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -
     }
     let (ids, maps) = (&process.ids, &process.maps);
     ids.apply(maps, &process.work_dir, terminal.exists(), first_closed)
+}
+
+fn reopen_console(terminal: &ControllingTerminal) {
+    if terminal.exists() {
+        if let Err(e) = console::reopen_streams() {
+            log::info!("cannot create a terminal device in the container: {e}");
+        }
+    }
 }
 
 /// The state of a container's init process while the command runs.

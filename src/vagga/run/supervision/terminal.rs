@@ -76,6 +76,11 @@ impl ControllingTerminal {
         }
     }
 
+    /// Returns the terminal's file descriptor if the command starts in the foreground.
+    pub fn lent_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.fd().filter(|_| self.lent.get())
+    }
+
     /// Returns whether there is a controlling terminal.
     pub fn exists(&self) -> bool {
         self.file.is_some()

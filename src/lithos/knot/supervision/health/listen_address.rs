@@ -6,7 +6,15 @@ use std::net::SocketAddr;
 use crate::daemon::ready_notification;
 use crate::sys::capability;
 use crate::sys::listeners::ListenSocketOwnership;
-use crate::sys::process::{self, ChildWaitOptions};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+
+/// The results that the inspecting child can report. Its exit code is an index into this list.
+const OWNERSHIP_BY_EXIT_CODE: [ListenSocketOwnership; 4] = [
+    ListenSocketOwnership::Unknown,
+    ListenSocketOwnership::NoListener,
+    ListenSocketOwnership::Candidate,
+    ListenSocketOwnership::Other,
+];
 
 /// Determines who owns the socket at `address`. The check runs as the container's user, because only that
 /// user may inspect the service's descriptors.
@@ -19,11 +27,22 @@ pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenSocket
             ready_notification::listener_owner(&address)
         })
     };
-    let holder = process::vfork(inspect).and_then(|(child, holder)| {
-        process::wait(Some(child.pid), ChildWaitOptions::default())?;
-        Ok(holder)
-    });
-    holder.ok().flatten().unwrap_or(ListenSocketOwnership::Unknown)
+    let status = match process::fork(NamespaceFlags::empty()) {
+        Ok(ForkOutcome::Child) => {
+            let ownership = inspect();
+            let code = OWNERSHIP_BY_EXIT_CODE
+                .iter()
+                .position(|known| *known == ownership);
+            process::exit_now(code.unwrap_or(0) as i32)
+        }
+        Ok(ForkOutcome::Parent(child)) => process::wait(Some(child.pid), ChildWaitOptions::default()),
+        Err(e) => Err(e),
+    };
+    let reported = match status {
+        Ok(Some((_, ChildWaitStatus::Exited(code)))) => OWNERSHIP_BY_EXIT_CODE.get(code as usize),
+        _ => None,
+    };
+    reported.copied().unwrap_or(ListenSocketOwnership::Unknown)
 }
 
 /// Returns the address at which to probe the service. This is normally `default_address`. If that is a
