@@ -18,32 +18,84 @@ fn unit_seconds(unit: &str) -> Option<f64> {
     })
 }
 
+/// The notation of a duration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DurationSyntax {
+    /// Our own files and flags: whole numbers, all units of `unit_seconds`, and optional spaces.
+    Native,
+    /// Compose files: decimal numbers, the units `us`, `ms`, `s`, `m` and `h`, and no spaces.
+    Compose,
+}
+
+impl DurationSyntax {
+    /// Splits `text` into its first number, the unit of that number, and the rest.
+    fn split(self, text: &str) -> (&str, &str, &str) {
+        match self {
+            DurationSyntax::Native => {
+                let (number, rest) = split_while(text, |c| c.is_ascii_digit());
+                let (unit, rest) = split_while(rest.trim_start(), |c| c.is_ascii_alphabetic());
+                (number, unit, rest.trim_start())
+            }
+            DurationSyntax::Compose => {
+                let (number, rest) = split_while(text, |c| c.is_ascii_digit() || c == '.');
+                let (unit, rest) = split_while(rest, |c| !c.is_ascii_digit());
+                (number, unit, rest)
+            }
+        }
+    }
+
+    fn number(self, text: &str) -> Option<f64> {
+        match self {
+            DurationSyntax::Native => text.parse::<u32>().ok().map(f64::from),
+            DurationSyntax::Compose => text.parse().ok(),
+        }
+    }
+
+    fn unit_seconds(self, unit: &str) -> Option<f64> {
+        match (self, unit) {
+            (DurationSyntax::Native, _) | (_, "ms" | "s" | "m" | "h") => unit_seconds(unit),
+            (DurationSyntax::Compose, "us") => Some(1e-6),
+            (DurationSyntax::Compose, _) => None,
+        }
+    }
+}
+
 /// Parses a duration that consists of numbers with units, optionally separated by spaces. An error names the
 /// invalid part.
 pub fn parse(text: &str) -> Result<Duration, String> {
+    parse_as(text, DurationSyntax::Native)
+}
+
+/// Parses a duration of a Compose file, such as `1m30s`, `500ms` or `1.5s`. An empty string is zero.
+pub fn parse_compose(text: &str) -> Option<Duration> {
+    parse_as(text, DurationSyntax::Compose).ok()
+}
+
+fn parse_as(text: &str, syntax: DurationSyntax) -> Result<Duration, String> {
     let invalid = |reason: String| {
         format!("invalid duration {text:?}: {reason}; use a value such as 10days or \"2h 30m\"")
     };
     let mut total = Duration::ZERO;
     let mut rest = text.trim();
-    if rest.is_empty() {
+    if rest.is_empty() && syntax == DurationSyntax::Native {
         return Err(invalid("the value is empty".to_string()));
     }
     while !rest.is_empty() {
-        let (number, after) = split_while(rest, |c| c.is_ascii_digit());
-        let (unit, after) = split_while(after.trim_start(), |c| c.is_ascii_alphabetic());
+        let (number, unit, after) = syntax.split(rest);
         let too_long = || invalid("the value is too large".to_string());
-        let count: u32 = match number {
+        let count = match number {
             "" => return Err(invalid(format!("expected a number at {rest:?}"))),
-            number => number.parse().map_err(|_| too_long())?,
+            number => syntax.number(number).ok_or_else(too_long)?,
         };
         let unit = match unit {
             "" => return Err(invalid(format!("{number} has no unit"))),
-            unit => unit_seconds(unit).ok_or_else(|| invalid(format!("unknown unit {unit:?}")))?,
+            unit => syntax
+                .unit_seconds(unit)
+                .ok_or_else(|| invalid(format!("unknown unit {unit:?}")))?,
         };
-        let part = Duration::try_from_secs_f64(f64::from(count) * unit).map_err(|_| too_long())?;
+        let part = Duration::try_from_secs_f64(count * unit).map_err(|_| too_long())?;
         total = total.checked_add(part).ok_or_else(too_long)?;
-        rest = after.trim_start();
+        rest = after;
     }
     Ok(total)
 }
@@ -94,6 +146,22 @@ mod tests {
         for (bad, reason) in reasons {
             let e = parse(bad).unwrap_err();
             assert!(e.contains(reason), "{bad}: {e}");
+        }
+    }
+
+    #[test]
+    fn parses_compose_durations() {
+        for (text, ms) in [
+            ("1m30s", 90_000),
+            ("500ms", 500),
+            ("1.5s", 1500),
+            ("2h", 7_200_000),
+            ("", 0),
+        ] {
+            assert_eq!(parse_compose(text), Some(Duration::from_millis(ms)), "{text}");
+        }
+        for bad in ["5", "5x", "s", "1d", "1m 30s"] {
+            assert_eq!(parse_compose(bad), None, "{bad}");
         }
     }
 

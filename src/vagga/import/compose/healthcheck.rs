@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::config::duration;
 use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::ConfigImportWarning;
 
@@ -40,7 +41,7 @@ pub fn translate(
     let mut keys = vec![GeneratedYamlMappingEntry::new("command", command)];
     let duration_of = |key: &str, default_secs: u64| {
         let text = check.get_text(key);
-        text.and_then(parse_duration)
+        text.and_then(duration::parse_compose)
             .unwrap_or(Duration::from_secs(default_secs))
     };
     let retries = check
@@ -59,48 +60,4 @@ pub fn translate(
         ));
     }
     Some(GeneratedYamlValue::Map(keys))
-}
-
-/// Parses a Compose duration such as `1m30s`, `500ms` or `1.5s`.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    let mut rest = text.trim();
-    let mut sum = 0.0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, suffix) = rest.split_at(digits);
-        let unit = suffix.find(|c: char| c.is_ascii_digit()).unwrap_or(suffix.len());
-        let (unit, next) = suffix.split_at(unit);
-        let factor = match unit {
-            "us" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        sum += number.parse::<f64>().ok()? * factor;
-        rest = next;
-    }
-    Duration::try_from_secs_f64(sum).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_durations() {
-        for (text, ms) in [
-            ("1m30s", 90_000),
-            ("500ms", 500),
-            ("1.5s", 1500),
-            ("2h", 7_200_000),
-            ("", 0),
-        ] {
-            assert_eq!(parse_duration(text), Some(Duration::from_millis(ms)), "{text}");
-        }
-        for bad in ["5", "5x", "s"] {
-            assert_eq!(parse_duration(bad), None, "{bad}");
-        }
-    }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::containers::ComposeContainerSet;
-use super::healthcheck::{self, parse_duration};
+use super::healthcheck;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes;
 use super::{environment, keys, ports, secrets};
+use crate::config::duration;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableSource;
 use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
@@ -93,7 +94,9 @@ impl ComposeServiceTranslator<'_> {
     ) -> TranslatedComposeService {
         let mut notes = Vec::new();
         let keys = self.command_keys(name, item, number, &mut notes);
-        let grace = item.get_text("stop_grace_period").and_then(parse_duration);
+        let grace = item
+            .get_text("stop_grace_period")
+            .and_then(duration::parse_compose);
         TranslatedComposeService {
             name: name.into(),
             profiles: self.profiles(item),
