@@ -41,6 +41,7 @@ pub mod storage;
 pub mod symlinks;
 pub mod to_lithos;
 pub mod version;
+mod yaml;
 
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {

@@ -10,7 +10,6 @@ mod interpolate;
 pub mod language;
 mod procfile;
 mod words;
-mod yaml;
 
 use std::io::{self, Write};
 use std::path::Path;

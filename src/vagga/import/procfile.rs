@@ -3,9 +3,9 @@
 
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableMap;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::{dotenv, language, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
 use crate::vagga::run::planning::environ_file;
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
 /// Foreman uses the same values.

@@ -24,7 +24,6 @@ mod times;
 mod tmpfs;
 mod translate;
 mod volume_init;
-mod yaml;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::yaml::{document, YamlOutputValue};
 use super::{tmpfs, volume_init};
 use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::config::command::{
@@ -17,6 +16,7 @@ use crate::vagga::config::command::{
 use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::yaml::{render_compact_document, GeneratedYamlValue};
 
 /// Directory inside the image that holds the process configuration files.
 pub const CONFIG_DIR: &str = "/config";
@@ -120,19 +120,16 @@ pub fn translate(input: &LithosTranslationInput) -> GeneratedLithosConfig {
 pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) -> String {
     let entries = entries.iter().map(|(name, kind)| {
         let keys = [
-            ("kind", YamlOutputValue::Word(kind.as_str())),
-            ("image", YamlOutputValue::text(image)),
+            ("kind", GeneratedYamlValue::plain(kind.as_str())),
+            ("image", GeneratedYamlValue::text(image)),
             (
                 "config",
-                YamlOutputValue::text(format!("{CONFIG_DIR}/{name}.yaml")),
+                GeneratedYamlValue::text(format!("{CONFIG_DIR}/{name}.yaml")),
             ),
         ];
-        (
-            name.clone(),
-            YamlOutputValue::Map(keys.map(|(k, v)| (k.to_owned(), v)).to_vec()),
-        )
+        (name.clone(), GeneratedYamlValue::map(keys))
     });
-    document(&entries.collect::<Vec<_>>())
+    render_compact_document(&entries.collect::<Vec<_>>())
 }
 
 fn container_file(
@@ -163,24 +160,24 @@ fn container_file(
     requirements.users.insert(info.user_id);
     requirements.groups.insert(info.group_id);
     let mut keys = vec![
-        ("kind", YamlOutputValue::Word(process.kind.as_str())),
-        ("user-id", YamlOutputValue::Number(info.user_id.into())),
-        ("group-id", YamlOutputValue::Number(info.group_id.into())),
-        ("executable", YamlOutputValue::Text(program)),
+        ("kind", GeneratedYamlValue::plain(process.kind.as_str())),
+        ("user-id", GeneratedYamlValue::number(info.user_id.into())),
+        ("group-id", GeneratedYamlValue::number(info.group_id.into())),
+        ("executable", GeneratedYamlValue::Text(program)),
         (
             "arguments",
-            YamlOutputValue::texts(arguments.iter().map(|a| check_variable_syntax(a, &mut note))),
+            GeneratedYamlValue::texts(arguments.iter().map(|a| check_variable_syntax(a, &mut note))),
         ),
-        ("workdir", YamlOutputValue::Text(work_dir)),
+        ("workdir", GeneratedYamlValue::Text(work_dir)),
         ("environ", environ(input, info, &mut note)),
-        ("volumes", YamlOutputValue::Map(volumes)),
+        ("volumes", GeneratedYamlValue::map(volumes)),
     ];
     if process.kind == ExportedProcessKind::Command {
-        keys.push(("interactive", YamlOutputValue::Bool(true)));
+        keys.push(("interactive", GeneratedYamlValue::boolean(true)));
     }
     let stop_timeout = process.group.map(|group| group.kill_unresponsive_after);
     if let Some(seconds) = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS) {
-        keys.push(("kill-timeout", YamlOutputValue::Number(seconds.into())));
+        keys.push(("kill-timeout", GeneratedYamlValue::number(seconds.into())));
     }
     keys.extend(ready.map(|ready| ("ready", ready)));
     if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(parse_address) {
@@ -193,14 +190,14 @@ fn container_file(
             host = "127.0.0.1".into();
         }
         let socket = vec![
-            ("fd".to_owned(), YamlOutputValue::Number(3)),
-            ("host".to_owned(), YamlOutputValue::Text(host)),
+            ("fd".to_owned(), GeneratedYamlValue::number(3)),
+            ("host".to_owned(), GeneratedYamlValue::Text(host)),
         ];
-        let sockets = vec![(port.to_string(), YamlOutputValue::Map(socket))];
-        keys.push(("tcp-ports", YamlOutputValue::Map(sockets)));
+        let sockets = vec![(port.to_string(), GeneratedYamlValue::map(socket))];
+        keys.push(("tcp-ports", GeneratedYamlValue::map(sockets)));
     }
     let keys: Vec<_> = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-    document(&keys)
+    render_compact_document(&keys)
 }
 
 /// Returns warnings about the keys of `process` that lithos does not support.
@@ -301,7 +298,7 @@ fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = 
 }
 
 /// Translates the readiness check. lithos supports TCP and file checks, but not command checks.
-fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> Option<YamlOutputValue> {
+fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> Option<GeneratedYamlValue> {
     let ready = info.ready.as_ref()?;
     let passed_port = info
         .common
@@ -317,8 +314,8 @@ fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -
             );
             return None;
         }
-        (Some((_, port)), _) => ("tcp", YamlOutputValue::Text(port.to_string())),
-        (None, Some(path)) => ("file", YamlOutputValue::Text(path.display().to_string())),
+        (Some((_, port)), _) => ("tcp", GeneratedYamlValue::Text(port.to_string())),
+        (None, Some(path)) => ("file", GeneratedYamlValue::Text(path.display().to_string())),
         (None, None) => {
             note(
                 "the `ready` command is not exported; use a `tcp` check, or report readiness with sd_notify",
@@ -330,12 +327,10 @@ fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -
         condition,
         (
             "timeout",
-            YamlOutputValue::Number(crate::sys::time::millis(ready.timeout).div_ceil(1000)),
+            GeneratedYamlValue::number(crate::sys::time::millis(ready.timeout).div_ceil(1000)),
         ),
     ];
-    Some(YamlOutputValue::Map(
-        keys.map(|(k, v)| (k.to_owned(), v)).to_vec(),
-    ))
+    Some(GeneratedYamlValue::map(keys))
 }
 
 /// Returns `text` unchanged and warns if it contains `@{`. In lithos this sequence starts a variable and
@@ -351,14 +346,13 @@ fn environ(
     input: &LithosTranslationInput,
     info: &ContainerCommandConfig,
     note: &mut impl FnMut(&str),
-) -> YamlOutputValue {
+) -> GeneratedYamlValue {
     let mut all = input.environ.clone();
     all.extend(input.container.environ.clone());
     all.extend(info.environ.clone());
-    YamlOutputValue::Map(
+    GeneratedYamlValue::map(
         all.into_iter()
-            .map(|(k, v)| (k, YamlOutputValue::Text(check_variable_syntax(&v, note))))
-            .collect(),
+            .map(|(k, v)| (k, GeneratedYamlValue::Text(check_variable_syntax(&v, note)))),
     )
 }
 
@@ -394,17 +388,17 @@ fn volumes(
     requirements: &mut SandboxRequirements,
     mount_points: &mut BTreeSet<PathBuf>,
     note: &mut impl FnMut(&str),
-) -> Vec<(String, YamlOutputValue)> {
+) -> Vec<(String, GeneratedYamlValue)> {
     let tmpfs = |mode| {
-        YamlOutputValue::tagged(
+        GeneratedYamlValue::tagged_map(
             "Tmpfs",
             vec![
-                ("size", YamlOutputValue::Number(DEFAULT_TMPFS_BYTES)),
-                ("mode", YamlOutputValue::Octal(mode)),
+                ("size", GeneratedYamlValue::number(DEFAULT_TMPFS_BYTES)),
+                ("mode", GeneratedYamlValue::octal(mode)),
             ],
         )
     };
-    let mut all: BTreeMap<PathBuf, Option<YamlOutputValue>> = BTreeMap::from([
+    let mut all: BTreeMap<PathBuf, Option<GeneratedYamlValue>> = BTreeMap::from([
         (PathBuf::from("/tmp"), Some(tmpfs(0o1777))),
         (PathBuf::from("/run"), Some(tmpfs(0o755))),
     ]);
@@ -450,31 +444,31 @@ fn translate_volume(
     volume: &VaggaVolumeConfig,
     requirements: &mut SandboxRequirements,
     note: &mut impl FnMut(&str),
-) -> Option<YamlOutputValue> {
+) -> Option<GeneratedYamlValue> {
     match volume {
         VaggaVolumeConfig::Tmpfs(t) => {
             let mut keys = vec![
                 (
                     "size",
-                    YamlOutputValue::Number(t.size.unwrap_or(DEFAULT_TMPFS_BYTES)),
+                    GeneratedYamlValue::number(t.size.unwrap_or(DEFAULT_TMPFS_BYTES)),
                 ),
-                ("mode", YamlOutputValue::Octal(t.mode)),
+                ("mode", GeneratedYamlValue::octal(t.mode)),
             ];
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
             if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
                 note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
             } else if tmpfs::has_contents(t) && !is_writable {
                 // The process creates the initial contents itself, so it must own the tmpfs.
-                keys.push(("user", YamlOutputValue::Number(info.user_id.into())));
+                keys.push(("user", GeneratedYamlValue::number(info.user_id.into())));
             }
-            Some(YamlOutputValue::tagged("Tmpfs", keys))
+            Some(GeneratedYamlValue::tagged_map("Tmpfs", keys))
         }
         // A tmpfs size of 0 would mean unlimited.
-        VaggaVolumeConfig::Empty => Some(YamlOutputValue::tagged(
+        VaggaVolumeConfig::Empty => Some(GeneratedYamlValue::tagged_map(
             "Tmpfs",
             vec![
-                ("size", YamlOutputValue::Number(MIN_TMPFS_BYTES)),
-                ("mode", YamlOutputValue::Octal(0)),
+                ("size", GeneratedYamlValue::number(MIN_TMPFS_BYTES)),
+                ("mode", GeneratedYamlValue::octal(0)),
             ],
         )),
         VaggaVolumeConfig::Snapshot(_) => {
@@ -484,30 +478,36 @@ fn translate_volume(
             );
             None
         }
-        VaggaVolumeConfig::CacheDir(_) => Some(YamlOutputValue::tagged(
+        VaggaVolumeConfig::CacheDir(_) => Some(GeneratedYamlValue::tagged_map(
             "Statedir",
-            vec![("mode", YamlOutputValue::Octal(0o777))],
+            vec![("mode", GeneratedYamlValue::octal(0o777))],
         )),
         VaggaVolumeConfig::Persistent(p) => {
             // All persistent volumes share one host directory, in which lithos creates missing
             // subdirectories.
             requirements.writable.insert("/".into(), data_dir(input.name));
             let path = format!("/{}", p.name);
-            Some(YamlOutputValue::tagged(
+            Some(GeneratedYamlValue::tagged_map(
                 "Persistent",
                 vec![
-                    ("path", YamlOutputValue::Text(path)),
-                    ("mkdir", YamlOutputValue::Bool(true)),
-                    ("mode", YamlOutputValue::Octal(0o755)),
-                    ("user", YamlOutputValue::Number(volume_owner_uid(input, p).into())),
-                    ("group", YamlOutputValue::Number(p.owner_gid.into())),
+                    ("path", GeneratedYamlValue::Text(path)),
+                    ("mkdir", GeneratedYamlValue::boolean(true)),
+                    ("mode", GeneratedYamlValue::octal(0o755)),
+                    (
+                        "user",
+                        GeneratedYamlValue::number(volume_owner_uid(input, p).into()),
+                    ),
+                    ("group", GeneratedYamlValue::number(p.owner_gid.into())),
                 ],
             ))
         }
         VaggaVolumeConfig::BindRO(path) => translate_bind_source(path, &mut requirements.readable, note)
-            .map(|path| YamlOutputValue::Tagged("Readonly", Box::new(YamlOutputValue::Text(path)))),
-        VaggaVolumeConfig::BindRW(path) => translate_bind_source(path, &mut requirements.writable, note)
-            .map(|path| YamlOutputValue::tagged("Persistent", vec![("path", YamlOutputValue::Text(path))])),
+            .map(|path| GeneratedYamlValue::Tagged("Readonly", Box::new(GeneratedYamlValue::Text(path)))),
+        VaggaVolumeConfig::BindRW(path) => {
+            translate_bind_source(path, &mut requirements.writable, note).map(|path| {
+                GeneratedYamlValue::tagged_map("Persistent", vec![("path", GeneratedYamlValue::Text(path))])
+            })
+        }
         VaggaVolumeConfig::Container(_) => {
             note("not exported, because lithos cannot mount the image of another container");
             None
@@ -544,31 +544,27 @@ fn translate_bind_source(
 
 fn sandbox_file(input: &LithosTranslationInput, requirements: &SandboxRequirements) -> String {
     let paths = |map: &BTreeMap<String, String>| {
-        YamlOutputValue::Map(
-            map.iter()
-                .map(|(k, v)| (k.clone(), YamlOutputValue::text(v)))
-                .collect(),
-        )
+        GeneratedYamlValue::map(map.iter().map(|(k, v)| (k.clone(), GeneratedYamlValue::text(v))))
     };
-    let ids = |set: &BTreeSet<u32>| YamlOutputValue::texts(set.iter().map(u32::to_string));
+    let ids = |set: &BTreeSet<u32>| GeneratedYamlValue::texts(set.iter().map(u32::to_string));
     let image_dir = format!("/var/lib/lithos/images/{}", input.name);
     let mut dirs = vec![image_dir.clone()];
     dirs.extend(requirements.writable.get("/").cloned());
     let header = format!("# Run once on each node: mkdir -p {}\n", dirs.join(" "));
     let mut keys = vec![
-        ("image-dir", YamlOutputValue::text(image_dir)),
+        ("image-dir", GeneratedYamlValue::text(image_dir)),
         ("allow-users", ids(&requirements.users)),
         ("allow-groups", ids(&requirements.groups)),
         (
             "allow-tcp-ports",
-            YamlOutputValue::texts(requirements.ports.iter().map(u16::to_string)),
+            GeneratedYamlValue::texts(requirements.ports.iter().map(u16::to_string)),
         ),
         ("readonly-paths", paths(&requirements.readable)),
         ("writable-paths", paths(&requirements.writable)),
     ];
     if is_identity(&input.ids.uid) && requirements.users.contains(&0) {
         // Without an ID map, UID 0 is the host's root user, which the sandbox must allow explicitly.
-        keys.push(("allow-root", YamlOutputValue::Bool(true)));
+        keys.push(("allow-root", GeneratedYamlValue::boolean(true)));
     }
     for (name, map) in [("uid-map", &input.ids.uid), ("gid-map", &input.ids.gid)] {
         if !is_identity(map) {
@@ -576,20 +572,17 @@ fn sandbox_file(input: &LithosTranslationInput, requirements: &SandboxRequiremen
         }
     }
     let keys: Vec<_> = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-    header + &document(&keys)
+    header + &render_compact_document(&keys)
 }
 
 fn is_identity(map: &UserNamespaceIdMap) -> bool {
     map.0.iter().all(|range| range.inside == range.outside)
 }
 
-fn id_map(map: &UserNamespaceIdMap) -> YamlOutputValue {
+fn id_map(map: &UserNamespaceIdMap) -> GeneratedYamlValue {
     let range = |r: &UidGidMapRange| {
         let keys = [("inside", r.inside), ("outside", r.outside), ("count", r.count)];
-        YamlOutputValue::Map(
-            keys.map(|(k, n)| (k.to_owned(), YamlOutputValue::Number(n.into())))
-                .to_vec(),
-        )
+        GeneratedYamlValue::map(keys.map(|(k, n)| (k, GeneratedYamlValue::number(n.into()))))
     };
-    YamlOutputValue::List(map.0.iter().map(range).collect())
+    GeneratedYamlValue::List(map.0.iter().map(range).collect())
 }

@@ -7,9 +7,9 @@ use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableSource;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::{read_project_file, ConfigImportWarning};
 use crate::vagga::oci::has_registry_host;
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
 #[derive(Debug, Clone, PartialEq)]

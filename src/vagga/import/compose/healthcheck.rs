@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::config::duration;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::ConfigImportWarning;
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// vagga's default readiness timeout.
 const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableSource;
-use crate::vagga::import::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::{ConfigImportWarning, GeneratedVaggaConfig};
+use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use containers::ComposeContainerSet;
 use extends::ComposeServiceFile;

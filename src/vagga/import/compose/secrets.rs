@@ -6,8 +6,8 @@ use std::path::Path;
 use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
 use crate::vagga::import::interpolate::InterpolationVariableSource;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::ConfigImportWarning;
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// Default directory for secrets in a container.
 const SECRETS_DIR: &str = "/run/secrets";

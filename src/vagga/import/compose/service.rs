@@ -11,8 +11,8 @@ use super::{environment, keys, ports, secrets};
 use crate::config::duration;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::interpolate::InterpolationVariableSource;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::{words, ConfigImportWarning};
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A Compose service after translation to vagga configuration.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::path::{Component, Path, PathBuf};
 
 use super::tree::ComposeYamlNode;
 use super::UP_COMMAND;
-use crate::vagga::import::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
 pub fn find_docker_socket(list: &ComposeYamlNode) -> Option<&ComposeYamlNode> {

@@ -1,7 +1,7 @@
 //! Adds PostgreSQL to the starter configuration of projects that depend on a client library. Development uses
 //! a persistent server, and each test run gets a fresh one.
 
-use crate::vagga::import::yaml::GeneratedYamlMappingEntry;
+use crate::vagga::yaml::GeneratedYamlMappingEntry;
 
 use super::{environ, StarterVaggaConfig};
 

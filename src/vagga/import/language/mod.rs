@@ -12,8 +12,8 @@ mod python;
 mod web;
 
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use crate::vagga::import::GeneratedVaggaConfig;
+use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use component::ProjectLanguageDir;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::vagga::import::yaml::GeneratedYamlValue;
+use crate::vagga::yaml::GeneratedYamlValue;
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;

@@ -1,7 +1,7 @@
 //! Starter configuration for Python. Packages are installed in the image, from the project's lock file if it
 //! has one.
 
-use crate::vagga::import::yaml::GeneratedYamlValue;
+use crate::vagga::yaml::GeneratedYamlValue;
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;

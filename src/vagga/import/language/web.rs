@@ -1,7 +1,7 @@
 //! Starter configuration for Ruby and PHP. Packages are installed in the image, at the versions locked by
 //! Bundler and Composer.
 
-use crate::vagga::import::yaml::GeneratedYamlValue;
+use crate::vagga::yaml::GeneratedYamlValue;
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;

@@ -1,16 +1,24 @@
-//! Writes a human-readable `vagga.yaml`, with block style for long values, flow style for short ones, and
-//! comments above their keys.
+//! Writes YAML files. A document is built from [`GeneratedYamlValue`]s and rendered in one of two layouts.
+//!
+//! [`render_document`] is for a `vagga.yaml` that the user will edit. It uses block style for long values, flow
+//! style for short ones, and comments above their keys. [`render_compact_document`] is for lithos' files.
+
+mod compact;
 
 use std::fmt::Write;
+
+pub use compact::render_compact_document;
 
 /// Maximum width of a value, including indentation, that is written on one line.
 const MAX_INLINE_WIDTH: usize = 96;
 
-/// A YAML value to be written to a generated `vagga.yaml`.
+/// A YAML value to be written to a generated file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GeneratedYamlValue {
     /// A string scalar.
     Text(String),
+    /// A scalar that is never quoted, such as a number or the name of an enum variant.
+    Plain(String),
     /// A sequence.
     List(Vec<GeneratedYamlValue>),
     /// A mapping, whose entries are written in order.
@@ -48,6 +56,39 @@ impl GeneratedYamlValue {
     /// Creates a string scalar.
     pub fn text(text: impl Into<String>) -> GeneratedYamlValue {
         GeneratedYamlValue::Text(text.into())
+    }
+
+    /// Creates an unquoted scalar.
+    pub fn plain(word: &'static str) -> GeneratedYamlValue {
+        GeneratedYamlValue::Plain(word.into())
+    }
+
+    pub fn number(number: u64) -> GeneratedYamlValue {
+        GeneratedYamlValue::Plain(number.to_string())
+    }
+
+    /// Creates an octal integer, as used for permission bits.
+    pub fn octal(number: u32) -> GeneratedYamlValue {
+        GeneratedYamlValue::Plain(format!("0o{number:o}"))
+    }
+
+    pub fn boolean(value: bool) -> GeneratedYamlValue {
+        GeneratedYamlValue::Plain(value.to_string())
+    }
+
+    /// Creates a mapping without comments or anchors.
+    pub fn map(
+        pairs: impl IntoIterator<Item = (impl Into<String>, GeneratedYamlValue)>,
+    ) -> GeneratedYamlValue {
+        let entries = pairs
+            .into_iter()
+            .map(|(key, value)| GeneratedYamlMappingEntry::new(key, value));
+        GeneratedYamlValue::Map(entries.collect())
+    }
+
+    /// Creates a mapping with the tag `!tag`.
+    pub fn tagged_map(tag: &'static str, pairs: Vec<(&str, GeneratedYamlValue)>) -> GeneratedYamlValue {
+        GeneratedYamlValue::tagged(tag, GeneratedYamlValue::map(pairs))
     }
 
     /// Creates a sequence of strings.
@@ -152,6 +193,7 @@ fn write_value(out: &mut String, yaml: &GeneratedYamlValue, list_depth: usize, d
 /// brackets or braces.
 fn format_inline(yaml: &GeneratedYamlValue, in_flow: bool) -> Option<String> {
     Some(match yaml {
+        GeneratedYamlValue::Plain(text) => text.clone(),
         GeneratedYamlValue::Alias(name) => format!("*{name}"),
         GeneratedYamlValue::Text(text) if block_scalar(text).is_some() => return None,
         GeneratedYamlValue::Text(text) => format_scalar(text, in_flow),
@@ -215,8 +257,13 @@ fn format_scalar(text: &str, in_flow: bool) -> String {
         && !["null", "Null", "NULL"].contains(&text);
     match plain {
         true => text.into(),
-        false => serde_json::Value::from(text).to_string(),
+        false => quoted(text),
     }
+}
+
+/// Formats a double-quoted scalar. Every JSON string is one.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]
