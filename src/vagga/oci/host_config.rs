@@ -12,7 +12,6 @@ use serde_derive::Deserialize;
 use super::credentials;
 use super::login::{path_from_env, user_auth_files};
 use super::reference::{has_registry_host, RegistryImageRef, OFFICIAL_IMAGE_PREFIX};
-use super::toml::{self, TomlTable};
 use crate::sys::fs::read_small;
 use crate::vagga::failure::VaggaError;
 
@@ -82,8 +81,8 @@ impl HostRegistryConfig {
     fn read_files(&mut self, files: &[PathBuf], daemons: &[PathBuf]) {
         for file in files {
             let Some(text) = read_optional(file) else { continue };
-            match toml::read(&text) {
-                Ok(tables) => self.add(&tables),
+            match parse_toml(&text) {
+                Ok(document) => self.add(&document),
                 Err(line) => log::warn!(
                     "{}:{line}: cannot parse this line; ignoring the file, so its registry mirrors and \
                      aliases are not used until the line is corrected",
@@ -108,42 +107,39 @@ impl HostRegistryConfig {
         }
     }
 
-    fn add(&mut self, tables: &[TomlTable]) {
-        let mut last_prefix = None;
-        for table in tables {
-            let location = table.text("location").map(str::to_string);
-            match table.name.as_str() {
-                "" | "registries.search" => {
-                    let hosts = table.list("unqualified-search-registries");
-                    let hosts = hosts.or_else(|| table.list("registries"));
-                    self.search = hosts.map_or_else(|| self.search.clone(), <[String]>::to_vec);
-                }
-                "registry" => {
-                    last_prefix = table
-                        .text("prefix")
-                        .or(table.text("location"))
-                        .map(str::to_string);
-                    let rule = RegistryPrefixRule {
-                        location,
-                        mirrors: Vec::new(),
-                        blocked: table.is_set("blocked"),
-                    };
-                    self.rules
-                        .extend(last_prefix.clone().map(|prefix| (prefix, rule)));
-                }
-                "registry.mirror" => {
-                    let rule = last_prefix.as_ref().and_then(|prefix| self.rules.get_mut(prefix));
-                    if let Some(rule) = rule {
-                        rule.mirrors.extend(location);
-                    }
-                }
-                "aliases" => self.aliases.extend(
-                    table
-                        .entries
-                        .iter()
-                        .filter_map(|(name, _)| Some((name.clone(), table.text(name)?.to_string()))),
-                ),
-                _ => {}
+    /// Adds the settings of one `registries.conf`. Unknown keys and values of the wrong type are ignored.
+    fn add(&mut self, document: &toml::Value) {
+        // Version 1 of the format lists the search registries in `[registries.search]`.
+        let version_1 = document
+            .get("registries")
+            .and_then(|table| table.get("search")?.get("registries"));
+        let search = version_1.or(document.get("unqualified-search-registries"));
+        if let Some(hosts) = search.and_then(toml::Value::as_array) {
+            self.search = hosts
+                .iter()
+                .filter_map(toml::Value::as_str)
+                .map(str::to_string)
+                .collect();
+        }
+        for registry in toml_array(document, "registry") {
+            let location = toml_string(registry, "location");
+            let Some(prefix) = toml_string(registry, "prefix").or(location.clone()) else {
+                continue;
+            };
+            let mirrors = toml_array(registry, "mirror").iter();
+            let rule = RegistryPrefixRule {
+                location,
+                mirrors: mirrors
+                    .filter_map(|mirror| toml_string(mirror, "location"))
+                    .collect(),
+                blocked: registry.get("blocked").and_then(toml::Value::as_bool) == Some(true),
+            };
+            self.rules.insert(prefix, rule);
+        }
+        let aliases = document.get("aliases").and_then(toml::Value::as_table);
+        for (name, target) in aliases.into_iter().flatten() {
+            if let Some(target) = target.as_str() {
+                self.aliases.insert(name.clone(), target.to_string());
             }
         }
     }
@@ -240,6 +236,27 @@ fn official_image_host(name: &str) -> Option<String> {
     rest.starts_with(OFFICIAL_IMAGE_PREFIX).then(|| host.to_string())
 }
 
+/// Parses a TOML document. The error is the 1-based number of the invalid line.
+fn parse_toml(text: &str) -> Result<toml::Value, usize> {
+    text.parse()
+        .map(toml::Value::Table)
+        .map_err(|e: toml::de::Error| {
+            let offset = e.span().map_or(0, |span| span.start);
+            text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
+        })
+}
+
+fn toml_string(table: &toml::Value, key: &str) -> Option<String> {
+    table.get(key)?.as_str().map(str::to_string)
+}
+
+fn toml_array<'a>(table: &'a toml::Value, key: &str) -> &'a [toml::Value] {
+    table
+        .get(key)
+        .and_then(toml::Value::as_array)
+        .map_or(&[], Vec::as_slice)
+}
+
 /// Reads a configuration file. Returns `None` if the file is missing or unreadable.
 fn read_optional(path: &Path) -> Option<String> {
     match read_small(path) {
@@ -308,6 +325,31 @@ mod tests {
     fn candidate_names(config: &HostRegistryConfig, text: &str) -> Vec<String> {
         let names = config.candidates(text, None).unwrap().into_iter();
         names.map(|name| name.to_string()).collect()
+    }
+
+    #[test]
+    fn syntax_errors_report_line_number() {
+        for (text, line) in [
+            ("a", 1),
+            ("\na = x", 2),
+            ("a = \"x\n", 1),
+            ("[a", 1),
+            ("a=[\"x\" \"y\"]", 1),
+            ("[[a]", 1),
+            ("a = [", 1),
+        ] {
+            assert_eq!(parse_toml(text), Err(line), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn reads_inline_tables_and_version_1_files() {
+        let text = "registry = [{ location = 'a.example', mirror = [{ location = \"m\\u002eexample\" }] }]\n\
+                    [registries.search]\nregistries = ['a.example', # first\n]\n";
+        assert_eq!(
+            candidate_names(&load_config(&[("main.conf", text)]), "x/y"),
+            ["m.example/x/y:latest", "a.example/x/y:latest"]
+        );
     }
 
     #[test]

@@ -18,7 +18,6 @@ mod login;
 mod reference;
 mod registry;
 mod rootfs;
-mod toml;
 
 pub use digest::OciDigest;
 pub use host_config::HostRegistryConfig;
