@@ -7,9 +7,9 @@
 use std::io::{self, Read};
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::build::alpine::apk::Apk;
-use orchestration::vagga::build::alpine::keys::Keys;
+use orchestration::vagga::build::alpine::apk::ApkPackageFile;
 use orchestration::vagga::build::alpine::index;
+use orchestration::vagga::build::alpine::keys::ApkKeyring;
 
 /// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;
@@ -17,12 +17,12 @@ const LIMIT: u64 = 4 << 20;
 fuzz_target!(|bytes: &[u8]| {
     let path = std::env::temp_dir().join(format!("fuzz-apk-{}", std::process::id()));
     std::fs::write(&path, bytes).unwrap();
-    if let Ok(apk) = Apk::open(&path) {
+    if let Ok(apk) = ApkPackageFile::open(&path) {
         if let Ok(data) = apk.data() {
             let _ = io::copy(&mut data.take(LIMIT), &mut io::sink());
         }
     }
     std::fs::remove_file(&path).unwrap();
-    let _ = index::read(bytes, Some(&Keys::shipped("x86_64")));
+    let _ = index::read(bytes, Some(&ApkKeyring::bundled("x86_64")));
     let _ = index::read(bytes, None);
 });

@@ -11,16 +11,16 @@ use std::io::{Cursor, Read};
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::archive::{decompress, unpack_tar, Options, Writer};
+use orchestration::vagga::archive::{decompress, unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
 
 /// Maximum number of decompressed bytes to unpack, so that a small input cannot fill the disk.
 const LIMIT: u64 = 4 << 20;
 
 fuzz_target!(|bytes: &[u8]| {
     let place = confined::Confined::new();
-    let options = Options::default();
+    let options = ArchiveUnpackOptions::default();
     let root = place.root();
-    let writer = Writer::new(&root, Path::new("/opt"), &options).unwrap();
+    let writer = ArchiveEntryWriter::new(&root, Path::new("/opt"), &options).unwrap();
     if let Ok(stream) = decompress(Cursor::new(bytes.to_vec())) {
         let _ = unpack_tar(stream.take(LIMIT), writer);
     }

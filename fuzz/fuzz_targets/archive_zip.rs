@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::archive::{unpack_zip, Options, Writer};
+use orchestration::vagga::archive::{unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
 
 fuzz_target!(|bytes: &[u8]| {
     let place = confined::Confined::new();
@@ -18,9 +18,9 @@ fuzz_target!(|bytes: &[u8]| {
     std::fs::write(&path, bytes).unwrap();
     let file = File::open(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    let options = Options::default();
+    let options = ArchiveUnpackOptions::default();
     let root = place.root();
-    let writer = Writer::new(&root, Path::new("/opt"), &options).unwrap();
+    let writer = ArchiveEntryWriter::new(&root, Path::new("/opt"), &options).unwrap();
     let _ = unpack_zip(file, writer);
     place.check();
 });

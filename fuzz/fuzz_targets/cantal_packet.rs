@@ -6,6 +6,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::cantal::gossip::Packet;
+use orchestration::cantal::gossip::GossipPacket;
 
-fuzz_target!(|bytes: &[u8]| Packet::check(bytes));
+fuzz_target!(|bytes: &[u8]| GossipPacket::check(bytes));

@@ -5,12 +5,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::config::Document;
-use orchestration::vagga::config::schema::{CONFIG, USER_SETTINGS};
+use orchestration::config::YamlDocument;
+use orchestration::vagga::config::schema::CONFIG;
+use orchestration::vagga::config::settings::USER_SETTINGS;
 
 fuzz_target!(|bytes: &[u8]| {
     for kind in [CONFIG, USER_SETTINGS] {
-        if let Err(problems) = Document::parse_bytes("fuzz.yaml", bytes).check(&kind) {
+        if let Err(problems) = YamlDocument::parse_bytes("fuzz.yaml", bytes).check(&kind) {
             let _ = problems.to_string();
         }
     }

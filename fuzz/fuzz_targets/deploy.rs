@@ -3,39 +3,44 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::distribution::exchange::{Exchange, Here};
-use orchestration::verwalter::distribution::{numbers, record::Record, told::News};
-use orchestration::image::index::Index;
-use orchestration::image::layout::Layout;
+use orchestration::image::index::ImageIndex;
+use orchestration::image::layout::ImageBlockLayout;
+use orchestration::verwalter::distribution::exchange::{ImageExchangeStateMachine, MissingImageDataLookup};
+use orchestration::verwalter::distribution::{
+    block_ranges, manifest::SignedReleaseManifest, messages::NodeReleaseAnnouncement,
+};
 
 /// A node that has no releases, indexes or blocks.
-struct Empty;
+struct EmptyStore;
 
-impl Here for Empty {
-    fn wants_version(&self, _: &str, _: &str) -> bool {
+impl MissingImageDataLookup for EmptyStore {
+    fn needs_manifest(&self, _: &str, _: &str) -> bool {
         true
     }
-    fn wants_index(&self) -> Vec<String> {
+    fn images_missing_index(&self) -> Vec<String> {
         vec!["shop.1".into()]
     }
-    fn wants_blocks(&self) -> Vec<String> {
+    fn images_missing_blocks(&self) -> Vec<String> {
         vec!["shop.2".into()]
     }
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = Record::read(text);
-    let _ = numbers::read(text, 1000);
-    let _ = Layout::read(text);
-    if let Ok(news) = serde_json::from_str::<News>(text) {
-        let mut exchange = Exchange::new(1);
-        exchange.meet(&[(news.machine.clone(), ([127, 0, 0, 1], 1).into())].into());
-        exchange.heard(news);
-        exchange.next(&Empty, 1);
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return;
+    };
+    let _ = SignedReleaseManifest::parse(text);
+    let _ = block_ranges::decode(text, 1000);
+    let _ = ImageBlockLayout::parse(text);
+    if let Ok(announcement) = serde_json::from_str::<NodeReleaseAnnouncement>(text) {
+        let mut exchange = ImageExchangeStateMachine::new(1);
+        exchange.set_peers(&[(announcement.node.clone(), ([127, 0, 0, 1], 1).into())].into());
+        exchange.receive_announcement(announcement);
+        exchange.next_requests(&EmptyStore, 1);
     }
     // Parse the input again with a valid checksum line appended to the index.
     if let Some((index, attributes)) = text.split_once("ATTRIBUTES.v1\n") {
-        let _ = Layout::read(&(Index::sealed(index) + "ATTRIBUTES.v1\n" + attributes));
+        let _ =
+            ImageBlockLayout::parse(&(ImageIndex::with_valid_footer(index) + "ATTRIBUTES.v1\n" + attributes));
     }
 });

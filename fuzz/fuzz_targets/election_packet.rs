@@ -6,10 +6,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::election::Codec;
+use orchestration::verwalter::election::ElectionPacketCodec;
 
 fuzz_target!(|bytes: &[u8]| {
-    let codec = Codec::default();
+    let codec = ElectionPacketCodec::default();
     if let Ok(packet) = codec.decode(bytes) {
         assert_eq!(codec.decode(&codec.encode(&packet)), Ok(packet));
     }

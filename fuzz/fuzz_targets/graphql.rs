@@ -7,21 +7,21 @@
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::graphql::{Asked, Schema, Source};
+use orchestration::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 use serde_json::{json, Value};
 
-static SCHEMA: LazyLock<Schema> =
-    LazyLock::new(|| Schema::new("type Query { a(text: String, number: Float): Query, b: [Int!] }"));
+static SCHEMA: LazyLock<GraphqlSchema> =
+    LazyLock::new(|| GraphqlSchema::new("type Query { a(text: String, number: Float): Query, b: [Int!] }"));
 
-struct Nothing;
+struct ConstantResolver;
 
-impl Source for Nothing {
-    fn field(&self, _: &Asked) -> Value {
+impl GraphqlFieldResolver for ConstantResolver {
+    fn resolve(&self, _: &SelectedGraphqlField) -> Value {
         json!({"a": {"b": [1, 2]}})
     }
 }
 
 fuzz_target!(|text: &str| {
-    let (Ok(answer) | Err(answer)) = SCHEMA.answer(&json!({ "query": text }), &Nothing);
-    assert!(serde_json::from_str::<Value>(&answer).is_ok());
+    let (Ok(response) | Err(response)) = SCHEMA.execute(&json!({ "query": text }), &ConstantResolver);
+    assert!(serde_json::from_str::<Value>(&response).is_ok());
 });

@@ -6,10 +6,12 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::image::index::Index;
+use orchestration::image::index::ImageIndex;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = Index::parse(text);
-    let _ = Index::parse(&Index::sealed(text));
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return;
+    };
+    let _ = ImageIndex::parse(text);
+    let _ = ImageIndex::parse(&ImageIndex::with_valid_footer(text));
 });

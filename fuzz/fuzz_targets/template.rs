@@ -6,13 +6,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::template::{Template, Variables};
+use orchestration::verwalter::template::{TrimmerTemplate, TrimmerVariables};
 
 const VARIABLES: &str = include_str!("../corpus/template.json");
 
 fuzz_target!(|text: &str| {
-    let json: serde_json::Map<String, serde_json::Value> = serde_json::from_str(VARIABLES).expect("variables");
-    let printed = Template::parse("fuzz.trm", text).and_then(|template| template.render(&Variables::new(&json)));
+    let json: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_str(VARIABLES).expect("variables");
+    let printed = TrimmerTemplate::parse("fuzz.trm", text)
+        .and_then(|template| template.render(&TrimmerVariables::new(&json)));
     if let Err(problems) = printed {
         let _ = problems.to_string();
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use orchestration::sys::path::Root;
+use orchestration::sys::path::ConfinedRootDir;
 
 pub struct Confined(PathBuf);
 
@@ -20,8 +20,8 @@ impl Confined {
     }
 
     /// Opens the directory to unpack into.
-    pub fn root(&self) -> Root {
-        Root::open(self.0.join("root")).unwrap()
+    pub fn root(&self) -> ConfinedRootDir {
+        ConfinedRootDir::open(self.0.join("root")).unwrap()
     }
 
     /// Panics if anything was written outside the root, and then removes the directory.
