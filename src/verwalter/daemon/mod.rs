@@ -2,52 +2,22 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `network` | leader election and schedule replication |
-//! | `peers` | the node list from cantal |
+//! | `membership` | the node list from cantal, leader election and schedule replication |
 //! | `scheduling` | runs the scheduler while this node is the leader |
-//! | `previews` | previews the changes that an action would cause |
-//! | `metrics` | collects the cluster metrics that the scheduler requests |
-//! | `charts` | queries cantal for the charts of a role in the web UI |
-//! | `active_schedule` | applies the confirmed schedule on this node |
-//! | `distribution_supervisor` | supervises the image distribution process |
-//! | `activation` | checks that a newly installed configuration works |
-//! | `history` | the cluster event log |
-//! | `instances` | the health of service instances on this node and in the cluster |
-//! | `query_module` | runs the operator's `query.wasm`, which derives roles from a schedule |
-//! | `missing_instances` | finds scheduled roles for which lithos reports no instances |
-//! | `isolation` | diagnoses why this node has no leader |
-//! | `last_vote` | stores this node's election vote on disk |
+//! | `deployment` | applies the confirmed schedule on this node and supervises image distribution |
+//! | `health` | instance health, daemon errors, the cluster event log and the daemon's own metrics |
+//! | `api` | the HTTP and GraphQL APIs, and access control |
+//! | `web_ui` | the pages and scripts of the built-in web UI |
 //! | `outgoing_requests` | outgoing HTTP requests and their responses |
-//! | `access` | access control for data that can contain secrets |
-//! | `routes`, `api`, `status`, `files`, `web_ui`, `frontend` | the HTTP API and the web UI |
-//! | `graphql` | the GraphQL API |
-//! | `flags`, `stderr_log`, `daemon_metrics` | the command line, logging, and the daemon's own metrics |
+//! | `flags`, `stderr_log` | the command line and logging |
 
-mod access;
-mod activation;
-mod active_schedule;
 mod api;
-mod charts;
-mod daemon_metrics;
-mod distribution_supervisor;
-mod files;
+mod deployment;
 pub mod flags;
-mod frontend;
-mod graphql;
-mod history;
-mod instances;
-mod isolation;
-mod last_vote;
-mod metrics;
-mod missing_instances;
-mod network;
+mod health;
+mod membership;
 mod outgoing_requests;
-mod peers;
-mod previews;
-mod query_module;
-mod routes;
 mod scheduling;
-mod status;
 mod stderr_log;
 mod web_ui;
 
@@ -55,16 +25,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use self::active_schedule::ActiveScheduleManager;
-use self::daemon_metrics::VerwalterDaemonMetrics;
-use self::distribution_supervisor::ImageDistributionSupervisor;
+use self::api::graphql;
+use self::deployment::active_schedule::ActiveScheduleManager;
+use self::deployment::distribution_supervisor::ImageDistributionSupervisor;
 use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
-use self::history::ClusterEventRecorder;
-use self::instances::InstanceHealthTracker;
-use self::isolation::NodeIsolationProbe;
-use self::metrics::SchedulerInputMetrics;
-use self::network::{ClusterProtocolDriver, NodeStatusReport};
+use self::health::daemon_metrics::VerwalterDaemonMetrics;
+use self::health::history::ClusterEventRecorder;
+use self::health::instances::InstanceHealthTracker;
+use self::health::missing_instances;
+use self::membership::isolation::NodeIsolationProbe;
+use self::membership::network::{ClusterProtocolDriver, NodeStatusReport};
+use self::membership::peers;
 use self::outgoing_requests::OutgoingRequestKind;
+use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
 use super::error_subject::DaemonErrorSubject;
 use super::exchange::ScheduleExchangeAction;

@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use flate2::read::GzDecoder;
 
-use super::{peers, VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
+use super::membership::peers;
+use super::{VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
 use crate::cluster::{api_client, auth, ClockReading, MachineId};
 use crate::http::{
     self, HttpConnectionId, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse,

@@ -10,7 +10,7 @@
 
 use std::sync::OnceLock;
 
-use super::routes::ROUTES;
+use super::api::routes::ROUTES;
 use crate::http::page::{self, WebPageLayout};
 use crate::http::{CachedHttpBody, HttpRequest, HttpResponse};
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::flags::VerwalterDaemonOptions;
 use super::last_vote::ElectionVoteFile;
 use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
 use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::election::{
     DurableElectionState, ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec,
     ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachability,
@@ -435,7 +435,7 @@ impl ClusterProtocolDriver {
 
     /// Publishes a schedule from the local scheduler. If its hash is new, the peers are notified immediately.
     pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
-        let hash = |stamp: &super::super::schedule::ScheduleIdentityStamp| stamp.hash.clone();
+        let hash = |stamp: &crate::verwalter::schedule::ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
         self.step_exchange(exchange::ScheduleExchangeEvent::Computed(schedule), now);
         if self.exchange.stamp().map(hash) != before {

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use serde_json::{json, Value};
 
-use super::{access, status, VerwalterDaemon};
+use super::{access, status};
 use crate::cluster::ClockReading;
 use crate::daemon::usage::ResourceUsageMonitor;
 use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
 use crate::http::{HttpConnectionId, WebSocketMessage};
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::exchange::ScheduleFetchState;
 use crate::verwalter::schedule::ClusterSchedule;
 

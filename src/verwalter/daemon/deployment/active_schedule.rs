@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::flags::VerwalterDaemonOptions;
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::calendar::UtcDateTime;
@@ -16,6 +15,7 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{
     RendererProgram, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
 };
+use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
 use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, ClusterSchedule};

@@ -8,9 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::instances::InstanceHealthTracker;
-use super::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::cluster::ClockReading;
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
 

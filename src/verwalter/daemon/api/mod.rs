@@ -3,14 +3,23 @@
 //! Any client may read, except web pages from other origins. If the cluster has a key, requests that modify
 //! state or return secrets require it (see [`access`]).
 
+mod access;
+mod charts;
+mod files;
+mod frontend;
+pub mod graphql;
+pub mod routes;
+mod status;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use serde_json::{json, Value};
 
-use super::routes::{VerwalterEndpoint, ROUTES};
-use super::{access, charts, files, frontend, graphql, history, status, web_ui, VerwalterDaemon};
+use self::routes::{VerwalterEndpoint, ROUTES};
+use super::health::history;
+use super::{web_ui, VerwalterDaemon};
 use crate::cluster::{api_client, ClockReading};
 use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{json, Value};
 
-use super::{access, VerwalterDaemon};
+use super::access;
 use crate::cluster::ClockReading;
 use crate::sys::time;
+use crate::verwalter::daemon::membership::peers::public_address_warning;
+use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::election::ElectionStatus;
 use crate::verwalter::exchange::{ScheduleExchangeStateMachine, ScheduleFetchState};
 use crate::verwalter::render::VERSION;
@@ -94,10 +96,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("image-dir", daemon.distribution.image_dir_warning()),
         ("release-variables", daemon.distribution.release_warning()),
         ("rollout-state", invalid_rollout_states(daemon)),
-        (
-            "network",
-            super::peers::public_address_warning(daemon.network.peers()),
-        ),
+        ("network", public_address_warning(daemon.network.peers())),
     ];
     all.into_iter()
         .filter_map(|(subject, message)| Some((subject, message?)))

@@ -15,14 +15,14 @@ use serde_json::{json, Map, Value};
 
 use super::activation::ConfigActivationTracker;
 use super::active_schedule::ActiveScheduleManager;
-use super::flags::VerwalterDaemonOptions;
-use super::instances::InstanceHealthTracker;
-use super::network::ClusterProtocolDriver;
-use super::scheduling::SchedulerDriver;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::apply::RenderState;
+use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
+use crate::verwalter::daemon::health::instances::InstanceHealthTracker;
+use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
+use crate::verwalter::daemon::scheduling::SchedulerDriver;
 use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::verwalter::distribution::ipc::{
     ConfigActivationReport, DeploymentMetadata, ImageDistributionInputs, ImageDistributionReport,

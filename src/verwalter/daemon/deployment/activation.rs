@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::active_schedule::ActiveScheduleManager;
-use super::network::ClusterProtocolDriver;
-use super::scheduling::SchedulerDriver;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{RenderState, RoleStatus};
+use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
+use crate::verwalter::daemon::scheduling::SchedulerDriver;
 use crate::verwalter::distribution::ipc::ConfigActivationReport;
 
 /// Delay between installing a configuration and first reporting its effects. The event loop needs this time

@@ -13,9 +13,9 @@
 use serde_json::{json, Map, Value};
 
 use super::routes::VerwalterEndpoint;
-use super::VerwalterDaemon;
 use crate::cluster::{auth, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
+use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::schedule::ClusterSchedule;
 

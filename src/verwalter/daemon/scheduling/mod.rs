@@ -1,18 +1,21 @@
 //! Runs the operator's scheduler while this node is the leader, and tracks the clients that wait for its
 //! responses.
 
+pub mod metrics;
+mod previews;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use super::distribution_supervisor::ImageDistributionSupervisor;
+use self::metrics::SchedulerInputMetrics;
+use self::previews::ActionPreviewQueue;
+use super::deployment::distribution_supervisor::ImageDistributionSupervisor;
 use super::flags::VerwalterDaemonOptions;
-use super::instances::InstanceHealthTracker;
-use super::metrics::SchedulerInputMetrics;
-use super::network::ClusterProtocolDriver;
-use super::previews::ActionPreviewQueue;
+use super::health::instances::InstanceHealthTracker;
+use super::membership::network::ClusterProtocolDriver;
 use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 use crate::http::{HttpConnectionId, HttpResponse};

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::network::ClusterProtocolDriver;
-use super::TIMER_SLACK;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
+use crate::verwalter::daemon::TIMER_SLACK;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::instances::lithos::LithosStateReader;
 use crate::verwalter::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
