@@ -25,6 +25,7 @@ use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
 };
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::poller::EpollEventBuffer;
 use crate::verwalter::instances;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
@@ -46,8 +47,23 @@ impl ScheduleResponseCache {
     }
 }
 
+/// Handles the requests, WebSocket messages and disconnects of all HTTP clients.
+pub fn serve_clients(daemon: &mut VerwalterDaemon, events: &EpollEventBuffer, now: ClockReading) {
+    daemon.server.process_events(events);
+    while let Some((id, event)) = daemon.server.next_event() {
+        match event {
+            http::HttpServerEvent::Request(request) => handle_request(daemon, id, &request, now),
+            http::HttpServerEvent::Closed => {
+                daemon.scheduling.remove_client(id);
+                daemon.subscriptions.remove_client(id);
+            }
+            http::HttpServerEvent::Message(message) => graphql::handle_message(daemon, id, &message, now),
+        }
+    }
+}
+
 /// Handles an HTTP request. The response is deferred if it depends on the scheduler or on another node.
-pub fn handle_request(
+fn handle_request(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
     request: &HttpRequest,

@@ -3,4 +3,5 @@
 pub mod daemon_metrics;
 pub mod history;
 pub mod instances;
-pub mod missing_instances;
+mod local_node;
+mod missing_instances;

@@ -4,3 +4,37 @@ pub mod isolation;
 mod last_vote;
 pub mod network;
 pub mod peers;
+
+use super::VerwalterDaemon;
+use crate::cluster::{ClockReading, MachineId};
+use crate::verwalter::exchange::ScheduleExchangeAction;
+
+impl VerwalterDaemon {
+    /// Reloads the cluster keys if they have changed on disk.
+    pub fn reload_keys(&mut self) {
+        let reloaded = self.options.keys.reload();
+        if reloaded == Ok(true) {
+            self.network.set_keys(&self.options.keys);
+        }
+        self.key_error = reloaded.err();
+    }
+
+    /// Performs an action that the schedule exchange has requested.
+    pub fn handle_exchange_action(&mut self, action: ScheduleExchangeAction, now: ClockReading) {
+        match action {
+            ScheduleExchangeAction::Fetch(from) => match self.network.address(from) {
+                Some(address) => self.fetch_schedule(from, address),
+                None => self.network.on_schedule_fetched(from, None, now.monotonic),
+            },
+            ScheduleExchangeAction::ParentsCollected => self.scheduling.start_leading(now),
+            ScheduleExchangeAction::ParentAdded => self.scheduling.request_run(now),
+            ScheduleExchangeAction::Confirmed(schedule) => self.active_schedule.adopt(&schedule, None),
+        }
+    }
+
+    /// Returns the name of the peer `id`, or its machine ID if the peer is unknown.
+    pub fn hostname_of(&self, id: MachineId) -> String {
+        let peer = self.network.peers().get(&id);
+        peer.map_or_else(|| id.to_string(), |peer| peer.hostname.clone())
+    }
+}

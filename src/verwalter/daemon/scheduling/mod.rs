@@ -1,6 +1,7 @@
 //! Runs the operator's scheduler while this node is the leader, and tracks the clients that wait for its
 //! responses.
 
+mod leader;
 pub mod metrics;
 mod previews;
 

@@ -1,0 +1,104 @@
+//! The daemon's event loop, which waits for events and advances each component in a fixed order.
+
+use super::api::{self, graphql};
+use super::outgoing_requests::OutgoingRequestKind;
+use super::{
+    VerwalterDaemon, DISTRIBUTION_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN, SIGNALS_TOKEN, TIMER_SLACK,
+};
+use crate::cluster::ClockReading;
+use crate::sys::poller::EpollEventBuffer;
+use crate::sys::time::MonotonicTime;
+
+impl VerwalterDaemon {
+    /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.
+    pub fn run(&mut self) -> Result<(), String> {
+        let mut events = EpollEventBuffer::new();
+        loop {
+            // If the previous iteration handled any event other than election packets, it may have left work
+            // to finish. The next wake-up must then run a full iteration.
+            let may_stay_idle = has_only_packets(&events);
+            let now = self
+                .wait(&mut events, may_stay_idle)
+                .map_err(|e| format!("epoll: {e}"))?;
+            if events.iter().any(|event| event.token == SIGNALS_TOKEN) && !self.signals.drain().is_empty() {
+                return Ok(());
+            }
+            self.turn(&events, now);
+        }
+    }
+
+    /// Waits until a full iteration of the event loop is needed, and returns the current time.
+    ///
+    /// An idle node mostly receives heartbeats that change nothing. If `may_stay_idle` is set, this function
+    /// handles such heartbeats itself and keeps waiting.
+    fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
+        let due = self.deadline();
+        loop {
+            self.poller.wait(events, Some(due.min(self.network.deadline())))?;
+            let now = self.clock.read();
+            // Handle packets before timers. If a new leader was elected while this node was suspended, its
+            // packet must be processed before the timeout for the old leader fires.
+            if events.iter().any(|event| event.token == PACKETS_TOKEN) {
+                self.network.receive(now.monotonic);
+            }
+            let is_routine = may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK < due;
+            if !(is_routine && self.network.heartbeat(now.monotonic)) {
+                return Ok(now);
+            }
+        }
+    }
+
+    /// Returns the earliest deadline of all components except the network layer.
+    fn deadline(&self) -> MonotonicTime {
+        let now = MonotonicTime::now();
+        let all = [
+            self.distribution.deadline(),
+            Some(self.instances.deadline()),
+            self.server.deadline(),
+            self.client.deadline(),
+            self.scheduling.deadline(),
+            self.metrics.deadline(),
+            self.active_schedule.deadline(now),
+            graphql::deadline(self),
+        ];
+        all.into_iter()
+            .flatten()
+            .fold(self.next_peer_poll_at, MonotonicTime::min)
+    }
+
+    /// Runs one full iteration of the event loop.
+    fn turn(&mut self, events: &EpollEventBuffer, now: ClockReading) {
+        self.client.process_events(events);
+        while let Some((id, response)) = self.client.next_result() {
+            self.handle_response(id, response, now);
+        }
+        self.poll_peers(now);
+        self.poll_metrics(now);
+        for (id, call) in self.instances.turn(&mut self.network, now) {
+            self.pending_requests
+                .insert(self.client.send(call), OutgoingRequestKind::Instances(id));
+        }
+        let actions = self.network.poll(now.monotonic);
+        self.sync_leader_epoch();
+        // Apply the schedule that an earlier iteration has received. A schedule that arrives in this
+        // iteration is applied in the next one.
+        for (id, response) in self.active_schedule.turn(now.monotonic) {
+            self.server.respond(id, response);
+        }
+        for action in actions {
+            self.handle_exchange_action(action, now);
+        }
+        self.update_distribution(events.iter().any(|event| event.token == DISTRIBUTION_TOKEN), now);
+        self.advance_scheduler(events.iter().any(|event| event.token == SCHEDULER_TOKEN), now);
+        api::serve_clients(self, events, now);
+        self.history
+            .turn(&self.options.hostname, &self.network, &self.instances, now);
+        graphql::notify_subscribers(self, now);
+        self.report_health(now);
+    }
+}
+
+/// Returns whether `events` contains nothing but election packets. Also true if it is empty.
+fn has_only_packets(events: &EpollEventBuffer) -> bool {
+    events.iter().all(|event| event.token == PACKETS_TOKEN)
+}

@@ -1,0 +1,142 @@
+//! Collects this node's errors and reports its health to the other nodes and to cantal.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::missing_instances;
+use crate::cluster::ClockReading;
+use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
+use crate::verwalter::daemon::membership::network::NodeStatusReport;
+use crate::verwalter::daemon::membership::peers;
+use crate::verwalter::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
+use crate::verwalter::distribution::sandbox::SANDBOX_DIR;
+use crate::verwalter::error_subject::DaemonErrorSubject;
+use crate::verwalter::roles;
+
+impl VerwalterDaemon {
+    /// Updates the daemon's metrics and the status that this node sends in its election packets.
+    pub fn report_health(&mut self, now: ClockReading) {
+        let (errors, failing) = (self.errors(now), self.active_schedule.failed().len());
+        self.own_metrics
+            .set_counts(errors.len(), failing, self.network.peers().len());
+        self.instances.set_has_errors(errors.len() + failing > 0);
+        let (failed, is_settled) = (self.active_schedule.failed(), self.active_schedule.is_settled());
+        let is_broken = errors.keys().any(|subject| subject.is_scheduler_failure());
+        self.own_metrics
+            .set_schedule_state(&failed, is_broken, is_settled, now.wall);
+        self.publish_shortfalls(now);
+        let errors = errors
+            .keys()
+            .filter(|subject| subject.counts_against_rollout())
+            .count();
+        let is_applied = self.active_schedule.is_settled();
+        self.network.set_local_report(NodeStatusReport {
+            applied: self.instances.are_settled(is_applied, now),
+            errors: (errors + failing + self.instances.local_problem_count()) as u32,
+            services_revision: self.instances.report_digest(),
+        });
+        self.instances
+            .set_role_progress(self.active_schedule.role_progress(), now);
+    }
+
+    /// Returns the daemon's current errors, indexed by subject. Failed roles are not included.
+    pub fn errors(&self, now: ClockReading) -> BTreeMap<DaemonErrorSubject, String> {
+        let mut errors = self.scheduling.errors();
+        // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
+        let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL;
+        if let (false, Err(reason)) = (is_starting, &self.cantal) {
+            errors.insert(
+                DaemonErrorSubject::Cantal,
+                format!(
+                    "cannot query the cantal agent at {}: {reason}",
+                    self.options.cantal
+                ),
+            );
+        }
+        errors.extend(
+            self.metrics
+                .error(now)
+                .map(|e| (DaemonErrorSubject::Metrics, e.to_string())),
+        );
+        errors.extend(
+            self.key_error
+                .clone()
+                .map(|e| (DaemonErrorSubject::ClusterKey, e)),
+        );
+        errors.extend(
+            self.network
+                .error()
+                .map(|e| (DaemonErrorSubject::Vote, e.to_string())),
+        );
+        errors.extend(
+            self.network
+                .isolation_error()
+                .map(|e| (DaemonErrorSubject::Isolated, e)),
+        );
+        let local_node = (&*self.options.hostname, self.options.address);
+        errors.extend(
+            peers::duplicate_hostname_error(self.network.peers(), local_node, now.wall)
+                .map(|e| (DaemonErrorSubject::Hostname, e)),
+        );
+        errors.extend(
+            self.instances
+                .unscheduled_error(now.monotonic)
+                .map(|e| (DaemonErrorSubject::MisplacedDaemon, e)),
+        );
+        errors.extend(
+            self.active_schedule
+                .log_error()
+                .map(|e| (DaemonErrorSubject::Logs, e.to_string())),
+        );
+        errors.extend(
+            self.active_schedule
+                .error()
+                .map(|e| (DaemonErrorSubject::Storage, e.to_string())),
+        );
+        errors.extend(
+            self.distribution
+                .error()
+                .map(|e| (DaemonErrorSubject::Distribution, e)),
+        );
+        errors.extend(
+            self.active_schedule
+                .query_error()
+                .map(|e| (DaemonErrorSubject::Query, e.to_string())),
+        );
+        errors
+    }
+
+    /// Publishes the differences between desired and running instances for cantal's alerts.
+    fn publish_shortfalls(&mut self, now: ClockReading) {
+        let schedule = self.network.exchange().last().map(|schedule| schedule.data());
+        // Compare scheduled and running instances only if the comparison is meaningful. A schedule that is
+        // not applied yet has its own alert, and lithos before 0.10 does not report instances.
+        let is_comparable =
+            self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
+        let has_sandbox = |role: &str| Path::new(SANDBOX_DIR).join(format!("{role}.yaml")).exists();
+        let missing = schedule
+            .filter(|_| is_comparable && !self.options.dry_run)
+            .map(|schedule| {
+                missing_instances::roles(
+                    schedule,
+                    &self.options.hostname,
+                    self.instances.local_instances(),
+                    has_sandbox,
+                )
+            });
+        self.own_metrics.set_state(
+            MISSING_INSTANCES,
+            missing.unwrap_or_default().join(", "),
+            now.wall,
+        );
+        // Only the leader raises an alert for problems that the scheduler reports, because every node has the
+        // same schedule.
+        let problem = schedule
+            .filter(|_| self.network.status().is_leader)
+            .and_then(|schedule| roles::problems(schedule).next())
+            // A state metric holds about 50 bytes, which is enough for the first clause of the message.
+            .and_then(|(subject, problem)| Some(format!("{subject}: {}", problem.split([':', ',']).next()?)));
+        self.own_metrics
+            .set_state(SCHEDULING_PROBLEM, problem.unwrap_or_default(), now.wall);
+    }
+}

@@ -1,0 +1,88 @@
+//! The duties of the leader: follows the election, publishes new schedules and rolls schedules back.
+
+use std::rc::Rc;
+
+use crate::cluster::ClockReading;
+use crate::http::HttpResponse;
+use crate::verwalter::daemon::VerwalterDaemon;
+use crate::verwalter::schedule::{rollback, ClusterSchedule};
+
+impl VerwalterDaemon {
+    /// Informs the scheduler whether this node is the leader, and in which election epoch. If this node has
+    /// lost the leadership, clients that wait for the scheduler receive an error.
+    pub fn sync_leader_epoch(&mut self) {
+        let status = self.network.status();
+        for id in self
+            .scheduling
+            .set_epoch(status.is_leader.then_some(status.epoch))
+        {
+            let response = HttpResponse::error(
+                503,
+                "this node is no longer the leader; send the request to the new leader",
+            );
+            self.server.respond(id, response);
+        }
+    }
+
+    /// Advances the scheduler and publishes the schedule that it produces. `is_readable` means that the
+    /// scheduler process has output.
+    pub fn advance_scheduler(&mut self, is_readable: bool, now: ClockReading) {
+        self.scheduling
+            .observe_members(self.network.election().members(), now);
+        if self.network.take_progress() | self.instances.take_role_changes() {
+            self.scheduling.on_node_progress(now);
+        }
+        self.network
+            .set_eligible(!self.scheduling.scheduler().has_load_failed());
+        if self.scheduling.should_resign(now) {
+            self.network.resign(now.monotonic);
+        }
+        if !is_readable && self.scheduling.deadline().is_none_or(|at| now.monotonic < at) {
+            return;
+        }
+        let inputs = (&self.metrics, &self.instances, &self.distribution);
+        let output = self
+            .scheduling
+            .poll(&mut self.network, &self.options, inputs, now);
+        for (id, response) in output.responses {
+            self.server.respond(id, response);
+        }
+        if let Some(schedule) = output.schedule {
+            self.publish_schedule(&schedule, now);
+        }
+    }
+
+    /// Applies a schedule from this leader locally and replicates it to all other nodes.
+    fn publish_schedule(&mut self, schedule: &Rc<ClusterSchedule>, now: ClockReading) {
+        self.network
+            .on_schedule_computed(Rc::clone(schedule), now.monotonic);
+        let scheduler_log = self.scheduling.log().to_string();
+        self.active_schedule.adopt(schedule, Some(scheduler_log));
+    }
+
+    /// Replaces the current schedule with the schedule `earlier`. The scheduler continues from the restored
+    /// schedule, and does not retry the versions that this rollback removes (see [`rollback`]).
+    ///
+    /// Fails if this node is not the leader, has no schedule yet, or is in the middle of a scheduler run.
+    pub fn roll_back(&mut self, earlier: &ClusterSchedule, now: ClockReading) -> Result<(), &'static str> {
+        let current = self
+            .network
+            .exchange()
+            .stable()
+            .filter(|_| self.network.status().is_leader);
+        let Some(current) = current else {
+            return Err(
+                "only the leader can roll back the schedule, and only after its scheduler has produced \
+                 one; `verwalter status` shows the leader and any scheduler error",
+            );
+        };
+        if self.scheduling.scheduler().is_running() {
+            return Err("cannot roll back while a schedule is being computed; try again in a second");
+        }
+        let data = rollback::restored_data(earlier.data(), current.data());
+        let schedule = ClusterSchedule::new(data, now.wall, self.options.id);
+        self.publish_schedule(&Rc::new(schedule), now);
+        self.scheduling.request_run(now);
+        Ok(())
+    }
+}
