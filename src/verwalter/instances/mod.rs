@@ -22,7 +22,7 @@ use crate::sys::time::UnixTime;
 pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
 
 /// The text that is displayed in place of `UNREACHABLE_WIRE_TEXT`.
-pub const UNREACHABLE_DISPLAY_TEXT: &str = "is unreachable";
+const UNREACHABLE_DISPLAY_TEXT: &str = "is unreachable";
 
 /// The status of one service instance. Its states and exit causes are defined in `metrics::instance`. A
 /// status from another node may contain values that only a later release defines.
@@ -112,9 +112,9 @@ impl ClusterProblem {
     /// Returns the description of the problem for display. For an unreachable node, this differs from the
     /// `text` field, which must keep its old wording because nodes that run 0.10.0 compare it.
     pub fn description(&self) -> &str {
-        match &*self.text {
-            UNREACHABLE_WIRE_TEXT => UNREACHABLE_DISPLAY_TEXT,
-            text => text,
+        match self.kind {
+            ClusterProblemKind::Unreachable => UNREACHABLE_DISPLAY_TEXT,
+            _ => &self.text,
         }
     }
 }

@@ -12,7 +12,16 @@ use crate::cluster::ClockReading;
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
-use crate::verwalter::instances::{ClusterProblem, UNREACHABLE_DISPLAY_TEXT};
+use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
+
+/// The parts of a cluster problem whose change is recorded as an event.
+#[derive(Clone, PartialEq, Eq)]
+struct RecordedClusterProblem {
+    node: String,
+    kind: ClusterProblemKind,
+    /// The description without counters that keep changing, so that one problem is recorded only once.
+    summary: String,
+}
 
 /// The cluster event log, and the last observed state against which changes are detected.
 pub struct ClusterEventRecorder {
@@ -20,9 +29,8 @@ pub struct ClusterEventRecorder {
     leader: Option<String>,
     /// Time since which the cluster has had no leader.
     leaderless_since: Option<MonotonicTime>,
-    /// The current cluster problems, indexed by subject. Each value is the affected node and a description.
-    /// The descriptions leave out counters that keep changing, so that one problem is recorded only once.
-    problems: BTreeMap<String, (String, String)>,
+    /// The current cluster problems, indexed by subject.
+    problems: BTreeMap<String, RecordedClusterProblem>,
     schedule: String,
     error: Option<String>,
 }
@@ -114,35 +122,41 @@ impl ClusterEventRecorder {
         now: ClockReading,
     ) {
         let current = problems.iter().map(|problem| {
-            let text = problem.description().split(',').next().unwrap_or_default();
-            (problem.subject(), (problem.node.clone(), text.to_string()))
+            let summary = problem.description().split(',').next().unwrap_or_default();
+            let recorded = RecordedClusterProblem {
+                node: problem.node.clone(),
+                kind: problem.kind,
+                summary: summary.into(),
+            };
+            (problem.subject(), recorded)
         });
-        let current: BTreeMap<String, (String, String)> = current.collect();
+        let current: BTreeMap<String, RecordedClusterProblem> = current.collect();
         if current == self.problems {
             return;
         }
         let before = std::mem::replace(&mut self.problems, current.clone());
         for (subject, details) in &current {
             if before.get(subject) != Some(details) {
-                self.add(now.wall, &format!("{subject} {}", details.1));
+                self.add(now.wall, &format!("{subject} {}", details.summary));
             }
         }
-        for (subject, (node, text)) in before
+        for (subject, problem) in before
             .iter()
             .filter(|(subject, _)| !current.contains_key(*subject))
         {
             // Do not record a recovery if the node is unreachable or was removed, because the state of its
             // services is unknown.
             let is_unreachable = current
-                .get(node)
-                .is_some_and(|(_, text)| text == UNREACHABLE_DISPLAY_TEXT);
-            match is_known(node) && !is_unreachable {
-                true if text == UNREACHABLE_DISPLAY_TEXT => {
-                    self.add(now.wall, &format!("{subject} is up again"))
-                }
-                true => self.add(now.wall, &format!("{subject} is healthy again")),
-                false => {}
+                .get(&problem.node)
+                .is_some_and(|problem| problem.kind == ClusterProblemKind::Unreachable);
+            if is_unreachable || !is_known(&problem.node) {
+                continue;
             }
+            let state = match problem.kind {
+                ClusterProblemKind::Unreachable => "up",
+                _ => "healthy",
+            };
+            self.add(now.wall, &format!("{subject} is {state} again"));
         }
     }
 }
@@ -186,6 +200,7 @@ mod tests {
         let unreachable = ClusterProblem {
             node: "beta".into(),
             text: "does not answer".into(),
+            kind: ClusterProblemKind::Unreachable,
             ..ClusterProblem::default()
         };
         for (time, problems) in [
