@@ -256,8 +256,10 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     ),
     HttpRoute::get(
         "/v1/images.*",
-        "Deployed images, with the fraction (0 to 1) that each node has received.",
-        "`{\"shop.3f9a12c4d5e6\": {\"alpha\": 1.0, \"beta\": 0.6}}`",
+        "Deployed images: the fraction (0 to 1) that each node has received, the version, the signing key, \
+         and the reason why this node retains the image.",
+        "`{\"shop.3f9a12c4d5e6\": {\"machines\": {\"alpha\": 1.0, \"beta\": 0.6}, \"version\": \"v7\", \
+         \"by\": \"ci\", \"kept\": \"a role needs it\"}}`",
         VerwalterEndpoint::Images,
     ),
     HttpRoute::get(
