@@ -8,7 +8,7 @@
 //! | `deployment` | applies the confirmed schedule on this node and supervises image distribution |
 //! | `health` | instance health, daemon errors, the cluster event log and the daemon's own metrics |
 //! | `api` | the HTTP and GraphQL APIs, and access control |
-//! | `web_ui` | the pages and scripts of the built-in web UI |
+//! | `page` | the pages and scripts of the built-in web UI |
 //! | `outgoing_requests` | outgoing HTTP requests and their responses |
 //! | `flags`, `stderr_log` | the command line and logging |
 
@@ -19,9 +19,9 @@ pub mod flags;
 mod health;
 mod membership;
 mod outgoing_requests;
+mod page;
 mod scheduling;
 mod stderr_log;
-mod web_ui;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

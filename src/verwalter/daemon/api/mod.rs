@@ -19,7 +19,7 @@ use serde_json::{json, Value};
 
 use self::routes::{VerwalterEndpoint, ROUTES};
 use super::health::history;
-use super::{web_ui, VerwalterDaemon};
+use super::{page, VerwalterDaemon};
 use crate::cluster::{api_client, ClockReading};
 use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
@@ -82,7 +82,7 @@ fn respond(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<Option<HttpResponse>, HttpResponse> {
-    if let Some(asset) = web_ui::asset(request) {
+    if let Some(asset) = page::asset(request) {
         return Ok(Some(asset));
     }
     protect(request, &daemon.options.all_names)?;
@@ -208,7 +208,7 @@ fn dispatch(
             run_action(daemon, |daemon| roll_back(daemon, matched.param("name"), now))?
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
-        _ => web_ui::page_for_path(&request.path),
+        _ => page::page_for_path(&request.path),
     };
     Ok(Some(response))
 }

@@ -102,7 +102,7 @@ mod tests {
     /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else needs it.
     #[test]
     fn javascript_tests_pass() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/verwalter/daemon/web_ui");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/verwalter/daemon/page");
         match Command::new("node")
             .arg("page.test.mjs")
             .current_dir(dir)
