@@ -5,6 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use orchestration::image::index::ImageIndex;
 use orchestration::image::layout::ImageBlockLayout;
+use orchestration::sys::time::MonotonicTime;
 use orchestration::verwalter::distribution::exchange::{ImageExchangeStateMachine, MissingImageDataLookup};
 use orchestration::verwalter::distribution::{
     block_ranges, manifest::SignedReleaseManifest, messages::NodeReleaseAnnouncement,
@@ -36,7 +37,7 @@ fuzz_target!(|bytes: &[u8]| {
         let mut exchange = ImageExchangeStateMachine::new(1);
         exchange.set_peers(&[(announcement.node.clone(), ([127, 0, 0, 1], 1).into())].into());
         exchange.receive_announcement(announcement);
-        exchange.next_requests(&EmptyStore, 1);
+        exchange.next_requests(&EmptyStore, MonotonicTime::from_millis(1));
     }
     // Parse the input again with a valid checksum line appended to the index.
     if let Some((index, attributes)) = text.split_once("ATTRIBUTES.v1\n") {
