@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::system::{gauge, words};
+use super::parse::{gauge, words};
 use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 use crate::metrics::values::MetricValue;
 use crate::sys::cgroup::layout::{

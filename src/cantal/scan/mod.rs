@@ -3,46 +3,25 @@
 //!
 //! | module | data source |
 //! |---|---|
-//! | `system` | `/proc/stat`, `meminfo`, `diskstats`… (parsers only) |
-//! | `kernel` | `/proc/vmstat`, `pressure`, `net/sockstat`… (parsers only) |
-//! | `memory` | ZFS ARC statistics and available memory |
-//! | `raid` | `/proc/mdstat` (parser only) |
-//! | `sockets`, `connections` | `/proc/net/tcp`, `udp` |
-//! | `attributes` | single-value files in `/sys` and `/proc/sys` |
-//! | `clock` | adjtimex(2) |
-//! | `filesystems`, `remote` | statvfs(3) |
+//! | `host` | system-wide files in `/proc` and `/sys`, file systems and the clock |
 //! | `processes` | `/proc/PID` |
-//! | `command_line` | `/proc/PID/cmdline`, `environ` |
 //! | `cgroups` | `/sys/fs/cgroup` |
 //! | `applications` | metric files named by `CANTAL_PATH` |
 //!
-//! `sources` reads the files for `system`, `kernel`, `memory` and `raid`. `counter_correction` prevents
-//! counters that the kernel only estimates from decreasing. `helper` runs reads that may block forever in a
-//! separate process.
+//! These collectors build on three modules that import none of them. `helper` runs reads that may block
+//! forever in a separate process. `parse` and `units` convert the kernel's text and units.
 //!
 //! Files that are read on every scan stay open. A missing or unreadable file never aborts a scan.
 
 mod applications;
-mod attributes;
 mod cgroups;
-mod clock;
-mod command_line;
-mod connections;
-#[cfg(test)]
-mod corpus;
-mod counter_correction;
-mod filesystems;
 mod helper;
-mod kernel;
-mod memory;
-#[cfg(test)]
-mod other_machines;
+mod host;
+mod parse;
 mod processes;
-mod raid;
-mod remote;
-mod sockets;
-mod sources;
-mod system;
+#[cfg(test)]
+mod tests;
+mod units;
 
 use std::collections::HashMap;
 use std::io;
@@ -50,21 +29,23 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use applications::ApplicationMetricCollector;
-use attributes::SysfsCollector;
 use cgroups::CgroupCollector;
-use command_line::ProcessLaunchInfo;
-use connections::TcpConnectionReport;
-use counter_correction::KernelCounterCorrector;
-use filesystems::FilesystemCollector;
-pub use filesystems::FilesystemUsage;
+use helper::command_line::ProcessLaunchInfo;
 pub use helper::{main as help, HELPER_PROCESS_NAME as HELPER};
 use helper::{ScanHelperClient, ScanHelperRequest};
-use memory::MeminfoScope;
+use host::attributes::SysfsCollector;
+use host::connections::TcpConnectionReport;
+use host::counter_correction::KernelCounterCorrector;
+use host::filesystems::FilesystemCollector;
+pub use host::filesystems::FilesystemUsage;
+use host::memory::MeminfoScope;
+use host::proc_files::ProcFileReader;
+use host::sockets::SocketStatsCollector;
+use host::{clock, kernel, raid, system};
+use processes::ProcessMetricCollector;
 pub use processes::{ExitedProcessUsage, ProcessSnapshot};
-use processes::{ProcStatUnitConstants, ProcessMetricCollector};
 use scan_fmt::scan_fmt;
-use sockets::SocketStatsCollector;
-use sources::ProcFileReader;
+use units::{system_units, ProcStatUnitConstants};
 
 use super::history::{MetricHistory, TimeSeriesKey};
 use crate::metrics::values::MetricValue;
@@ -109,7 +90,7 @@ impl MetricScanner {
         let mut proc = ProcfsReader::open(&root.join("proc"))?;
         let units = ProcStatUnitConstants {
             boot_time: estimate_boot_time(),
-            ..processes::system_units()
+            ..system_units()
         };
         let version = String::from_utf8_lossy(proc.read_all("version").unwrap_or_default());
         let kernel = scan_fmt!(&version, "Linux version {}", String).unwrap_or_default();
@@ -385,55 +366,4 @@ fn estimate_boot_time() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(Duration::from_millis(monotonic::boot_time_millis()))
         .as_secs()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::sys::time::MonotonicTime;
-
-    fn read_syscall_count() -> u64 {
-        let text = std::fs::read("/proc/thread-self/io").unwrap();
-        parse_number(find_field(&text, "syscr").unwrap()).unwrap()
-    }
-
-    #[test]
-    fn scans_this_host_with_few_syscalls() {
-        let mut scan = MetricScanner::new(Path::new("/"), 10_000).unwrap();
-        let mut history = MetricHistory::new(LIMITS);
-        let mut pass = |scan: &mut MetricScanner, number: u64| {
-            history.begin_scan(MonotonicTime::from_millis(number * 2000));
-            scan.scan(&mut history).unwrap();
-        };
-        (1..5).for_each(|number| pass(&mut scan, number));
-        let before = read_syscall_count();
-        (5..21).for_each(|number| pass(&mut scan, number));
-        let calls = read_syscall_count() - before;
-        let me = std::process::id();
-        assert_eq!(Some(scan.boot_time()), scan.proc.boot_time());
-        assert!(
-            scan.kernel_release().starts_with(|c: char| c.is_ascii_digit()),
-            "{}",
-            scan.kernel_release()
-        );
-        let this_process = scan.processes().find(|process| process.pid == me).unwrap();
-        assert!(
-            this_process.rss > 1 << 20
-                && this_process.cmdline.contains("orchestration")
-                && this_process.read_bytes.is_some()
-        );
-        assert_eq!(this_process.uid, nix::unistd::getuid().as_raw());
-        let pid = me.to_string();
-        assert!(history.get(&[("metric", "rss"), ("pid", &pid)]).is_some() || this_process.cgroup.is_some());
-        assert!(history.get(&[("metric", "memory.MemTotal")]).unwrap().last().0 > 1 << 20);
-        // Each scan needs one read per sleeping process and three per active process, plus a few for system
-        // metrics, cgroups and short-lived processes.
-        let max_calls = 16 * (3 * scan.processes().count() as u64 + 60);
-        assert!(
-            calls < max_calls,
-            "{calls} calls, {} processes",
-            scan.processes().count()
-        );
-    }
 }

@@ -6,9 +6,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::SystemTime;
 
-use super::opener::OpenedMetricFiles;
-use super::MAX_VALUES_BYTES;
 use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SampleNumericType, TimeSeriesKey};
+use crate::cantal::scan::helper::metric_files::{OpenedMetricFiles, MAX_VALUES_BYTES};
 use crate::cantal::scan::processes::ProcessSnapshot;
 use crate::metrics::meta::{self, MetricFileField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
 use crate::metrics::values::{decode, MetricValue};

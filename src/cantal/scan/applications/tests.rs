@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::files::{series_key, MAX_KEY_BYTES};
 use super::*;
 use crate::cantal::history::TimeSeriesKey;
+use crate::cantal::scan::helper::metric_files::with_suffix;
 use crate::metrics::{MetricsWriter, PublishedMetricSpec};
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::time::MonotonicTime;

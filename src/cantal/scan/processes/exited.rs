@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use serde_derive::Serialize;
 
-use super::ProcessSnapshot;
+use super::snapshot::ProcessSnapshot;
 
 /// Number of recently exited process names to keep.
 const MAX_RECENT_NAMES: usize = 16;

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::*;
+use crate::cantal::scan::units::system_units;
 use crate::sys::time::MonotonicTime;
 
 #[test]

@@ -1,9 +1,10 @@
 //! The per-process state of the collector: open `/proc/PID` files and the values read from them.
 
 use super::exec::ProcessExecDetector;
-use super::{ProcStatUnitConstants, ProcessSnapshot};
+use super::snapshot::ProcessSnapshot;
 use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 use crate::cantal::scan::cgroups::{self, CgroupCollector};
+use crate::cantal::scan::units::ProcStatUnitConstants;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcPidStatFields, ProcfsReader,

@@ -11,6 +11,7 @@
 
 mod exec;
 mod exited;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod tracked;
@@ -20,12 +21,13 @@ use std::io;
 
 use exited::ExitedCpuTracker;
 pub use exited::ExitedProcessUsage;
-use serde_derive::Serialize;
+pub use snapshot::ProcessSnapshot;
 pub use tracked::TrackedProcess;
 
 use super::cgroups::CgroupCollector;
-use super::command_line::ReadProcessCmdlineRequest;
+use super::helper::command_line::ReadProcessCmdlineRequest;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
+use super::units::ProcStatUnitConstants;
 use crate::cantal::history::MetricHistory;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
@@ -40,72 +42,6 @@ const SLEEPING_INTERVAL_SCANS: u64 = 5;
 /// Number of scans that a process must survive before it gets its own series. Short-lived processes only
 /// appear in the metrics of their cgroup.
 const MIN_SCANS_FOR_SERIES: u64 = 5;
-
-/// One process as listed in `all_processes.json`. Sizes are in bytes and CPU times in clock ticks.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct ProcessSnapshot {
-    pub pid: u32,
-    pub ppid: u32,
-    pub uid: u32,
-    pub gid: u32,
-    pub name: String,
-    pub state: char,
-    pub vsize: u64,
-    pub rss: u64,
-    pub swap: u64,
-    pub num_threads: u64,
-    /// Start time in milliseconds since boot.
-    pub start_time: u64,
-    /// Start time in milliseconds since the Unix epoch.
-    pub start_timestamp: u64,
-    pub user_time: u64,
-    pub system_time: u64,
-    pub child_user_time: u64,
-    pub child_system_time: u64,
-    /// Command line, with each argument terminated by a NUL.
-    pub cmdline: String,
-    /// Bytes read from storage, or `null` if the agent lacks permission to inspect the process.
-    pub read_bytes: Option<u64>,
-    /// Bytes written to storage.
-    pub write_bytes: Option<u64>,
-    pub cgroup: Option<String>,
-    /// Average CPU usage since the process started, in percent. Only set while the process is too new to have
-    /// its own series.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub young_percent: Option<u64>,
-}
-
-/// System constants needed to convert the values in `/proc/PID/stat`.
-#[derive(Debug, Clone, Copy)]
-pub struct ProcStatUnitConstants {
-    pub ticks_per_second: u64,
-    /// Page size in bytes.
-    pub page_size: u64,
-    /// Boot time in seconds since the Unix epoch.
-    pub boot_time: u64,
-}
-
-impl ProcStatUnitConstants {
-    /// Converts milliseconds since boot to milliseconds since the Unix epoch.
-    fn to_unix_millis(&self, since_boot: u64) -> u64 {
-        self.boot_time.saturating_mul(1000).saturating_add(since_boot)
-    }
-}
-
-/// Returns the clock tick rate and page size from sysconf(3). `boot_time` is set to 0.
-pub fn system_units() -> ProcStatUnitConstants {
-    let sysconf = |name| nix::unistd::sysconf(name).ok().flatten();
-    let sysconf_or = |name, default| {
-        sysconf(name)
-            .and_then(|n| u64::try_from(n).ok())
-            .unwrap_or(default)
-    };
-    ProcStatUnitConstants {
-        ticks_per_second: sysconf_or(nix::unistd::SysconfVar::CLK_TCK, 100),
-        page_size: sysconf_or(nix::unistd::SysconfVar::PAGE_SIZE, 4096),
-        boot_time: 0,
-    }
-}
 
 /// Returns `true` if `mountinfo` shows that `/proc` is mounted with `hidepid`, which hides the processes of
 /// other users.

@@ -9,10 +9,9 @@
 //! Labels that identify the process come from the agent, never from the files.
 //!
 //! The agent itself only reads files on local file systems. The helper process accesses all others (see
-//! `opener`).
+//! `helper::metric_files`).
 
 mod files;
-pub mod opener;
 #[cfg(test)]
 mod tests;
 
@@ -23,16 +22,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use files::ApplicationMetricFiles;
-use opener::{OpenMetricFilesRequest, OpenedMetricFiles};
 
-use super::command_line::ProcessLaunchInfo;
+use super::helper::command_line::ProcessLaunchInfo;
+use super::helper::metric_files::{OpenMetricFilesRequest, OpenedMetricFiles, MAX_PATH_BYTES};
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::processes::{ProcessSnapshot, TrackedProcess};
 use crate::cantal::history::MetricHistory;
 use crate::sys::proc::{find_field, parse_numbers, ProcfsReader};
 
-/// Maximum size of the values that are read from one `.values` file.
-const MAX_VALUES_BYTES: usize = 1 << 20;
 /// Maximum number of values per scan from all processes of one user. Root is exempt.
 const MAX_VALUES_PER_USER: usize = 20_000;
 /// Maximum number of scans between attempts to open metric files that do not exist yet.
@@ -108,7 +105,7 @@ impl ApplicationMetricCollector {
         started: &ProcessLaunchInfo<'_>,
     ) {
         let ProcessLaunchInfo { path, name, .. } = *started;
-        if !(1..=opener::MAX_PATH_BYTES).contains(&path.len()) {
+        if !(1..=MAX_PATH_BYTES).contains(&path.len()) {
             self.publishers.remove(&process.pid);
             return;
         }
@@ -389,11 +386,4 @@ impl MetricPublishingProcess {
         let (pid, name, prefix) = (process.pid, &process.name, &self.prefix);
         new_problem.map(|reason| format!("process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {reason}"))
     }
-}
-
-/// Appends `suffix` to a path. Unlike `Path::with_extension`, this preserves any dots in `prefix`.
-fn with_suffix(prefix: &Path, suffix: &str) -> PathBuf {
-    let mut name = prefix.as_os_str().to_os_string();
-    name.push(suffix);
-    name.into()
 }

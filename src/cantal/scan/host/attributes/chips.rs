@@ -4,9 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::SysfsValueConversion::{self, DivideBy, Unscaled};
-use super::{list_entries, read_trimmed, SysfsInventory};
-use crate::sys::proc::parse_numbers;
+use super::files::{list_entries, read_trimmed};
+use super::inventory::SysfsInventory;
+use super::inventory::SysfsValueConversion::{self, DivideBy, Unscaled};
+use super::sleep::DeviceSleepDetector;
 
 const THOUSANDTHS: SysfsValueConversion = DivideBy(1e3);
 const MILLIONTHS: SysfsValueConversion = DivideBy(1e6);
@@ -38,43 +39,6 @@ const SENSOR_ATTRIBUTES: [(&str, &str, &str, SysfsValueConversion); 11] = [
     ("power", "input", "sensor.power", MILLIONTHS),
     ("power", "average", "sensor.power_average", MILLIONTHS),
 ];
-
-/// Detects whether a device is in a power-saving state. Reading the temperature of a sleeping device would
-/// wake it or keep it awake.
-#[derive(Debug, Clone)]
-pub enum DeviceSleepDetector {
-    /// A rotational disk: the path of its `stat` file, and the sector counts (read and written) at the last
-    /// check. See `Documentation/hwmon/drivetemp.rst`.
-    Disk(PathBuf, Vec<u64>),
-    /// A GPU: the path of its `power/runtime_status` file.
-    Gpu(PathBuf),
-}
-
-impl DeviceSleepDetector {
-    /// Returns a detector if the device is a rotational disk.
-    fn for_disk(device: &Path) -> Option<DeviceSleepDetector> {
-        let (_, disk) = list_entries(&device.join("block"), "").pop()?;
-        let mut detector = DeviceSleepDetector::Disk(disk.join("stat"), Vec::new());
-        detector.is_awake();
-        (read_trimmed(&disk.join("queue/rotational")) == "1").then_some(detector)
-    }
-
-    /// Returns `true` if the device is active, without accessing it. A disk counts as active if it has read
-    /// or written data since the last call.
-    pub fn is_awake(&mut self) -> bool {
-        match self {
-            DeviceSleepDetector::Disk(stat, before) => {
-                let sectors = parse_numbers(read_trimmed(stat).as_bytes())
-                    .skip(2)
-                    .step_by(4)
-                    .take(2)
-                    .collect();
-                std::mem::replace(before, sectors) != *before
-            }
-            DeviceSleepDetector::Gpu(status) => !read_trimmed(status).starts_with("suspend"),
-        }
-    }
-}
 
 /// A sensor chip in `/sys/class/hwmon`.
 struct HwmonChip {

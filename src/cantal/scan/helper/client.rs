@@ -1,34 +1,17 @@
-//! A helper process for all reads that may block forever:
-//!
-//! * application metric files, whose disk may have failed
-//! * command lines and environments, which are in memory that their process may have locked
-//! * sensors, whose drivers access hardware
-//! * disks that depend on other hosts
-//! * `/proc` files that a FUSE server provides
-//!
-//! The agent sends requests in sequence and never waits long. If the helper process does not respond, it is
-//! killed, and a new one handles the remaining requests.
+//! The agent's side of the helper process: the request queue, timeouts and restarts.
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use super::applications::opener::OpenMetricFilesRequest;
-use super::attributes::ReadSysfsAttributesRequest;
-use super::command_line::ReadProcessCmdlineRequest;
-use super::{remote, sources};
-use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
-use crate::sys::proc::ProcfsReader;
+use super::request::ScanHelperRequest;
+use super::response::{decode_response, ScanHelperResponse};
+use super::server::{self, HELPER_SOCKET_FD};
+use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::poll;
 use crate::sys::process::{wait, ChildProcess, ChildWaitOptions};
-use crate::sys::{descriptors, handover, memory, poll};
 
-/// Process name of the helper, which runs the same executable as the agent.
-pub const HELPER_PROCESS_NAME: &str = "cantal_files";
-/// File descriptor of the helper's end of the socket pair.
-const HELPER_SOCKET_FD: i32 = 3;
 /// A helper process that takes longer than this for one request is killed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of outstanding requests. This many fit into the socket buffer.
@@ -40,31 +23,6 @@ const STUCK_HELPER_LIMITS: (usize, usize) = (4, 100);
 /// Initial and maximum backoff, in scans, for a request that timed out. The backoff doubles after each
 /// failure.
 const RETRY_BACKOFF_SCANS: (u64, u64) = (30, 480);
-/// Maximum size of the payload of a response.
-const MAX_RESPONSE_BYTES: u64 = 1 << 24;
-
-/// A request from the agent to the scan helper process.
-#[derive(Debug)]
-pub enum ScanHelperRequest {
-    /// Open the metric files of an application.
-    MetricFiles(OpenMetricFilesRequest),
-    /// Read the command line and environment of a process.
-    CommandLine(ReadProcessCmdlineRequest),
-    /// Read the attribute files of a device.
-    DeviceAttributes(ReadSysfsAttributesRequest),
-    /// Get the usage of the file system at this mount point.
-    FilesystemUsage(PathBuf),
-    /// Read `/proc` files that a FUSE server such as lxcfs provides.
-    FuseProcFiles(Vec<PathBuf>),
-}
-
-/// A response from the scan helper process: a payload and any file descriptors.
-#[derive(Debug, Default)]
-pub struct ScanHelperResponse {
-    pub text: Vec<u8>,
-    pub files: Vec<OwnedFd>,
-}
-
 /// The agent's client for the scan helper process. It queues requests and replaces the process when it hangs.
 #[derive(Debug, Default)]
 pub struct ScanHelperClient {
@@ -225,34 +183,6 @@ impl Drop for ScanHelperClient {
     }
 }
 
-impl ScanHelperRequest {
-    fn to_message(&self) -> Vec<u8> {
-        let (kind, text) = match self {
-            ScanHelperRequest::MetricFiles(files_request) => (b"f", files_request.to_message()),
-            ScanHelperRequest::CommandLine(program) => (b"p", program.to_message()),
-            ScanHelperRequest::DeviceAttributes(device_request) => (b"d", device_request.to_message()),
-            ScanHelperRequest::FilesystemUsage(mount_point) => {
-                (b"s", mount_point.as_os_str().as_bytes().to_vec())
-            }
-            ScanHelperRequest::FuseProcFiles(paths) => {
-                let paths: Vec<&[u8]> = paths.iter().map(|path| path.as_os_str().as_bytes()).collect();
-                (b"m", paths.join(&0))
-            }
-        };
-        [&kind[..], &text].concat()
-    }
-
-    /// Returns the directory of the metric files, if this request is for metric files.
-    fn metrics_directory(&self) -> Option<&Path> {
-        match self {
-            ScanHelperRequest::MetricFiles(files_request) => {
-                Some(files_request.prefix.parent().unwrap_or(Path::new("")))
-            }
-            _ => None,
-        }
-    }
-}
-
 impl ScanHelperProcess {
     fn start() -> io::Result<ScanHelperProcess> {
         let (socket, child_socket) = FdPassingSocket::pair()?;
@@ -270,8 +200,8 @@ impl ScanHelperProcess {
 #[cfg(not(test))]
 fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
     crate::sys::process::spawn(&crate::sys::process::ProcessSpawnOptions {
-        program: Path::new("/proc/self/exe"),
-        argv: &[HELPER_PROCESS_NAME.into()],
+        program: std::path::Path::new("/proc/self/exe"),
+        argv: &[server::HELPER_PROCESS_NAME.into()],
         env: &[],
         descriptors: &[(passage.as_fd(), HELPER_SOCKET_FD)],
         signals_to_reset: 0,
@@ -285,65 +215,9 @@ fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
     match fork(NamespaceFlags::empty())? {
         ForkOutcome::Parent(child) => Ok(child),
         ForkOutcome::Child => {
-            let _ = descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
-            let _ = serve(&socket);
+            let _ = crate::sys::descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
+            let _ = server::serve(&socket);
             exit_now(0)
         }
     }
-}
-
-/// Entry point of the helper process. Returns its exit code.
-pub fn main() -> i32 {
-    let _ = nix::sys::prctl::set_name(c"cantal_files");
-    // Release the pages of the startup code, which are most of this process's memory. A failure only leaves
-    // the process larger.
-    let _ = memory::release_unused();
-    match descriptors::take_inherited(HELPER_SOCKET_FD) {
-        Some(fd) => drop(serve(&FdPassingSocket::from(fd))),
-        None => crate::cli::output::print_stderr(
-            "cantal_files: this is an internal helper of cantal agent and cannot be run directly\n",
-        ),
-    }
-    0
-}
-
-/// Serves requests until the agent closes the socket. The first byte of a response gives its type: `=` for an
-/// inline payload, `>` for a payload in a passed file, `?` for "not found", and `!` for an error message.
-fn serve(socket: &FdPassingSocket) -> io::Result<()> {
-    let mut proc = ProcfsReader::open(Path::new("/proc"))?;
-    while let Some((text, _)) = socket.receive()? {
-        let result = match text.split_first() {
-            Some((b'f', text)) => OpenMetricFilesRequest::handle_message(text),
-            Some((b'p', text)) => ReadProcessCmdlineRequest::handle_message(text, &mut proc),
-            Some((b'd', text)) => Ok(ReadSysfsAttributesRequest::handle_message(text)),
-            Some((b's', mount_point)) => remote::handle_usage_request(mount_point),
-            Some((b'm', paths)) => sources::handle_read_request(paths),
-            _ => Err(io::ErrorKind::InvalidInput.into()),
-        };
-        let message =
-            result.and_then(
-                |ScanHelperResponse { text, files }| match text.len() < MAX_PAYLOAD_BYTES {
-                    true => Ok(([b"=", &text[..]].concat(), files)),
-                    false => Ok((b">".to_vec(), vec![handover::data(c"answer", &text)?.into()])),
-                },
-            );
-        let (text, files) = message.unwrap_or_else(|e| match e.kind() {
-            io::ErrorKind::NotFound => (b"?".to_vec(), Vec::new()),
-            _ => (format!("!{e}").into_bytes(), Vec::new()),
-        });
-        socket.send(&text, &files.iter().map(AsFd::as_fd).collect::<Vec<_>>())?;
-    }
-    Ok(())
-}
-
-fn decode_response(message: Vec<u8>, mut files: Vec<OwnedFd>) -> io::Result<ScanHelperResponse> {
-    let text = match message.split_first() {
-        Some((b'=', text)) => text.to_vec(),
-        Some((b'>', _)) => {
-            handover::read_memfd(files.pop().ok_or(io::ErrorKind::InvalidData)?, MAX_RESPONSE_BYTES)?
-        }
-        Some((b'!', reason)) => return Err(io::Error::other(String::from_utf8_lossy(reason))),
-        _ => return Err(io::ErrorKind::NotFound.into()),
-    };
-    Ok(ScanHelperResponse { text, files })
 }

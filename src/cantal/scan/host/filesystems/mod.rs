@@ -4,13 +4,17 @@
 //! mounted below a network file system, may hang. The helper process queries those, so their metrics lag by
 //! one scan.
 
+mod remote;
+
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::remote::RemoteFilesystemPollStates;
+use remote::RemoteFilesystemPollStates;
+
 use crate::cantal::history::MetricHistory;
+use crate::cantal::scan::processes::has_hidepid;
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::space;
 use crate::sys::mount::unescape;
@@ -174,7 +178,7 @@ impl FilesystemCollector {
             .as_ref()
             .and_then(|list| list.read_all(buffer).ok());
         let text = text.unwrap_or_default().to_vec();
-        self.hides_processes = super::processes::has_hidepid(&text);
+        self.hides_processes = has_hidepid(&text);
         let init_mountinfo = self
             .init_mountinfo
             .as_ref()

@@ -5,14 +5,12 @@
 //! the helper that reads sensors, so that slow sensors do not delay it.
 
 use std::cell::RefCell;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::system::{ProcFileParser, PROC_FILE_PARSERS};
+use crate::cantal::scan::helper::{ScanHelperClient, ScanHelperRequest};
 use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
 
 /// Number of scans between searches for files that did not exist before.
@@ -45,22 +43,6 @@ struct FuseProcFiles {
     request_pending: bool,
     /// The error of the last request, if it failed.
     last_error: Option<io::Error>,
-}
-
-/// Reads the NUL-separated `paths` in the helper process. An unreadable file yields empty contents. Fails if
-/// no file can be read, for example after the FUSE server has exited.
-pub fn handle_read_request(paths: &[u8]) -> io::Result<ScanHelperResponse> {
-    let (mut response, mut buffer, mut failure) = (ScanHelperResponse::default(), Vec::new(), None);
-    for path in paths.split(|b| *b == 0) {
-        let file = OpenProcFile::open(Path::new(OsStr::from_bytes(path)));
-        match file.and_then(|file| file.read_all(&mut buffer)) {
-            Ok(text) => response.text.extend(text.iter().filter(|b| **b != 0)),
-            Err(e) => failure = Some(e),
-        }
-        response.text.push(0);
-    }
-    let failure = failure.filter(|_| response.text.iter().all(|b| *b == 0));
-    failure.map_or(Ok(response), Err)
 }
 
 impl ProcFileReader {

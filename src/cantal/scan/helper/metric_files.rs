@@ -16,14 +16,15 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::statfs::fstatfs;
 
-use super::{with_suffix, MAX_VALUES_BYTES};
-use crate::cantal::scan::helper::ScanHelperResponse;
+use super::response::ScanHelperResponse;
 use crate::metrics::meta::MAX_METADATA_BYTES;
 use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::parse_number;
 use crate::sys::{at, handover};
 
+/// Maximum size of the values that are read from one `.values` file.
+pub const MAX_VALUES_BYTES: usize = 1 << 20;
 /// Maximum length of `CANTAL_PATH`. A request must fit into one message.
 pub const MAX_PATH_BYTES: usize = 4000;
 /// The statfs(2) magic numbers of local disk and memory file systems: btrfs, ext, f2fs, xfs, tmpfs, ramfs,
@@ -187,4 +188,11 @@ fn copy_to_memory(file: &OwnedFd, max_len: usize) -> io::Result<OwnedFd> {
         .take(max_len as u64)
         .read_to_end(&mut bytes)?;
     handover::data(c"metrics", &bytes).map(OwnedFd::from)
+}
+
+/// Appends `suffix` to a path. Unlike `Path::with_extension`, this preserves any dots in `prefix`.
+pub fn with_suffix(prefix: &Path, suffix: &str) -> PathBuf {
+    let mut name = prefix.as_os_str().to_os_string();
+    name.push(suffix);
+    name.into()
 }

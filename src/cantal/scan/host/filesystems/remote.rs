@@ -1,22 +1,11 @@
 //! Queries the usage of file systems that may hang, by way of the helper process.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
-use crate::sys::fs::{space, FileSystemSpace};
-
-/// Handles a usage request in the helper process. The response is JSON, or `null` if the file system returns
-/// an error.
-pub fn handle_usage_request(mount_point: &[u8]) -> io::Result<ScanHelperResponse> {
-    Ok(ScanHelperResponse {
-        text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(mount_point))).ok())?,
-        files: Vec::new(),
-    })
-}
+use crate::cantal::scan::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use crate::sys::fs::FileSystemSpace;
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]

@@ -10,8 +10,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-use super::system::words;
 use crate::cantal::history::MetricHistory;
+use crate::cantal::scan::parse::words;
 use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::ProcfsReader;

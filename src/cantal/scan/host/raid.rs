@@ -1,6 +1,6 @@
 //! Parses the status of software RAID arrays from `/proc/mdstat` (see md(4)).
 
-use super::system::{gauge, lines, text, words, EmitMetricCallback};
+use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 

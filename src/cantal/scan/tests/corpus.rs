@@ -5,11 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use super::attributes::tests::SysfsTestHarness;
-use super::{
-    cgroups, connections, sockets,
-    system::{ProcFileParser, PROC_FILE_PARSERS},
-};
+use crate::cantal::scan::cgroups;
+use crate::cantal::scan::host::attributes::tests::SysfsTestHarness;
+use crate::cantal::scan::host::system::{ProcFileParser, PROC_FILE_PARSERS};
+use crate::cantal::scan::host::{connections, sockets};
+use crate::cantal::scan::parse::EmitMetricCallback;
 use crate::metrics::values::MetricValue;
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};
@@ -53,11 +53,7 @@ const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
 
 /// Returns the sum and the count of all per-CPU or per-interrupt values of `metric`. The table of expected
 /// values lists such metrics in this form.
-fn sum(
-    parse: fn(&[u8], &mut super::system::EmitMetricCallback<'_>),
-    metric: &str,
-    text: &[u8],
-) -> (u64, usize) {
+fn sum(parse: fn(&[u8], &mut EmitMetricCallback<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
         if let (true, MetricValue::Counter(n)) = (pairs.contains(&("metric", metric)), value) {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::processes::system_units;
-use super::system::{gauge, lines, text, words, EmitMetricCallback};
+use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
+use crate::cantal::scan::units::system_units;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 

@@ -4,14 +4,10 @@
 //! Kernel versions add columns and omit lines, so columns are identified by the header where there is one,
 //! and each line may have its own length. An unparsable field is skipped without affecting the others.
 
-use std::borrow::Cow;
-
-use super::{kernel, raid};
+use super::{kernel, memory, raid};
+use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
-
-/// Callback that receives the labels and value of one parsed metric.
-pub type EmitMetricCallback<'a> = dyn FnMut(&[(&str, &str)], MetricValue) + 'a;
 
 /// The path of a file relative to `/proc`, and its parser.
 pub type ProcFileParser = (&'static str, fn(&[u8], &mut EmitMetricCallback<'_>));
@@ -23,7 +19,7 @@ pub const PROC_FILE_PARSERS: [ProcFileParser; 23] = [
     ("sys/fs/file-nr", parse_file_nr),
     ("stat", parse_stat),
     ("meminfo", parse_meminfo),
-    ("spl/kstat/zfs/arcstats", super::memory::parse_zfs_arcstats),
+    ("spl/kstat/zfs/arcstats", memory::parse_zfs_arcstats),
     ("net/dev", parse_net_dev),
     ("net/netstat", parse_protocol_stats),
     ("diskstats", parse_diskstats),
@@ -82,29 +78,12 @@ const DISKSTATS_COLUMNS: [(&str, u64, bool); 17] = [
 /// The columns that partitions had before Linux 2.6.25, as indexes into `DISKSTATS_COLUMNS`.
 const OLD_PARTITION_COLUMNS: [usize; 4] = [0, 2, 4, 6];
 
-pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(|b| *b == b'\n').filter(|line| !line.is_empty())
-}
-
-pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(u8::is_ascii_whitespace)
-        .filter(|word| !word.is_empty())
-}
-
-pub(super) fn text(word: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(word)
-}
-
 fn float(word: &[u8]) -> Option<MetricValue> {
     std::str::from_utf8(word)
         .ok()?
         .parse()
         .ok()
         .map(MetricValue::Float)
-}
-
-pub(super) fn gauge(number: u64) -> MetricValue {
-    MetricValue::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
 /// Parses `/proc/uptime`, such as `12345.67 2345.67`: the seconds since boot and the idle seconds of all

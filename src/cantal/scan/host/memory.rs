@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use super::system::{gauge, lines, words, EmitMetricCallback};
 use crate::cantal::history::MetricHistory;
+use crate::cantal::scan::parse::{gauge, lines, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{find_field, parse_number, OpenProcFile};
 
@@ -106,7 +106,7 @@ fn available(get: impl Fn(&str) -> Option<u64>, extra_reclaimable: u64) -> Optio
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
-    use crate::cantal::scan::system::PROC_FILE_PARSERS;
+    use crate::cantal::scan::host::system::PROC_FILE_PARSERS;
     use crate::sys::time::MonotonicTime;
 
     /// Returns the available memory in KiB for the given file contents.

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use serde_derive::Serialize;
 
 use super::sockets::{each_line, parse_hex, tcp_state_name};
-use super::system::words;
+use crate::cantal::scan::parse::words;
 use crate::sys::proc::{parse_number, ProcfsReader};
 
 /// Maximum number of sockets in one list of the response. A longer list is serialized as `null`, but the

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use super::sources::DISCOVERY_INTERVAL_SCANS;
-use super::MetricScanner;
 use crate::cantal::history::{tests::LIMITS, MetricHistory};
 use crate::cantal::prometheus::dashboard::{render_scan_metrics, unpack};
 use crate::cantal::prometheus::ExpositionFormat;
+use crate::cantal::scan::host::proc_files::DISCOVERY_INTERVAL_SCANS;
+use crate::cantal::scan::MetricScanner;
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::time::MonotonicTime;
 

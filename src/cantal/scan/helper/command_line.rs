@@ -5,7 +5,7 @@
 
 use std::io;
 
-use super::helper::ScanHelperResponse;
+use super::response::ScanHelperResponse;
 use crate::metrics::reader;
 use crate::sys::proc::{find_env_var, parse_number, ProcfsReader};
 

@@ -4,7 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use super::{list_entries, read_trimmed, SysfsInventory, SysfsValueConversion};
+use super::files::{list_entries, read_trimmed};
+use super::inventory::{SysfsInventory, SysfsValueConversion};
 
 /// The udev properties of a disk, and the labels that they map to.
 const UDEV_DISK_LABELS: [(&str, &str); 5] = [

@@ -1,5 +1,6 @@
 //! Tests of the sysfs collector, with fake devices in a temporary directory.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 

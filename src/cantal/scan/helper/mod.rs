@@ -1,0 +1,26 @@
+//! A helper process for all reads that may block forever:
+//!
+//! * application metric files, whose disk may have failed
+//! * command lines and environments, which are in memory that their process may have locked
+//! * sensors, whose drivers access hardware
+//! * disks that depend on other hosts
+//! * `/proc` files that a FUSE server provides
+//!
+//! The agent sends requests in sequence and never waits long. If the helper process does not respond, it is
+//! killed, and a new one handles the remaining requests.
+//!
+//! Both sides of every request are in this module, so it does not depend on the collectors that use it.
+
+mod attributes;
+mod client;
+pub mod command_line;
+pub mod metric_files;
+mod request;
+mod response;
+mod server;
+
+pub use attributes::{ReadSysfsAttributesRequest, SysfsDeviceId};
+pub use client::{next_backoff, ScanHelperClient};
+pub use request::ScanHelperRequest;
+pub use response::ScanHelperResponse;
+pub use server::{main, HELPER_PROCESS_NAME};

@@ -1,0 +1,162 @@
+//! The discovered devices, with their attribute files and cached values.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::sleep::DeviceSleepDetector;
+use crate::cantal::history::{CachedSeriesIndex, TimeSeriesKey};
+use crate::cantal::scan::helper::SysfsDeviceId;
+use crate::metrics::values::MetricValue;
+use SysfsValueConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
+
+/// Maximum number of attribute files to track.
+const MAX_ATTRIBUTES: usize = 5000;
+/// Maximum number of attribute files in one request to the helper process.
+const MAX_FILES_PER_REQUEST: usize = 16;
+
+/// The conversion from the contents of an attribute file to a metric value.
+#[derive(Debug, Clone, Copy)]
+pub enum SysfsValueConversion {
+    /// The integer is used unchanged.
+    Unscaled,
+    /// The integer is divided by this divisor.
+    DivideBy(f64),
+    /// The integer is multiplied by this factor.
+    MultiplyBy(i64),
+    /// The value is 1 if the file contains `up`, and 0 otherwise.
+    IsUp,
+    /// The contents become a label that is named after the file. The value is always 1.
+    Label,
+}
+
+/// A single-value file in `/sys` or `/proc/sys`, with its series key and cached value.
+#[derive(Debug)]
+pub struct SysfsAttribute {
+    pub file: Box<str>,
+    pub unit: SysfsValueConversion,
+    pub key: TimeSeriesKey,
+    pub slot: CachedSeriesIndex,
+    pub value: Option<MetricValue>,
+}
+
+/// The attribute files of one device that are read in a single request.
+#[derive(Debug, Default)]
+pub struct SysfsDevice {
+    pub attributes: Vec<SysfsAttribute>,
+    /// Minimum number of scans between two requests.
+    pub min_interval: u64,
+    pub sleep_detector: Option<DeviceSleepDetector>,
+    pub schedule: DevicePollSchedule,
+}
+
+/// The polling state of a device. All times are scan numbers.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct DevicePollSchedule {
+    /// Earliest scan for the next request, or 0 if the device has never been read.
+    pub next_scan: u64,
+    /// The scan in which the outstanding request was sent, if there is one.
+    pub pending_since: Option<u64>,
+    /// Current backoff in scans if the last request got no response, otherwise 0.
+    pub backoff: u64,
+}
+
+/// The devices and attribute files discovered in `/sys` and `/proc/sys`.
+#[derive(Debug, Default)]
+pub struct SysfsInventory {
+    pub devices: BTreeMap<SysfsDeviceId, SysfsDevice>,
+    /// Total number of attribute files of all devices.
+    pub count: usize,
+    /// Series whose value was determined during discovery.
+    pub static_values: Vec<(TimeSeriesKey, CachedSeriesIndex, i64)>,
+    /// The node_exporter label of each hwmon chip, by chip name.
+    pub chip_labels: BTreeMap<String, String>,
+}
+
+impl SysfsDevice {
+    /// Clears the cached values, so that the series show a gap instead of stale data.
+    pub fn clear_values(&mut self) {
+        self.attributes.iter_mut().for_each(|item| item.value = None);
+    }
+
+    /// Copies the polling schedule and the cached values from `old`, the entry for this device before the
+    /// last discovery.
+    pub fn inherit(&mut self, old: SysfsDevice) {
+        self.schedule = old.schedule;
+        self.sleep_detector = self
+            .sleep_detector
+            .take()
+            .map(|new| old.sleep_detector.unwrap_or(new));
+        for old in old.attributes {
+            match self.attributes.iter_mut().find(|new| new.file == old.file) {
+                Some(new) if new.key == old.key => *new = old,
+                Some(new) if matches!(new.unit, Label) && old.value.is_some() => {
+                    new.update(old.key.get(&old.file).unwrap_or_default());
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+impl SysfsAttribute {
+    /// Updates the value from the file contents. `text` is empty if the read failed, as it does for
+    /// unconnected sensors.
+    pub fn update(&mut self, text: &str) {
+        let number = || text.parse::<i64>().ok();
+        self.value = match self.unit {
+            IsUp => (!text.is_empty()).then(|| MetricValue::Integer(i64::from(text == "up"))),
+            Unscaled => number().map(MetricValue::Integer),
+            DivideBy(divisor) => number().map(|n| MetricValue::Float(n as f64 / divisor)),
+            // An interface without a link reports a speed of -1.
+            MultiplyBy(factor) => number()
+                .filter(|n| *n >= 0)
+                .map(|n| MetricValue::Integer(n.saturating_mul(factor))),
+            Label => Some(MetricValue::Integer(1)),
+        };
+        if matches!(self.unit, Label) && self.key.get(&self.file).unwrap_or_default() != text {
+            let others = self.key.pairs().filter(|(name, _)| **name != *self.file);
+            let label = if text.is_empty() {
+                None
+            } else {
+                Some((&*self.file, text))
+            };
+            let key = TimeSeriesKey::new(&others.chain(label).collect::<Vec<_>>());
+            (self.key, self.slot) = (key, CachedSeriesIndex::default());
+        }
+    }
+}
+
+impl SysfsInventory {
+    /// Registers an attribute file of the device in `dir`. The file does not have to exist.
+    pub fn add(&mut self, dir: &Path, file: &str, unit: SysfsValueConversion, key: &[(&str, &str)]) {
+        if self.count >= MAX_ATTRIBUTES {
+            return;
+        }
+        self.count += 1;
+        let mut device_id = (dir.to_path_buf(), 0);
+        while self
+            .devices
+            .get(&device_id)
+            .is_some_and(|part| part.attributes.len() >= MAX_FILES_PER_REQUEST)
+        {
+            device_id.1 += 1;
+        }
+        let attributes = &mut self.devices.entry(device_id).or_default().attributes;
+        attributes.reserve_exact(1);
+        attributes.push(SysfsAttribute {
+            file: file.into(),
+            unit,
+            key: TimeSeriesKey::new(key),
+            slot: CachedSeriesIndex::default(),
+            value: None,
+        });
+    }
+
+    /// Registers a series whose value is already available.
+    pub fn add_static_value(&mut self, value: i64, key: &[(&str, &str)]) {
+        if self.static_values.len() < MAX_ATTRIBUTES {
+            self.static_values
+                .push((TimeSeriesKey::new(key), CachedSeriesIndex::default(), value));
+        }
+    }
+}
