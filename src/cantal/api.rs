@@ -257,7 +257,7 @@ impl MonitoringAgentState {
 
     fn processes_response(&self, extension: &str, access: ProcessListAccess) -> HttpResponse {
         #[derive(Serialize)]
-        struct PeerListResponse<'a> {
+        struct ProcessListResponse<'a> {
             boot_time: u64,
             all: Vec<Cow<'a, ProcessSnapshot>>,
             #[serde(skip_serializing_if = "Option::is_none")]
@@ -265,7 +265,7 @@ impl MonitoringAgentState {
             #[serde(skip_serializing_if = "Option::is_none")]
             hidden: Option<&'a str>,
         }
-        let body = PeerListResponse {
+        let body = ProcessListResponse {
             boot_time: self.scan.boot_time(),
             all: self
                 .scan
@@ -280,7 +280,7 @@ impl MonitoringAgentState {
 
     fn metrics_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
         #[derive(Serialize)]
-        struct PeerListResponse {
+        struct LatestMetricsResponse {
             metrics: Vec<LatestSeriesValue>,
             states: Vec<LatestStateMetricValue>,
         }
@@ -300,7 +300,7 @@ impl MonitoringAgentState {
         let states: Vec<LatestStateMetricValue> = states.collect();
         match extension {
             "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_metrics(&metrics, &states)),
-            extension => HttpResponse::formatted(&PeerListResponse { metrics, states }, extension),
+            extension => HttpResponse::formatted(&LatestMetricsResponse { metrics, states }, extension),
         }
     }
 

@@ -22,8 +22,8 @@ const MAX_NODE_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_TOTAL_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_CONCURRENT_QUERIES: usize = 20;
 
-/// Returns the per-node timeout from the `wait` parameter (in milliseconds) of a URL query string. The error is
-/// a 400 response.
+/// Returns the per-node timeout from the `wait` parameter (in milliseconds) of a URL query string. The error
+/// is a 400 response.
 fn parse_timeout(query: &str) -> Result<Duration, HttpResponse> {
     let Some(wait) = query.split('&').find_map(|pair| pair.strip_prefix("wait=")) else {
         return Ok(NODE_TIMEOUT);

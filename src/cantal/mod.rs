@@ -68,7 +68,7 @@ pub fn main() -> i32 {
     let argv0 = std::env::args_os().next().unwrap_or_default();
     match Path::new(&argv0).file_name() {
         Some(name) if name == "cantal" => run_subcommand(),
-        Some(name) if name == scan::HELPER => scan::help(),
+        Some(name) if name == scan::HELPER_PROCESS_NAME => scan::run_helper(),
         _ => run_agent(),
     }
 }

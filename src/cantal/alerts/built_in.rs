@@ -90,8 +90,8 @@ pub struct BuiltInAlertChecks {
     has_seen_instances: bool,
 }
 
-/// Creates a built-in alert. `delay_minutes` holds two durations. The first is how long the condition
-/// must be true before the alert fires. The second is how long it must be false before the alert is resolved.
+/// Creates a built-in alert. `delay_minutes` holds two durations. The first is how long the condition must be
+/// true before the alert fires. The second is how long it must be false before the alert is resolved.
 fn built_in_alert(
     rule: &str,
     key: &[(&str, &str)],

@@ -42,8 +42,8 @@ pub struct GossipPacket {
     pub shared_peers: Vec<RelayedPeerInfo>,
 }
 
-/// The type of a gossip packet, with its timestamps. Each timestamp is from one
-/// node's clock, which may be inaccurate.
+/// The type of a gossip packet, with its timestamps. Each timestamp is from one node's clock, which may be
+/// inaccurate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipPacketKind {
     /// A probe that requests a pong.

@@ -12,8 +12,7 @@ use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 use crate::sys::time::{millis, MonotonicTime, UnixTime};
 
-/// A peer as the HTTP API reports it. All times are converted with this node's current
-/// clock.
+/// A peer as the HTTP API reports it. All times are converted with this node's current clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct GossipPeerView<'a> {
     pub id: MachineId,

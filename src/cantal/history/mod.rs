@@ -116,8 +116,8 @@ impl ApplicationStateSample {
 #[derive(Debug)]
 pub struct MetricHistory {
     limits: MetricHistoryLimits,
-    /// Monotonic start time of each retained scan in milliseconds, oldest first. Times from before the last boot are
-    /// negative.
+    /// Monotonic start time of each retained scan in milliseconds, oldest first. Times from before the last
+    /// boot are negative.
     scan_times: VecDeque<i64>,
     /// Number of the current scan, starting at 1.
     scan_number: u64,
@@ -443,8 +443,8 @@ impl MetricHistory {
         }
     }
 
-    /// Iterates over the monotonic start times of the scans in milliseconds, newest first. Times from before the last boot
-    /// are negative.
+    /// Iterates over the monotonic start times of the scans in milliseconds, newest first. Times from before
+    /// the last boot are negative.
     pub fn times(&self) -> impl ExactSizeIterator<Item = i64> + '_ {
         self.scan_times.iter().rev().copied()
     }

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use applications::ApplicationMetricCollector;
 use cgroups::CgroupCollector;
 use helper::command_line::ProcessLaunchInfo;
-pub use helper::{main as help, HELPER_PROCESS_NAME as HELPER};
+pub use helper::{main as run_helper, HELPER_PROCESS_NAME};
 use helper::{ScanHelperClient, ScanHelperRequest};
 use host::attributes::SysfsCollector;
 use host::connections::TcpConnectionReport;

@@ -70,13 +70,13 @@ impl ExitedCpuTracker {
         }
     }
 
-    /// Computes the usage at the end of a scan. `now` is in milliseconds since boot.
-    pub fn finish_scan(&mut self, now: u64, ticks_per_second: u64) {
+    /// Computes the usage at the end of a scan.
+    pub fn finish_scan(&mut self, uptime_ms: u64, ticks_per_second: u64) {
         let ticks = std::mem::take(&mut self.ticks);
         // Carry a negative balance over to the next scan only. It may never be settled, because the CPU time
         // of a child that is never reaped does not reach the parent.
         let missed = ticks + std::mem::replace(&mut self.carried_ticks, ticks.min(0));
-        let elapsed = now.saturating_sub(self.last_scan_time.replace(now).unwrap_or(0));
+        let elapsed = uptime_ms.saturating_sub(self.last_scan_time.replace(uptime_ms).unwrap_or(0));
         let millis = u64::try_from(missed).unwrap_or(0).saturating_mul(1000) / ticks_per_second.max(1);
         self.percent = millis.saturating_mul(100) / elapsed.max(1);
         if self.percent == 0 {
