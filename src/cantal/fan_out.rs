@@ -211,9 +211,7 @@ impl FanOutResponseFormat {
         }
         let mut merged = serde_json::Map::new();
         for (id, name, node_result) in results {
-            let values =
-                node_result.and_then(|body| serde_json::from_slice::<Json>(&body).map_err(|e| e.to_string()));
-            let values = values.map(|mut response| response["values"].take());
+            let values = node_result.and_then(|body| extract_json_values(&body));
             match (self, values) {
                 (FanOutResponseFormat::Json, Ok(values)) => {
                     drop(merged.insert(id, json!({"name": name, "values": values})))
@@ -231,6 +229,18 @@ impl FanOutResponseFormat {
         } else {
             Json::Object(merged)
         })
+    }
+}
+
+/// Extracts the results from a node's JSON response.
+fn extract_json_values(body: &[u8]) -> Result<Json, String> {
+    let mut response: Json = serde_json::from_slice(body).map_err(|e| e.to_string())?;
+    match response.get_mut("values") {
+        Some(values) => Ok(values.take()),
+        None => Err(
+            "the response has no query results; check that a cantal agent listens at the node's address"
+                .into(),
+        ),
     }
 }
 
@@ -289,5 +299,24 @@ mod tests {
             r#"{"machines":{"a":{"name":"a.lan","values":{"q":5}},"b":{"error":"it is silent","name":"b.lan"}}}"#
         );
         assert_eq!(text(FanOutResponseFormat::PlainJson), r#"{"a":{"q":5}}"#);
+    }
+
+    #[test]
+    fn response_without_values_is_an_error_of_that_node() {
+        for body in ["[]", "5", "\"text\"", "null", "{}"] {
+            let results = vec![
+                (
+                    "a".into(),
+                    "a.lan".into(),
+                    Ok(br#"{"values": {"q": 5}}"#.to_vec()),
+                ),
+                ("b".into(), "b.lan".into(), Ok(body.into())),
+            ];
+            let response = FanOutResponseFormat::Json.merge_responses(results);
+            let merged: Json = serde_json::from_slice(response.body()).unwrap();
+            assert_eq!(merged["machines"]["a"]["values"], json!({"q": 5}));
+            let error = merged["machines"]["b"]["error"].as_str().unwrap();
+            assert!(error.contains("has no query results"), "{body}: {error}");
+        }
     }
 }
