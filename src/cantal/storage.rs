@@ -92,8 +92,9 @@ pub struct MonitoringAgentStorage {
     alerts: Option<Vec<u8>>,
     /// Change counter of the alerts at the time they were serialized.
     alerts_change: u64,
-    /// Whether the alerts have changed since they were last saved.
-    alerts_dirty: bool,
+    /// Whether the next check must save even if the peers are unchanged, because the alerts have changed or
+    /// the last save failed.
+    needs_save: bool,
     writer: Option<(ForkedWorkerProcess, MonotonicTime)>,
     /// The last successful history save, for `/status`.
     pub last_save: Option<HistorySaveStats>,
@@ -132,7 +133,7 @@ impl MonitoringAgentStorage {
             peers: SavedGossipPeers::default(),
             alerts: None,
             alerts_change: 0,
-            alerts_dirty: false,
+            needs_save: false,
             writer: None,
             last_save: None,
         };
@@ -158,7 +159,7 @@ impl MonitoringAgentStorage {
     /// change counter of the alerts, and `text` serializes them.
     pub fn update_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         if change != self.alerts_change {
-            (self.alerts, self.alerts_change, self.alerts_dirty) = (Some(text()), change, true);
+            (self.alerts, self.alerts_change, self.needs_save) = (Some(text()), change, true);
         }
     }
 
@@ -241,8 +242,7 @@ impl MonitoringAgentStorage {
                     &"the writer process exited unexpectedly (check the kernel log for the OOM killer)",
                 ),
             };
-            // Reset the cached peers, so that the next check retries the save.
-            self.peers = SavedGossipPeers::default();
+            self.needs_save = true;
             return Some(reason);
         }
         if self.deadline().is_none_or(|at| now.monotonic < at) {
@@ -255,8 +255,8 @@ impl MonitoringAgentStorage {
             self.loaded_peers.ip_addresses.clear();
         }
         let peers = self.merge_with_loaded_peers(peers());
-        let alerts_dirty = std::mem::take(&mut self.alerts_dirty);
-        if peers == self.peers && history.is_none() && !alerts_dirty {
+        let needs_save = std::mem::take(&mut self.needs_save);
+        if peers == self.peers && history.is_none() && !needs_save {
             return None;
         }
         self.peers = peers;
@@ -274,7 +274,7 @@ impl MonitoringAgentStorage {
                 None
             }
             Err(e) => {
-                self.peers = SavedGossipPeers::default();
+                self.needs_save = true;
                 Some(history_save_error(&self.file, &e))
             }
         }
@@ -357,6 +357,18 @@ mod tests {
     }
 
     impl StorageTestNode {
+        fn new() -> StorageTestNode {
+            StorageTestNode {
+                dir: TestTempDir::new(),
+                poller: EpollPoller::new().unwrap(),
+                history: MetricHistory::new(LIMITS),
+                now: ClockReading {
+                    wall: UnixTime::from_millis(1_900_000_000_000),
+                    monotonic: MonotonicTime::from_millis(1000),
+                },
+            }
+        }
+
         fn start(&mut self) -> MonitoringAgentStorage {
             MonitoringAgentStorage::open(&self.dir.0, 7, &mut self.history, self.now).0
         }
@@ -390,16 +402,29 @@ mod tests {
     }
 
     #[test]
+    fn failed_save_of_alerts_is_retried_on_a_node_without_peers() {
+        let mut node = StorageTestNode::new();
+        let mut storage = node.start();
+        // A directory in place of the file makes the write fail.
+        let file = node.dir.0.join(ALERTS_FILE);
+        std::fs::create_dir(&file).unwrap();
+        storage.update_alerts(1, || b"[1]".to_vec());
+        node.now.monotonic += PEER_CHECK_INTERVAL;
+        let (mut events, no_peers) = (EpollEventBuffer::new(), SavedGossipPeers::default);
+        let mut warning = storage.tick(&node.poller, &events, &node.history, no_peers, node.now);
+        while storage.writer.is_some() {
+            node.poller.wait(&mut events, None).unwrap();
+            warning = storage.tick(&node.poller, &events, &node.history, no_peers, node.now);
+        }
+        assert!(warning.unwrap().starts_with("cannot save the alert state"));
+        std::fs::remove_dir(&file).unwrap();
+        assert_eq!(node.advance(&mut storage, 20, &[]), 1);
+        assert_eq!(storage.load_alerts(), b"[1]");
+    }
+
+    #[test]
     fn new_peers_are_remembered_after_power_loss() {
-        let mut node = StorageTestNode {
-            dir: TestTempDir::new(),
-            poller: EpollPoller::new().unwrap(),
-            history: MetricHistory::new(LIMITS),
-            now: ClockReading {
-                wall: UnixTime::from_millis(1_900_000_000_000),
-                monotonic: MonotonicTime::from_millis(1000),
-            },
-        };
+        let mut node = StorageTestNode::new();
         let [a, b, c] = [2, 3, 4].map(|n| SocketAddr::from(([10, 1, 0, n], 22682)));
         let mut storage = node.start();
         assert_eq!(node.advance(&mut storage, 10, &[b, a]), 1);
