@@ -133,11 +133,14 @@ pub fn parse(text: &str) -> Result<Vec<MetricFileField>, MetricsMetadataError> {
 /// `MAX_FIELDS` fields and whether any were dropped. Text longer than `MAX_METADATA_BYTES` is cut after the
 /// last complete line within the limit.
 pub fn parse_truncating(text: &str) -> Result<(Vec<MetricFileField>, bool), MetricsMetadataError> {
+    // Search the bytes, because the limit may fall inside a multi-byte character.
     let head = text
+        .as_bytes()
         .get(..MAX_METADATA_BYTES)
         .filter(|_| text.len() > MAX_METADATA_BYTES);
-    let (text, is_truncated) = match head.and_then(|text| text.rsplit_once('\n')) {
-        Some((lines, _)) => (lines, true),
+    let last_newline = head.and_then(|head| head.iter().rposition(|byte| *byte == b'\n'));
+    let (text, is_truncated) = match last_newline.and_then(|end| text.get(..end)) {
+        Some(lines) => (lines, true),
         None => (text, false),
     };
     let mut fields = Vec::new();
@@ -343,5 +346,17 @@ mod tests {
         fn parser_never_panics(text in "(counter|level|state|pad|x| |:|8|64|signed|\\{\\}|\"|\n|\\PC){0,40}") {
             let _ = parse(&text);
         }
+    }
+
+    #[test]
+    fn truncates_when_the_limit_is_inside_a_character() {
+        let line = format!("pad 8 x{}\n", "é".repeat(496));
+        let text = line.repeat(2000);
+        assert!(!text.is_char_boundary(MAX_METADATA_BYTES));
+        let (fields, is_truncated) = parse_truncating(&text).unwrap();
+        assert_eq!(
+            (fields.len(), is_truncated),
+            (MAX_METADATA_BYTES / line.len(), true)
+        );
     }
 }
