@@ -258,7 +258,9 @@ impl HttpClient {
                     .iter()
                     .filter(|connection| connection.pending.is_none())
                     .count();
-                if pending.parser.is_reusable() && idle < MAX_IDLE_CONNECTIONS {
+                // After an early response, the server would read the next request as the rest of this one.
+                let is_fully_sent = pending.written == pending.call.request.len();
+                if is_fully_sent && pending.parser.is_reusable() && idle < MAX_IDLE_CONNECTIONS {
                     self.retain_connection(connection, false);
                 }
             }

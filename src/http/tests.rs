@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use super::*;
@@ -205,6 +206,30 @@ fn idle_timeout_allows_slow_response() {
     harness.client.send(outgoing);
     assert_eq!(harness.wait_for_response().unwrap().body, b"abc");
     server.join().unwrap();
+}
+
+/// The server would read a second request on the same connection as the rest of the first request's body.
+#[test]
+fn client_does_not_reuse_connection_after_early_response() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    // The body is larger than the socket buffers, and the server never reads it.
+    let upload =
+        OutgoingHttpRequest::new(HttpMethod::Post, address, "/").body("text/plain", vec![0; 32 << 20]);
+    harness.client.send(upload.timeout(Duration::from_secs(60)));
+    let (mut first, _) = listener.accept().unwrap();
+    first
+        .write_all(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n")
+        .unwrap();
+    assert_eq!(harness.wait_for_response().unwrap().status, 413);
+
+    harness
+        .client
+        .send(OutgoingHttpRequest::new(HttpMethod::Get, address, "/"));
+    let deadline = std::time::Instant::now() + Duration::from_secs(5);
+    let has_new_connection = crate::sys::poll::wait(&[listener.as_fd()], Some(deadline)).unwrap();
+    assert_eq!(has_new_connection, [true]);
 }
 
 #[test]
