@@ -184,7 +184,7 @@ install-sysv install-openrc: install-%:
 DOC     ?= $(DESTDIR)$(PREFIX)/share/doc/orchestration
 
 install-docs:
-	install -D -m 644 -t $(DOC) README.md CHANGELOG.md CONTRIBUTING.md LICENSE-*
+	install -D -m 644 -t $(DOC) README.md CHANGELOG.md CONTRIBUTING.md ARCHITECTURE.md SECURITY.md LICENSE-*
 	find docs -type f | while read -r file; do install -D -m 644 "$$file" "$(DOC)/$$file" || exit 1; done
 
 # For a release page: all programs with their manual pages and completion, and a script that installs them. `install.sh` tells the service

@@ -198,10 +198,9 @@ fn shared_modules_do_not_import_higher_layers() {
     );
 }
 
-/// Checks that the paths and the bats test mentioned in `CONTRIBUTING.md` exist.
-#[test]
-fn contributing_guide_references_exist() {
-    let text = fs::read_to_string("CONTRIBUTING.md").unwrap();
+/// Asserts that the repository paths in the code spans of `document` exist, and returns their number.
+fn assert_quoted_paths_exist(document: &str) -> usize {
+    let text = fs::read_to_string(document).unwrap();
     let quoted = text.split('`').skip(1).step_by(2);
     let is_path = |word: &&str| {
         let first = word.split('/').next().unwrap();
@@ -214,10 +213,28 @@ fn contributing_guide_references_exist() {
             .split('/')
             .take_while(|part| !part.contains("NAME") && *part != "KIND");
         let fixed_prefix: PathBuf = fixed_parts.collect();
-        assert!(fixed_prefix.exists(), "CONTRIBUTING.md names {path}");
+        assert!(fixed_prefix.exists(), "{document} names {path}");
         paths += 1;
     }
+    paths
+}
+
+#[test]
+fn architecture_guide_paths_exist() {
+    let paths = assert_quoted_paths_exist("ARCHITECTURE.md");
+    // A mention outside a code span, or after an unbalanced backtick, would escape the check.
+    let text = fs::read_to_string("ARCHITECTURE.md").unwrap();
+    let mentions = text.matches("src/").count() + text.matches("tests/").count();
+    assert!(paths > 100, "{paths}");
+    assert_eq!(paths, mentions, "ARCHITECTURE.md has a path outside a code span");
+}
+
+/// Checks that the paths and the bats test mentioned in `CONTRIBUTING.md` exist.
+#[test]
+fn contributing_guide_references_exist() {
+    let paths = assert_quoted_paths_exist("CONTRIBUTING.md");
     assert!(paths > 20, "{paths}");
+    let text = fs::read_to_string("CONTRIBUTING.md").unwrap();
     let words = text.split("--only '").nth(1).unwrap().split('\'').next().unwrap();
     let tests = fs::read_dir("bats/vagga")
         .unwrap()
