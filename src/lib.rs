@@ -10,6 +10,7 @@
 //!
 //! * [`sys`]: kernel interfaces
 //! * [`config`]: YAML parsing with resource limits
+//! * `lithos_config`: the lithos settings that verwalter also reads
 //! * `cli`: command-line parsing
 //! * `metrics`: metrics files
 //! * [`container`]: declarative root file systems and their setup
@@ -60,6 +61,8 @@ mod layers {
     pub mod image;
     #[cfg(feature = "lithos")]
     pub mod lithos;
+    #[cfg(any(feature = "lithos", feature = "verwalter"))]
+    pub mod lithos_config;
     #[cfg(any(feature = "lithos", feature = "cluster"))]
     pub mod metrics;
     #[cfg(any(feature = "lithos", feature = "verwalter"))]

@@ -23,9 +23,10 @@ const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/config/steps.rs";
 
 /// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
 /// Test code is exempt.
-const SHARED_LAYERS: [&str; 11] = [
+const SHARED_LAYERS: [&str; 12] = [
     "sys",
     "config",
+    "lithos_config",
     "cli",
     "metrics",
     "container",

@@ -57,6 +57,16 @@ alike() {
     [[ $(errors) == *'accept.yaml:3:'*'cannot replace /etc/verwalter because that would also replace /etc/verwalter/accept.yaml'* ]]
 }
 
+@test "a node reads its sandboxes from the sandboxes-dir of lithos" {
+    local lithos=$CLUSTER/alpha/etc/lithos
+    carriers_new alpha
+    mv "$lithos/sandboxes" "$lithos/applications"
+    echo 'sandboxes-dir: ./applications' >> "$lithos/master.yaml"
+    carriers_start alpha
+    run -0 spread image
+    has "$(image_of "$output")" alpha
+}
+
 @test "a deploy key may do what its file says until that is removed" {
     carriers_new alpha
     accept alpha "$DIRECTORIES"

@@ -90,7 +90,7 @@ impl YamlDocument {
     ///
     /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
     /// mapping.
-    #[cfg(feature = "verwalter")]
+    #[cfg(any(feature = "lithos", feature = "verwalter"))]
     pub fn try_top_level_value(
         &self,
         name: &str,

@@ -2,14 +2,9 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::keys::HasConfigSchema;
 use crate::config::ConfigValueSchema;
-
-/// Schema for an unsigned 32-bit ID.
-pub const ID: ConfigValueSchema = ConfigValueSchema::Integer {
-    min: 0,
-    max: u32::MAX as i64,
-};
+pub use crate::lithos_config::ids::{IdMappingConfig, ID};
 
 /// A half-open range of user IDs, group IDs or ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,34 +30,4 @@ impl AllowedIdRange {
 /// Returns `true` if any of `ranges` contains `id`.
 pub fn is_within(ranges: &[AllowedIdRange], id: u32) -> bool {
     ranges.iter().any(|range| range.contains(id))
-}
-
-keys! {
-    /// A range of IDs mapped into a user namespace.
-    #[derive(Copy)]
-    pub struct IdMappingConfig {
-        /// First ID inside the container.
-        inside: u32 as ID,
-        /// First ID on the host.
-        outside: u32 as ID,
-        /// Number of IDs in the range.
-        count: u32 as ID,
-    }
-}
-
-impl IdMappingConfig {
-    /// Maps a container ID to its host ID. Returns `None` if `id` is outside this mapping.
-    pub fn to_outside(self, id: u32) -> Option<u32> {
-        let offset = id.checked_sub(self.inside)?;
-        if offset < self.count {
-            self.outside.checked_add(offset)
-        } else {
-            None
-        }
-    }
-
-    /// Returns the highest mapped host ID, or `None` if the mapping is empty or overflows 32 bits.
-    pub fn last_outside(&self) -> Option<u32> {
-        self.outside.checked_add(self.count.checked_sub(1)?)
-    }
 }

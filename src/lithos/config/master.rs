@@ -6,9 +6,10 @@ use super::{with_alias, LithosConfigFileKind};
 use crate::config::keys::keys;
 use crate::config::schema::ABSOLUTE;
 use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
-
-/// Default path of the master file.
-pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
+pub use crate::lithos_config::master::DEFAULT_PATH;
+use crate::lithos_config::master::{
+    resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR, DEFAULT_STDIO_LOG_DIR,
+};
 
 /// Schema for a number of containers.
 const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
@@ -17,9 +18,9 @@ keys! {
     /// The master file, which holds the host-wide settings of lithos.
     pub struct LithosMasterConfig {
         /// Directory that contains the sandbox files.
-        sandboxes_dir: PathBuf = "./sandboxes",
+        sandboxes_dir: PathBuf = DEFAULT_SANDBOXES_DIR,
         /// Directory that contains the processes files.
-        processes_dir: PathBuf = "./processes",
+        processes_dir: PathBuf = DEFAULT_PROCESSES_DIR,
         /// Directory for the PID file, container records and metrics.
         runtime_dir: PathBuf as ABSOLUTE = "/run/lithos",
         /// Parent of the per-container state directories, which are deleted when their containers exit.
@@ -27,7 +28,7 @@ keys! {
         /// Empty directory in which the root file systems of containers are assembled.
         mount_dir: PathBuf = "mnt",
         /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.
-        devfs_dir: PathBuf = "/var/lib/lithos/dev",
+        devfs_dir: PathBuf = DEFAULT_DEVFS_DIR,
         /// Parent cgroup of all containers. `null` disables cgroups and the resource limits that need them.
         cgroup_name: Option<String> = ConfigKeyDefault::TextOrNull("lithos.slice"),
         /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
@@ -39,7 +40,7 @@ keys! {
         /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
         config_log_dir: Option<PathBuf> = ConfigKeyDefault::TextOrNull("/var/log/lithos/config"),
         /// Directory for the stdout and stderr logs of containers.
-        stdio_log_dir: PathBuf = "/var/log/lithos/stderr",
+        stdio_log_dir: PathBuf = DEFAULT_STDIO_LOG_DIR,
         /// Log file of the supervisor, `lithos_tree`.
         log_file: PathBuf = "master.log",
         /// Log level: `error`, `warn`, `info`, `debug` or `trace`. Any other value means `warn`.
@@ -100,15 +101,11 @@ impl LithosMasterConfig {
 
     /// Returns the directory of sandbox files, resolved relative to the master file at `master`.
     pub fn sandboxes_dir(&self, master: &Path) -> PathBuf {
-        parent_dir(master).join(&self.sandboxes_dir)
+        resolve_dir(master, &self.sandboxes_dir)
     }
 
     /// Returns the directory of processes files, resolved relative to the master file at `master`.
     pub fn processes_dir(&self, master: &Path) -> PathBuf {
-        parent_dir(master).join(&self.processes_dir)
+        resolve_dir(master, &self.processes_dir)
     }
-}
-
-fn parent_dir(path: &Path) -> &Path {
-    path.parent().unwrap_or(Path::new("/"))
 }

@@ -13,7 +13,6 @@ pub mod master;
 pub mod network;
 pub mod processes;
 pub mod sandbox;
-pub mod sandboxes;
 
 #[cfg(test)]
 mod tests;
@@ -26,6 +25,7 @@ use crate::config::document::read_limited;
 use crate::config::keys::split;
 use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
 
+pub use crate::lithos_config::sandboxes;
 pub use container::{
     ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };

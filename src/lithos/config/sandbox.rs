@@ -15,14 +15,15 @@ use super::{
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE};
 use crate::config::{ConfigKeyDefault, ConfigPathConstraint, ConfigValueSchema};
+use crate::lithos_config::images::{
+    DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
+};
 
-const LEVELS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 16 };
 /// Schema for a map from volume paths, as named in container files, to host paths.
 const VOLUME_PATH_MAP: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
     &ABSOLUTE,
 );
-const ABSOLUTE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
 /// Schema for the age at which a log is rotated. The minimum is one second.
 const ROTATE_AGE: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1000,
@@ -34,13 +35,13 @@ keys! {
     /// A sandbox file, which sets the permissions and limits for a set of containers.
     pub struct SandboxConfig {
         /// Directory that contains the images.
-        image_dir: PathBuf = "/var/lib/lithos/containers",
+        image_dir: PathBuf = DEFAULT_IMAGE_DIR,
         /// Number of path components in an image name. With 2, images have names such as `a/b`.
-        image_dir_levels: usize as LEVELS = 1,
+        image_dir_levels: usize as IMAGE_DIR_LEVELS = DEFAULT_IMAGE_DIR_LEVELS,
         /// Allows images to be squashfs or erofs files as well as directories.
         image_files: bool,
         /// OpenSSH ed25519 public key files. If set, only images signed with one of these keys can run.
-        image_keys: Vec<PathBuf> as ABSOLUTE_PATHS,
+        image_keys: Vec<PathBuf> as IMAGE_KEYS,
         /// Processes file, relative to `processes-dir`. Defaults to `SANDBOX.yaml`.
         config_file: Option<PathBuf>,
         /// Log file of the sandbox's `lithos_knot` processes, relative to `default-log-dir`. Defaults to `SANDBOX.log`.
@@ -210,6 +211,34 @@ impl SandboxConfig {
         match self.secrets_namespaces.as_slice() {
             [] => vec![""],
             configured => configured.iter().map(String::as_str).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lithos_config::images::SandboxImageConfig;
+
+    #[test]
+    fn shared_reader_returns_the_same_image_settings() {
+        let all_keys =
+            "image-dir: /srv/shop\nimage-dir-levels: 2\nimage-files: true\nimage-keys: [/etc/a.pub]\n\
+            uid-map: [{inside: 0, outside: 300k, count: 2}]\ngid_map: [{inside: 1, outside: 7, count: 3}]";
+        for text in ["allow-root: true", all_keys] {
+            let sandbox: SandboxConfig = super::super::parse("shop.yaml", text.as_bytes()).unwrap();
+            let expected = SandboxImageConfig {
+                image_dir: sandbox.image_dir,
+                image_dir_levels: sandbox.image_dir_levels,
+                image_files: sandbox.image_files,
+                image_keys: sandbox.image_keys,
+                uid_map: sandbox.uid_map,
+                gid_map: sandbox.gid_map,
+            };
+            assert_eq!(
+                SandboxImageConfig::parse("shop.yaml".as_ref(), text.as_bytes()),
+                Ok(expected)
+            );
         }
     }
 }

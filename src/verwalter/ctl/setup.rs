@@ -20,6 +20,7 @@ use crate::cli::ParsedArgs;
 use crate::cluster::api_client::{error_message, DaemonApiClient};
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::{ClusterSecretKey, KEY_FILE};
+use crate::lithos_config::master::LithosDirectories;
 use crate::sys::fs::replace;
 use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinInfo;
@@ -34,15 +35,6 @@ const CANTAL_PORT: u16 = 22682;
 const DEFAULT_CLUSTER_NAME: &str = "cluster";
 /// Time allowed for the daemons to start and discover each other.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The default rules in the `accept.yaml` of a cluster's first node.
-const DEFAULT_ACCEPT_RULES: &str = "applications: {\"*\": {keep: 3}}
-configuration:
-  keys: /etc/verwalter/keys
-  sandboxes: /etc/lithos/sandboxes
-  templates: /etc/verwalter/templates
-  scheduler: /etc/verwalter/scheduler
-";
 
 /// A configuration file to create: its path, content and permission bits.
 type NodeSetupConfigFile = (&'static str, String, u32);
@@ -69,7 +61,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
         "",
     )?;
-    files.push((ACCEPT_FILE, rules + DEFAULT_ACCEPT_RULES, 0o644));
+    files.push((ACCEPT_FILE, rules + &default_accept_rules(), 0o644));
     if !Path::new(KEY_FILE).exists() {
         let secret = random::bytes::<32>().map_err(|e| {
             format!(
@@ -93,6 +85,28 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {local_ip}"
     ))?;
     Ok(0)
+}
+
+/// Returns the default rules in the `accept.yaml` of a cluster's first node.
+fn default_accept_rules() -> String {
+    let sandboxes = LithosDirectories::of_this_host().sandboxes.display().to_string();
+    let is_plain = sandboxes
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    let sandboxes = if is_plain {
+        sandboxes
+    } else {
+        Value::from(sandboxes).to_string()
+    };
+    format!(
+        "applications: {{\"*\": {{keep: 3}}}}
+configuration:
+  keys: /etc/verwalter/keys
+  sandboxes: {sandboxes}
+  templates: /etc/verwalter/templates
+  scheduler: /etc/verwalter/scheduler
+"
+    )
 }
 
 /// Sets up this host as a node of the cluster that contains the node `other`.

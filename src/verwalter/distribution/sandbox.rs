@@ -1,47 +1,31 @@
-//! Reads the image settings from an application's lithos sandbox file: the image directory, the trusted
-//! signing keys and the ID maps.
+//! Applies the image settings of an application's lithos sandbox to deployments: the image directory, the
+//! trusted signing keys and the ID maps.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::document::read_limited;
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::ABSOLUTE;
-use crate::config::{ConfigValueSchema, ValidatedConfigValue, YamlDocument};
 use crate::image::description::ImageEntryAttributes;
 use crate::image::layout::ImageBlockLayout;
 use crate::image::signature::ImageSignature;
+use crate::lithos_config::ids::IdMappingConfig;
+use crate::lithos_config::images::SandboxImageConfig;
+use crate::lithos_config::master::LithosDirectories;
+use crate::lithos_config::sandboxes;
 use crate::secrets::openssh;
 
 use super::image_dir;
 use super::manifest::{is_application_name, SignedReleaseManifest};
 
-/// The directory that contains lithos's sandbox files.
-pub const SANDBOX_DIR: &str = "/etc/lithos/sandboxes";
-/// The image directory of a sandbox that does not set `image-dir`.
-const DEFAULT_IMAGE_DIR: &str = "/var/lib/lithos/containers";
-
 /// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
-
-keys! {
-    /// A range of IDs that is mapped into a user namespace.
-    pub struct SandboxIdRange {
-        /// First ID inside the container.
-        inside: u32,
-        /// First ID on the host.
-        outside: u32,
-        /// Number of IDs in the range.
-        count: u32,
-    }
-}
 
 /// The UID and GID maps of a sandbox. An empty map leaves IDs unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SandboxIdMaps {
-    users: Vec<SandboxIdRange>,
-    groups: Vec<SandboxIdRange>,
+    users: Vec<IdMappingConfig>,
+    groups: Vec<IdMappingConfig>,
 }
 
 impl SandboxIdMaps {
@@ -61,13 +45,9 @@ impl SandboxIdMaps {
     }
 }
 
-fn to_host_id(map: &[SandboxIdRange], id: u32) -> Option<u32> {
-    let offset =
-        |first: u32, range: &SandboxIdRange| id.checked_sub(first).filter(|offset| *offset < range.count);
-    let mapped = map
-        .iter()
-        .find_map(|range| range.outside.checked_add(offset(range.inside, range)?));
-    let is_host_id = map.is_empty() || map.iter().any(|range| offset(range.outside, range).is_some());
+fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
+    let mapped = map.iter().find_map(|range| range.to_outside(id));
+    let is_host_id = map.is_empty() || map.iter().any(|range| range.contains_outside(id));
     mapped.or(is_host_id.then_some(id))
 }
 
@@ -99,22 +79,18 @@ impl SandboxImageSettings {
     /// Reads the sandbox of `application`. Fails if the sandbox is missing, invalid or unsuitable for
     /// deployments.
     pub fn read(application: &str) -> Result<SandboxImageSettings, String> {
-        SandboxImageSettings::read_from(Path::new(SANDBOX_DIR), application)
+        SandboxImageSettings::read_from(&LithosDirectories::of_this_host(), application)
     }
 
     /// Returns the names of all applications that have a sandbox file.
     pub fn names() -> Vec<String> {
-        let files = std::fs::read_dir(SANDBOX_DIR).into_iter().flatten().flatten();
-        let name =
-            |file: std::fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".yaml")?.to_string());
-        files
-            .filter_map(name)
-            .filter(|name| is_application_name(name))
-            .collect()
+        let files = sandboxes::list(&LithosDirectories::of_this_host().sandboxes).unwrap_or_default();
+        let names = files.into_iter().map(|file| file.name);
+        names.filter(|name| is_application_name(name)).collect()
     }
 
-    fn read_from(dir: &Path, application: &str) -> Result<SandboxImageSettings, String> {
-        let path = dir.join(format!("{application}.yaml"));
+    fn read_from(directories: &LithosDirectories, application: &str) -> Result<SandboxImageSettings, String> {
+        let path = directories.sandbox_file(application);
         let bytes = read_limited(&path).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => {
                 format!(
@@ -125,45 +101,21 @@ impl SandboxImageSettings {
             }
             _ => format!("{}: {e}", path.display()),
         })?;
-        let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
-        let get = |name: &str, kind: &'static ConfigValueSchema| {
-            let found = document.try_top_level_value(name, kind);
-            found.map_err(|reason| {
-                format!(
-                    "{}: {name}: {reason}; run `lithos check` for details",
-                    path.display()
-                )
-            })
-        };
-        if get("image_dir_levels", &IMAGE_DIR_LEVELS_KIND)?
-            .is_some_and(|levels| levels != ValidatedConfigValue::Number(1))
-        {
+        let config = SandboxImageConfig::parse(&path, &bytes)?;
+        if config.image_dir_levels != 1 {
             return Err(format!(
                 "{}: deploying images is not supported with nested image directories \
                  (image-dir-levels); set image-dir-levels to 1, or copy the images yourself",
                 path.display()
             ));
         }
-        let text = |value: &ValidatedConfigValue| value.as_str().map(PathBuf::from);
-        let images = get("image_dir", &ABSOLUTE)?.and_then(|value| text(&value));
-        let keys = match get("image_keys", &IMAGE_KEYS_KIND)? {
-            Some(ValidatedConfigValue::List(keys)) => keys.iter().filter_map(text).collect(),
-            _ => Vec::new(),
-        };
-        let map = |name| match get(name, &<Vec<SandboxIdRange>>::KIND)? {
-            Some(map) => map
-                .decode()
-                .map_err(|e| format!("{}: {name}: {e}", path.display())),
-            None => Ok(Vec::new()),
-        };
         Ok(SandboxImageSettings {
-            image_dir: images.unwrap_or_else(|| DEFAULT_IMAGE_DIR.into()),
-            keys,
-            allows_image_files: get("image_files", &ConfigValueSchema::Bool)?
-                == Some(ValidatedConfigValue::Bool(true)),
+            image_dir: config.image_dir,
+            keys: config.image_keys,
+            allows_image_files: config.image_files,
             id_maps: SandboxIdMaps {
-                users: map("uid_map")?,
-                groups: map("gid_map")?,
+                users: config.uid_map,
+                groups: config.gid_map,
             },
         })
     }
@@ -224,20 +176,26 @@ impl SandboxImageSettings {
     }
 }
 
-const IMAGE_DIR_LEVELS_KIND: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 16 };
-const IMAGE_KEYS_KIND: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
+
+    /// Writes a master file that has the sandbox files in its own directory, instead of in `sandboxes/`.
+    fn directories(dir: &TestTempDir) -> LithosDirectories {
+        let master = dir.0.join("master.yaml");
+        std::fs::write(&master, "sandboxes-dir: .").unwrap();
+        LithosDirectories::read(&master)
+    }
 
     #[test]
     fn file_owners_are_translated_to_host_ids() {
         let t = TestTempDir::new();
         let text = "uid-map: [{inside: 0, outside: 310000, count: 2}]";
         std::fs::write(t.0.join("shop.yaml"), text).unwrap();
-        let ids = SandboxImageSettings::read_from(&t.0, "shop").unwrap().id_maps;
+        let ids = SandboxImageSettings::read_from(&directories(&t), "shop")
+            .unwrap()
+            .id_maps;
         for (uid, expected) in [
             (1, (310_001, 0o6755)),
             (310_000, (310_000, 0o6755)),
@@ -259,7 +217,7 @@ mod tests {
         let t = TestTempDir::new();
         let read = |text: &str| {
             std::fs::write(t.0.join("shop.yaml"), text).unwrap();
-            SandboxImageSettings::read_from(&t.0, "shop")
+            SandboxImageSettings::read_from(&directories(&t), "shop")
         };
         let all = read("image-dir: /srv/shop\nimage-keys: [/etc/release.pub]\nuid-map: [{inside: 0, outside: 1, count: 2}]");
         let all = all.unwrap();
@@ -269,7 +227,7 @@ mod tests {
         );
         assert_eq!(
             read("allow-root: true").unwrap().image_dir,
-            Path::new(DEFAULT_IMAGE_DIR)
+            PathBuf::from("/var/lib/lithos/containers")
         );
         assert!(read("image-dir-levels: 2")
             .unwrap_err()
@@ -283,7 +241,7 @@ mod tests {
         ] {
             assert!(read(invalid).unwrap_err().contains("shop.yaml: "), "{invalid}");
         }
-        assert!(SandboxImageSettings::read_from(&t.0, "blog")
+        assert!(SandboxImageSettings::read_from(&directories(&t), "blog")
             .unwrap_err()
             .contains("blog has no sandbox"));
     }

@@ -10,11 +10,10 @@ use serde_json::Value;
 
 use super::state::ReportedInstanceExitCause;
 use super::{InstancesByRole, ServiceInstanceStatus};
+use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
 use crate::metrics::instance::InstanceExitCause;
 use crate::sys::path::ConfinedRootDir;
 
-/// The default `stdio-log-dir` of lithos. It has one file per sandbox, which is named after the role.
-pub const STDIO_LOG_DIR: &str = "/var/log/lithos/stderr";
 /// Number of bytes that are read from the end of a log.
 pub const LOG_TAIL_BYTES: u32 = 32_000;
 /// Maximum number of log lines that are shown for a failing instance. This is enough to include the exception
@@ -30,7 +29,7 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
         return Ok(Vec::new());
     };
     // With `output-log: process`, each daemon has its own file.
-    let dir = ConfinedRootDir::open(STDIO_LOG_DIR)?;
+    let dir = ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR)?;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
     let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
     let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();

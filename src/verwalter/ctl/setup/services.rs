@@ -6,20 +6,19 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::print_line;
+use crate::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
 use crate::sys::fs::replace;
 
 const UNITS: [&str; 3] = ["cantal", "lithos", "verwalter"];
-const LITHOS_CONFIG: &str = "/etc/lithos/master.yaml";
-const LITHOS_DIRECTORIES: [&str; 2] = ["/etc/lithos/sandboxes", "/etc/lithos/processes"];
-const LITHOS_DEVICES: &str = "/var/lib/lithos/dev";
 /// Time to wait after starting the systemd units before checking that they run. systemd reports a unit as
 /// active as soon as it has forked. A daemon that rejects its configuration exits within this time.
 const STARTUP_TIME: Duration = Duration::from_millis(500);
 
 /// Creates the lithos files that the Debian package installs but other installation methods do not.
 pub fn prepare_lithos() -> Result<(), String> {
-    for directory in LITHOS_DIRECTORIES {
-        fs::create_dir_all(directory).map_err(|e| format!("cannot create {directory}: {e}"))?;
+    let directories = LithosDirectories::of_this_host();
+    for directory in [&directories.sandboxes, &directories.processes] {
+        fs::create_dir_all(directory).map_err(|e| format!("cannot create {}: {e}", directory.display()))?;
     }
     if !Path::new(LITHOS_CONFIG).exists() {
         let defaults = include_bytes!("../../../../packaging/master.yaml");
@@ -29,18 +28,15 @@ pub fn prepare_lithos() -> Result<(), String> {
     }
     // If the operator has configured a different `devfs-dir` for lithos, the operator also creates the device
     // files in it.
-    let config = fs::read_to_string(LITHOS_CONFIG).unwrap_or_default();
-    let has_own_devices = config
-        .lines()
-        .any(|line| line.starts_with("devfs") && !line.contains(LITHOS_DEVICES));
-    if !has_own_devices && !Path::new(LITHOS_DEVICES).join("null").exists() {
+    let has_own_devices = directories.devfs != Path::new(DEFAULT_DEVFS_DIR);
+    if !has_own_devices && !Path::new(DEFAULT_DEVFS_DIR).join("null").exists() {
         create_devices().map_err(|reason| {
             format!(
                 "cannot create the devices that lithos needs: {reason}; run \"lithos mkdev \
-                {LITHOS_DEVICES}\" as root, then repeat this command"
+                {DEFAULT_DEVFS_DIR}\" as root, then repeat this command"
             )
         })?;
-        print_line(&format!("created {LITHOS_DEVICES}"))?;
+        print_line(&format!("created {DEFAULT_DEVFS_DIR}"))?;
     }
     Ok(())
 }
@@ -50,7 +46,7 @@ fn create_devices() -> Result<(), String> {
     let sibling = std::env::current_exe().map(|path| path.with_file_name("lithos_mkdev"));
     let program = sibling.ok().filter(|path| path.exists());
     let output = Command::new(program.unwrap_or_else(|| PathBuf::from("lithos_mkdev")))
-        .arg(LITHOS_DEVICES)
+        .arg(DEFAULT_DEVFS_DIR)
         .output()
         .map_err(|e| format!("lithos_mkdev: {e}"))?;
     match output.status.success() {

@@ -24,9 +24,9 @@ use crate::cluster::{api_client, ClockReading};
 use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
 };
+use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poller::EpollEventBuffer;
-use crate::verwalter::instances;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
 use crate::verwalter::schedule::{backup, ClusterSchedule, ScheduleIdentityStamp};
@@ -448,8 +448,8 @@ fn serve_log(
 
 /// Serves the stderr log of a role's containers from lithos's default log directory.
 fn serve_container_log(role: &str) -> Result<HttpResponse, HttpResponse> {
-    let file = ConfinedRootDir::open(instances::log::STDIO_LOG_DIR)
-        .and_then(|root| root.open_read(format!("{role}.log")));
+    let file =
+        ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR).and_then(|root| root.open_read(format!("{role}.log")));
     let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
     response.map_err(|_| {
         not_found(

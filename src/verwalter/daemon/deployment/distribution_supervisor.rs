@@ -15,6 +15,7 @@ use serde_json::{json, Map, Value};
 
 use super::activation::ConfigActivationTracker;
 use super::active_schedule::ActiveScheduleManager;
+use crate::lithos_config::master::LithosDirectories;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
@@ -29,7 +30,7 @@ use crate::verwalter::distribution::ipc::{
     ImageDistributionSettings, JsonLineChannel, RoleHealthLevel, RoleImageUsage,
 };
 use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
-use crate::verwalter::distribution::{image_dir, sandbox, DISTRIBUTION_PORT_OFFSET};
+use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
 use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::rollout::RoleRolloutState;
@@ -467,7 +468,7 @@ fn config_fingerprint(config: &Path) -> u64 {
     let paths = [
         config.join(ACCEPT_FILE),
         config.join("keys"),
-        sandbox::SANDBOX_DIR.into(),
+        LithosDirectories::of_this_host().sandboxes,
     ];
     let files = paths
         .iter()

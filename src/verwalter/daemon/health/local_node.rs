@@ -1,15 +1,14 @@
 //! Collects this node's errors and reports its health to the other nodes and to cantal.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use super::missing_instances;
 use crate::cluster::ClockReading;
+use crate::lithos_config::master::LithosDirectories;
 use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
 use crate::verwalter::daemon::membership::network::NodeStatusReport;
 use crate::verwalter::daemon::membership::peers;
 use crate::verwalter::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
-use crate::verwalter::distribution::sandbox::SANDBOX_DIR;
 use crate::verwalter::error_subject::DaemonErrorSubject;
 use crate::verwalter::roles;
 
@@ -113,7 +112,7 @@ impl VerwalterDaemon {
         // not applied yet has its own alert, and lithos before 0.10 does not report instances.
         let is_comparable =
             self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
-        let has_sandbox = |role: &str| Path::new(SANDBOX_DIR).join(format!("{role}.yaml")).exists();
+        let has_sandbox = |role: &str| LithosDirectories::of_this_host().sandbox_file(role).exists();
         let missing = schedule
             .filter(|_| is_comparable && !self.options.dry_run)
             .map(|schedule| {

@@ -1,0 +1,46 @@
+//! The entries of a sandbox's `uid-map` and `gid-map`.
+
+use crate::config::keys::keys;
+use crate::config::ConfigValueSchema;
+
+/// Schema for an unsigned 32-bit ID.
+pub const ID: ConfigValueSchema = ConfigValueSchema::Integer {
+    min: 0,
+    max: u32::MAX as i64,
+};
+
+keys! {
+    /// A range of IDs mapped into a user namespace.
+    #[derive(Copy)]
+    pub struct IdMappingConfig {
+        /// First ID inside the container.
+        inside: u32 as ID,
+        /// First ID on the host.
+        outside: u32 as ID,
+        /// Number of IDs in the range.
+        count: u32 as ID,
+    }
+}
+
+impl IdMappingConfig {
+    /// Maps a container ID to its host ID. Returns `None` if `id` is outside this mapping.
+    pub fn to_outside(self, id: u32) -> Option<u32> {
+        let offset = id.checked_sub(self.inside)?;
+        if offset < self.count {
+            self.outside.checked_add(offset)
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the host ID `id` is in this mapping.
+    pub fn contains_outside(self, id: u32) -> bool {
+        id.checked_sub(self.outside)
+            .is_some_and(|offset| offset < self.count)
+    }
+
+    /// Returns the highest mapped host ID, or `None` if the mapping is empty or overflows 32 bits.
+    pub fn last_outside(&self) -> Option<u32> {
+        self.outside.checked_add(self.count.checked_sub(1)?)
+    }
+}
