@@ -5,6 +5,8 @@
 //! end up in templates and in commands that root runs, so a deploy key may only use strings without shell
 //! metacharacters.
 
+use std::cell::OnceCell;
+
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -82,12 +84,21 @@ pub struct ReleaseManifestImageRef {
 }
 
 /// A well-formed release manifest with its signature. The signature has not necessarily been verified.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct SignedReleaseManifest {
     /// The serialized form: the JSON line and the signature line.
     pub text: String,
     /// The parsed JSON line.
     pub manifest: ReleaseManifest,
+    /// The key that the signature has been verified with. Every status report checks the signers of all
+    /// releases, and a verification is too slow to repeat that often.
+    verified_key: OnceCell<Ed25519PublicKey>,
+}
+
+impl PartialEq for SignedReleaseManifest {
+    fn eq(&self, other: &SignedReleaseManifest) -> bool {
+        self.text == other.text && self.manifest == other.manifest
+    }
 }
 
 impl SignedReleaseManifest {
@@ -96,7 +107,11 @@ impl SignedReleaseManifest {
         let line = serde_json::to_string(&manifest).ok()?;
         let signature = key.sign(format!("{SIGNATURE_PREFIX}{line}").as_bytes())?;
         let text = format!("{line}\n{}\n", base64::encode(&signature));
-        Some(SignedReleaseManifest { text, manifest })
+        Some(SignedReleaseManifest {
+            text,
+            manifest,
+            verified_key: OnceCell::new(),
+        })
     }
 
     /// Parses and validates a serialized manifest. Does not verify the signature.
@@ -131,17 +146,25 @@ impl SignedReleaseManifest {
         Ok(SignedReleaseManifest {
             text: text.into(),
             manifest,
+            verified_key: OnceCell::new(),
         })
     }
 
     /// Returns whether the manifest has a valid signature made with `key`.
     pub fn is_signed_by(&self, key: &Ed25519PublicKey) -> bool {
+        if self.verified_key.get() == Some(key) {
+            return true;
+        }
         let (line, signature) = self.text.split_once('\n').unwrap_or_default();
         let signature =
             base64::decode(signature.trim_end()).and_then(|bytes| bytes.as_slice().try_into().ok());
-        signature.is_some_and(|signature| {
+        let is_valid = signature.is_some_and(|signature| {
             key.verify_signature(format!("{SIGNATURE_PREFIX}{line}").as_bytes(), &signature)
-        })
+        });
+        if is_valid {
+            self.verified_key.get_or_init(|| *key);
+        }
+        is_valid
     }
 
     /// Returns the release's only image.

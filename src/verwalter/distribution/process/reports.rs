@@ -194,14 +194,14 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
 /// without checking variable names. An unknown key is treated as a deploy key, because it may be a revoked
 /// one.
 fn scheduler_variables(
-    rules: &DeployAcceptanceRules,
     release: &SignedReleaseManifest,
+    by_owner: bool,
     warnings: &mut Vec<String>,
 ) -> Map<String, Value> {
     let rejected: Vec<_> = release_variables::violations(release)
         .map(|(name, _)| name)
         .collect();
-    if rejected.is_empty() || rules.is_signed_by_owner(release) {
+    if rejected.is_empty() || by_owner {
         return release.manifest.variables.clone();
     }
     warnings.push(format!(
@@ -226,7 +226,7 @@ fn add_releases(
         .into_iter()
         .rev();
     for (sequence, release) in (1..).zip(oldest_first) {
-        let (image, version) = (&release.image().name, &release.manifest.version);
+        let image = &release.image().name;
         if !process.store.is_needed(image)
             && !nodes
                 .iter()
@@ -234,28 +234,44 @@ fn add_releases(
         {
             continue;
         }
-        let variables = scheduler_variables(&process.rules, release, &mut report.restricted_releases);
-        let versions = report.versions.entry(application.into()).or_default();
-        versions.insert(version.clone(), variables.into());
-        let info = ReleaseInfo {
-            image: image.clone(),
-            sequence,
-            supersedes: release.manifest.supersedes,
-            by_owner: process
-                .rules
-                .find_signer(&release.manifest.key)
-                .is_some_and(|authorized| authorized.is_owner()),
-        };
-        let deployments = &mut report.deployments;
-        let releases = deployments.releases.entry(application.into()).or_default();
-        releases.insert(version.clone(), info);
+        add_release(report, &process.rules, release, sequence);
         if let Some(configs) = nodes
             .iter()
             .find_map(|announcement| announcement.persistent.get(image))
         {
-            deployments.persistent.insert(image.clone(), configs.clone());
+            report
+                .deployments
+                .persistent
+                .insert(image.clone(), configs.clone());
         }
     }
+}
+
+/// Adds the variables and the metadata of `release` to `report`. `sequence` is the release's position in the
+/// deployment order of its application.
+fn add_release(
+    report: &mut ImageDistributionReport,
+    rules: &DeployAcceptanceRules,
+    release: &SignedReleaseManifest,
+    sequence: usize,
+) {
+    let (application, version) = (&release.manifest.application, &release.manifest.version);
+    let by_owner = rules.is_signed_by_owner(release);
+    let variables = scheduler_variables(release, by_owner, &mut report.restricted_releases);
+    let versions = report.versions.entry(application.clone()).or_default();
+    versions.insert(version.clone(), variables.into());
+    let info = ReleaseInfo {
+        image: release.image().name.clone(),
+        sequence,
+        supersedes: release.manifest.supersedes,
+        by_owner,
+    };
+    let releases = report
+        .deployments
+        .releases
+        .entry(application.clone())
+        .or_default();
+    releases.insert(version.clone(), info);
 }
 
 pub(super) fn rollout_status(
@@ -348,12 +364,12 @@ mod tests {
             let mut manifest = sample_manifest("v7");
             manifest.variables.insert("template".into(), "proxy/v1".into());
             manifest.key = openssh::fingerprint(claimed_signer.public());
-            let mut warnings = Vec::new();
-            let variables = scheduler_variables(
-                &rules,
-                &SignedReleaseManifest::new(manifest, signer).unwrap(),
-                &mut warnings,
-            );
+            let release = SignedReleaseManifest::new(manifest, signer).unwrap();
+            let mut report = ImageDistributionReport::default();
+            add_release(&mut report, &rules, &release, 1);
+            assert_eq!(report.deployments.releases["shop"]["v7"].by_owner, is_allowed);
+            let variables = report.versions["shop"]["v7"].as_object().unwrap();
+            let warnings = &report.restricted_releases;
             assert_eq!(
                 (variables.contains_key("template"), warnings.is_empty()),
                 (is_allowed, is_allowed)
