@@ -184,12 +184,13 @@ fn install(
     if listing::from_directory(target).ok().flatten() == Some(expected) {
         return Ok(());
     }
+    replace_directory(&from, name, target).map_err(|e| format!("{}: {e}", target.display()))?;
     log::info!(
         "replaced {} with the configuration deployed as {}",
         target.display(),
         release.manifest.version
     );
-    replace_directory(&from, name, target).map_err(|e| format!("{}: {e}", target.display()))
+    Ok(())
 }
 
 fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
