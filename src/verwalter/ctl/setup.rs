@@ -4,6 +4,7 @@
 mod network;
 mod services;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -119,81 +120,26 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
     let key = ClusterSecretKey::read(KEY_FILE.as_ref())?;
     let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT)?;
     let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
-    let mut candidates = resolve_addresses(other)?;
-    candidates.sort_by_key(|address| is_public(address.ip()));
-    let mut contacted = Err(format!(
-        "cannot resolve {other} to an address; check the name, or pass the IP address of the node"
-    ));
-    for address in candidates {
-        contacted = contacted.or_else(|_| contact(&mut remote, &key, address, &requested));
-    }
-    let ClusterJoinContactNode {
-        distribution_address,
-        welcome,
-        cluster_name,
-        networks: inherited,
-    } = contacted?;
+    let node = contact_any_address(&mut remote, &key, other, &requested)?;
     // Check that this node has an address in the cluster's networks as well as in the requested networks. The
     // cluster would otherwise ignore this node, regardless of its own options.
-    network::advertised_address(&inherited)?;
+    network::advertised_address(&node.networks)?;
     network::advertised_address(&requested)?;
     let networks = if requested.is_empty() {
-        inherited
+        &node.networks
     } else {
-        requested
+        &requested
     };
-    let agent = SocketAddr::new(distribution_address.ip(), CANTAL_PORT);
-    let cluster = shell_safe_word("the cluster name", &cluster_name)?;
-    let cluster_name_option = match &*welcome.cluster {
-        "" => String::new(),
-        name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
-    };
-    let mut files = option_files(
-        parsed,
-        &networks,
-        distribution_address.is_ipv6(),
-        &format!("--cluster-name {cluster} --join {agent}"),
-        &cluster_name_option,
-    )?;
-    print_line(&format!("{} has the same cluster key", welcome.node))?;
-    if !networks.is_empty() {
-        print_line(&format!("cluster network: {}", IpSubnet::list(&networks)))?;
-    }
-    if let Some(warning) = network::public_address_warning(distribution_address.ip()) {
-        print_line(&warning)?;
-    }
+    let mut files = join_option_files(parsed, &node, networks)?;
+    print_contact_summary(&node, networks)?;
     if !parsed.has(VerwalterCtlOption::NoAccept) {
-        let lines = welcome.accept.lines().filter(|line| !line.starts_with('#'));
-        print_line(&lines.fold(
-            "Copying its accept.yaml, so this node will accept:".to_string(),
-            |all, line| all + "\n  " + line,
-        ))?;
-        files.push((ACCEPT_FILE, welcome.accept, 0o644));
+        print_accept_rules(&node.welcome.accept)?;
+        files.push((ACCEPT_FILE, node.welcome.accept.clone(), 0o644));
     }
     if install(&files)? {
-        let peer_daemon = SocketAddr::new(
-            distribution_address.ip(),
-            distribution_address
-                .port()
-                .saturating_sub(DISTRIBUTION_PORT_OFFSET),
-        );
         let names = wait_for(
             "the nodes cannot reach each other (check that TCP and UDP ports 22682 and 8379 are open)",
-            || {
-                let local_status = remote
-                    .get(local_daemon_address(), "/v1/status")
-                    .ok()
-                    .filter(|status| status["peers"] != 0)?;
-                let peers = remote.get(peer_daemon, "/v1/peers").ok()?;
-                let peers = peers
-                    .as_array()
-                    .filter(|peers| peers.iter().any(|peer| peer["id"] == local_status["id"]))?;
-                let names = peers
-                    .iter()
-                    .filter_map(|peer| peer["hostname"].as_str())
-                    .chain([&*welcome.node]);
-                Some(names.map(String::from).collect::<std::collections::BTreeSet<_>>())
-            },
+            || node_names_once_joined(&mut remote, &node),
         )?;
         print_line(&format!(
             "{} nodes: {}",
@@ -202,6 +148,91 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
         ))?;
     }
     Ok(0)
+}
+
+/// Contacts the node `name` at the first of its addresses that works. Private addresses are tried first.
+fn contact_any_address(
+    remote: &mut DaemonApiClient,
+    key: &ClusterSecretKey,
+    name: &str,
+    requested: &[IpSubnet],
+) -> Result<ClusterJoinContactNode, String> {
+    let mut candidates = resolve_addresses(name)?;
+    candidates.sort_by_key(|address| is_public(address.ip()));
+    let mut last_error =
+        format!("cannot resolve {name} to an address; check the name, or pass the IP address of the node");
+    for address in candidates {
+        match contact(remote, key, address, requested) {
+            Ok(node) => return Ok(node),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Returns the option files that make this host's daemons join the cluster of `node`.
+fn join_option_files(
+    parsed: &ParsedArgs<VerwalterCtlOption>,
+    node: &ClusterJoinContactNode,
+    networks: &[IpSubnet],
+) -> Result<Vec<NodeSetupConfigFile>, String> {
+    let agent = SocketAddr::new(node.distribution_address.ip(), CANTAL_PORT);
+    let cluster = shell_safe_word("the cluster name", &node.cluster_name)?;
+    let cantal_options = format!("--cluster-name {cluster} --join {agent}");
+    let verwalter_options = match &*node.welcome.cluster {
+        "" => String::new(),
+        name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
+    };
+    option_files(
+        parsed,
+        networks,
+        agent.is_ipv6(),
+        &cantal_options,
+        &verwalter_options,
+    )
+}
+
+fn print_contact_summary(node: &ClusterJoinContactNode, networks: &[IpSubnet]) -> Result<(), String> {
+    print_line(&format!("{} has the same cluster key", node.welcome.node))?;
+    if !networks.is_empty() {
+        print_line(&format!("cluster network: {}", IpSubnet::list(networks)))?;
+    }
+    if let Some(warning) = network::public_address_warning(node.distribution_address.ip()) {
+        print_line(&warning)?;
+    }
+    Ok(())
+}
+
+fn print_accept_rules(accept_file: &str) -> Result<(), String> {
+    print_line("Copying its accept.yaml, so this node will accept:")?;
+    for line in accept_file.lines().filter(|line| !line.starts_with('#')) {
+        print_line(&format!("  {line}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the names of all cluster nodes, or `None` until the local daemon has a peer and `node` lists the
+/// local daemon among its peers.
+fn node_names_once_joined(
+    remote: &mut DaemonApiClient,
+    node: &ClusterJoinContactNode,
+) -> Option<BTreeSet<String>> {
+    let local_status = remote.get(local_daemon_address(), "/v1/status").ok()?;
+    if local_status["peers"] == 0 {
+        return None;
+    }
+    let daemon_port = node
+        .distribution_address
+        .port()
+        .saturating_sub(DISTRIBUTION_PORT_OFFSET);
+    let daemon_address = SocketAddr::new(node.distribution_address.ip(), daemon_port);
+    let peers = remote.get(daemon_address, "/v1/peers").ok()?;
+    let peers = peers.as_array()?;
+    if !peers.iter().any(|peer| peer["id"] == local_status["id"]) {
+        return None;
+    }
+    let names = peers.iter().filter_map(|peer| peer["hostname"].as_str());
+    Some(names.chain([&*node.welcome.node]).map(String::from).collect())
 }
 
 /// The existing node that `join` has contacted, and the cluster settings that it reported.

@@ -15,6 +15,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// The lines to print and the exit code of a finished verification.
 type ConfigVerificationResult = (Vec<String>, i32);
+/// A node's name and its report on the configuration.
+type NodeActivationReport<'a> = (&'a String, &'a ConfigActivationReport);
 
 /// Verifies that a deployed configuration has taken effect on all nodes.
 #[derive(Debug)]
@@ -94,6 +96,7 @@ impl DeployedConfigVerifier {
         lines.collect()
     }
 
+    /// Checks the scheduler and the roles. Returns `None` while the result is undecided.
     fn check_nodes(
         &self,
         status: &ReleaseRolloutStatus,
@@ -101,53 +104,86 @@ impl DeployedConfigVerifier {
         waited: Duration,
         is_timed_out: bool,
     ) -> Option<ConfigVerificationResult> {
-        let nodes = status.nodes.iter();
-        let reports: Vec<(&String, &ConfigActivationReport)> = nodes
-            .filter_map(|(node, node_status)| Some((node, node_status.activation.as_ref()?)))
-            .collect();
-        let is_current = |report: &ConfigActivationReport| {
-            report.version == self.version || status.newer_versions.contains(&report.version)
-        };
-        let current = || reports.iter().filter(|(_, report)| is_current(report));
-        let unverified = |reason: &str| {
-            let installed = status.nodes.len();
-            let all = installed + status.unreachable_nodes.len();
-            Some((
-                vec![format!(
-                    "installed on {installed} of {all} nodes, but not verified: {reason}"
-                )],
-                0,
-            ))
-        };
-        if let Some((node, error)) =
-            current().find_map(|(node, report)| Some((node, report.scheduler_error.as_ref()?)))
-        {
-            let error = format!("the scheduler fails on {node}: {error}");
-            return match self.directories.iter().any(|name| name == "scheduler") {
-                true => Some((
-                    vec![format!("the configuration is installed, but {error}")],
-                    EXIT_UNFINISHED,
-                )),
-                false => unverified(&error),
-            };
+        if let Some(result) = self.check_scheduler(status) {
+            return Some(result);
         }
-        let Some((_, leader)) = current().find(|(_, report)| report.is_leader) else {
-            let has_old_node = reports.len() < status.nodes.len();
-            let is_leader_old =
-                has_old_node && status.no_leader_reason.is_none() && current().count() == reports.len();
-            if !is_leader_old && waited < LEADER_TIMEOUT && !is_timed_out {
+        let Some((_, leader)) = self.current_reports(status).find(|(_, report)| report.is_leader) else {
+            let may_wait = waited < LEADER_TIMEOUT && !is_timed_out;
+            if may_wait && !self.is_leader_old(status) {
                 return None;
             }
             let old_leader =
                 "this needs release 0.11.0 on the leader and on the node that receives the upload";
-            return unverified(status.no_leader_reason.as_deref().unwrap_or(old_leader));
+            return Some(unverified(
+                status,
+                status.no_leader_reason.as_deref().unwrap_or(old_leader),
+            ));
         };
-        let is_done = |report: &ConfigActivationReport| {
-            is_current(report) && !report.is_pending && report.schedule == leader.schedule
-        };
-        let (mut lines, mut code) = (Vec::new(), 0);
-        for (node, report) in &reports {
-            if is_done(report) {
+        let may_wait = waited < APPLY_TIMEOUT && !is_timed_out;
+        if may_wait && !reports(status).all(|(_, report)| self.has_finished(status, report, leader)) {
+            return None;
+        }
+        Some(self.summarize_roles(status, leader, success))
+    }
+
+    /// Returns whether `report` is about the deployed configuration or a newer one.
+    fn is_current(&self, status: &ReleaseRolloutStatus, report: &ConfigActivationReport) -> bool {
+        report.version == self.version || status.newer_versions.contains(&report.version)
+    }
+
+    fn current_reports<'a>(
+        &'a self,
+        status: &'a ReleaseRolloutStatus,
+    ) -> impl Iterator<Item = NodeActivationReport<'a>> {
+        reports(status).filter(|(_, report)| self.is_current(status, report))
+    }
+
+    /// Returns the result if the scheduler fails on any node. The failure counts against this deployment only
+    /// if it has replaced the scheduler.
+    fn check_scheduler(&self, status: &ReleaseRolloutStatus) -> Option<ConfigVerificationResult> {
+        let (node, error) = self
+            .current_reports(status)
+            .find_map(|(node, report)| Some((node, report.scheduler_error.as_ref()?)))?;
+        let error = format!("the scheduler fails on {node}: {error}");
+        if self.directories.iter().any(|name| name == "scheduler") {
+            Some((
+                vec![format!("the configuration is installed, but {error}")],
+                EXIT_UNFINISHED,
+            ))
+        } else {
+            Some(unverified(status, &error))
+        }
+    }
+
+    /// Returns whether the leader must be a node with release 0.10.0, given that no current report comes from
+    /// a leader.
+    fn is_leader_old(&self, status: &ReleaseRolloutStatus) -> bool {
+        old_nodes(status).next().is_some()
+            && status.no_leader_reason.is_none()
+            && reports(status).all(|(_, report)| self.is_current(status, report))
+    }
+
+    /// Returns whether the node that sent `report` has finished applying the schedule of `leader`.
+    fn has_finished(
+        &self,
+        status: &ReleaseRolloutStatus,
+        report: &ConfigActivationReport,
+        leader: &ConfigActivationReport,
+    ) -> bool {
+        self.is_current(status, report) && !report.is_pending && report.schedule == leader.schedule
+    }
+
+    /// Lists the warnings and failures of every node, followed by `success` if all roles are applied.
+    fn summarize_roles(
+        &self,
+        status: &ReleaseRolloutStatus,
+        leader: &ConfigActivationReport,
+        success: Vec<String>,
+    ) -> ConfigVerificationResult {
+        let mut lines = Vec::new();
+        let mut all_applied = true;
+        for (node, report) in reports(status) {
+            if self.has_finished(status, report, leader) {
                 lines.extend(
                     report
                         .warnings
@@ -155,32 +191,50 @@ impl DeployedConfigVerifier {
                         .map(|warning| format!("warning: {node}: {warning}")),
                 );
                 lines.extend(report.failures.iter().map(|failure| format!("{node}: {failure}")));
-            } else if waited < APPLY_TIMEOUT && !is_timed_out {
-                return None;
+                all_applied &= report.failures.is_empty();
             } else {
                 lines.push(format!("{node} has not finished applying its roles"));
-            }
-            if !is_done(report) || !report.failures.is_empty() {
-                code = EXIT_UNFINISHED;
+                all_applied = false;
             }
         }
-        let old_nodes = status
-            .nodes
-            .iter()
-            .filter(|(_, node_status)| node_status.activation.is_none());
-        lines.extend(
-            old_nodes.map(|(node, _)| {
-                format!("warning: {node} runs release 0.10.0, so its roles are not verified")
-            }),
-        );
-        match code {
-            0 => lines.extend(success),
-            _ => lines.push(
+        for node in old_nodes(status) {
+            lines.push(format!(
+                "warning: {node} runs release 0.10.0, so its roles are not verified"
+            ));
+        }
+        if !all_applied {
+            lines.push(
                 "the configuration is installed, but not all roles are applied; see `verwalter roles`".into(),
-            ),
+            );
+            return (lines, EXIT_UNFINISHED);
         }
-        Some((lines, code))
+        lines.extend(success);
+        (lines, 0)
     }
+}
+
+fn reports(status: &ReleaseRolloutStatus) -> impl Iterator<Item = NodeActivationReport<'_>> {
+    status
+        .nodes
+        .iter()
+        .filter_map(|(node, node_status)| Some((node, node_status.activation.as_ref()?)))
+}
+
+/// Returns the nodes that run release 0.10.0, which sends no report on the configuration.
+fn old_nodes(status: &ReleaseRolloutStatus) -> impl Iterator<Item = &String> {
+    status
+        .nodes
+        .iter()
+        .filter(|(_, node_status)| node_status.activation.is_none())
+        .map(|(node, _)| node)
+}
+
+/// Returns the result for a configuration that is installed, but whose effect cannot be checked.
+fn unverified(status: &ReleaseRolloutStatus, reason: &str) -> ConfigVerificationResult {
+    let installed = status.nodes.len();
+    let all = installed + status.unreachable_nodes.len();
+    let line = format!("installed on {installed} of {all} nodes, but not verified: {reason}");
+    (vec![line], 0)
 }
 
 #[cfg(test)]
