@@ -2,7 +2,8 @@
 //! concurrently.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::fmt;
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -42,6 +43,41 @@ pub fn sign_get(
     )
 }
 
+/// The reason why a request to a daemon failed. Each variant holds the message for the user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DaemonApiError {
+    /// No program listens at the address. The message starts with the address.
+    ConnectionRefused(String),
+    /// The connection failed or timed out before a complete response arrived. The message starts with the
+    /// address.
+    ConnectionFailed(String),
+    /// The daemon responded with an error or with invalid JSON, or polling failed. The message does not
+    /// contain the address.
+    Other(String),
+}
+
+impl DaemonApiError {
+    /// Converts an error from [`HttpClient::next_result`].
+    fn from_connection_error(error: io::Error) -> DaemonApiError {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused => DaemonApiError::ConnectionRefused(error.to_string()),
+            _ => DaemonApiError::ConnectionFailed(error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for DaemonApiError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (DaemonApiError::ConnectionRefused(message)
+        | DaemonApiError::ConnectionFailed(message)
+        | DaemonApiError::Other(message)) = self;
+        f.write_str(message)
+    }
+}
+
+/// A daemon's response with any HTTP status, or the reason why there is none.
+pub type DaemonResponseResult = Result<ReceivedHttpResponse, DaemonApiError>;
+
 /// A blocking client for the HTTP APIs of cantal and verwalter.
 pub struct DaemonApiClient {
     poller: EpollPoller,
@@ -68,16 +104,19 @@ impl DaemonApiClient {
     }
 
     /// Sends all requests concurrently and returns the responses in request order.
-    pub fn send_all(&mut self, calls: Vec<OutgoingHttpRequest>) -> Vec<Result<ReceivedHttpResponse, String>> {
+    pub fn send_all(&mut self, calls: Vec<OutgoingHttpRequest>) -> Vec<DaemonResponseResult> {
         let ids: Vec<_> = calls.into_iter().map(|call| self.send(call)).collect();
         let mut responses = BTreeMap::new();
         while responses.len() < ids.len() {
             match self.receive() {
                 Ok((id, response)) => drop(responses.insert(id, response)),
-                Err(reason) => responses.extend(ids.iter().map(|id| (*id, Err(reason.clone())))),
+                Err(reason) => responses.extend(
+                    ids.iter()
+                        .map(|id| (*id, Err(DaemonApiError::Other(reason.clone())))),
+                ),
             }
         }
-        let response = |id| responses.remove(id).unwrap_or_else(|| Err("no response".into()));
+        let response = |id| responses.remove(id).unwrap_or_else(no_response);
         ids.iter().map(response).collect()
     }
 
@@ -87,11 +126,11 @@ impl DaemonApiClient {
     }
 
     /// Waits for the next response. At least one request must be in flight. Fails if polling fails.
-    pub fn receive(&mut self) -> Result<(HttpRequestId, Result<ReceivedHttpResponse, String>), String> {
+    pub fn receive(&mut self) -> Result<(HttpRequestId, DaemonResponseResult), String> {
         let mut events = EpollEventBuffer::new();
         loop {
             if let Some((id, response)) = self.client.next_result() {
-                return Ok((id, response.map_err(|e| e.to_string())));
+                return Ok((id, response.map_err(DaemonApiError::from_connection_error)));
             }
             self.poller
                 .wait(&mut events, self.client.deadline())
@@ -108,15 +147,14 @@ impl DaemonApiClient {
         sign_get(get_request(address, path), self.key.as_ref(), path)
     }
 
-    /// Fetches `path` and returns the JSON response. The error is the daemon's error message or the
-    /// connection error.
-    pub fn get(&mut self, address: SocketAddr, path: &str) -> Result<Value, String> {
+    /// Fetches `path` and returns the JSON response.
+    pub fn get(&mut self, address: SocketAddr, path: &str) -> Result<Value, DaemonApiError> {
         parse_json_response(self.send_and_wait(self.signed_get_request(address, path))?)
+            .map_err(DaemonApiError::Other)
     }
 
-    /// Posts `body` to `path`, which must not be percent-encoded, and returns the JSON response. Fails like
-    /// [`DaemonApiClient::get`].
-    pub fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, String> {
+    /// Posts `body` to `path`, which must not be percent-encoded, and returns the JSON response.
+    pub fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, DaemonApiError> {
         let body = body.to_string().into_bytes();
         let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &percent_encode_path(path))
             .idle_timeout(self.post_timeout)
@@ -138,13 +176,17 @@ impl DaemonApiClient {
             let call = call.header("Authorization", &auth::sign_request(key, parts, &validity));
             response = self.send_and_wait(call.body("application/json", body))?;
         }
-        parse_json_response(response)
+        parse_json_response(response).map_err(DaemonApiError::Other)
     }
 
-    fn send_and_wait(&mut self, call: OutgoingHttpRequest) -> Result<ReceivedHttpResponse, String> {
-        let response = self.send_all(vec![call]).pop();
-        response.unwrap_or_else(|| Err("no response".into()))
+    /// Sends one request and waits for its response.
+    pub fn send_and_wait(&mut self, call: OutgoingHttpRequest) -> DaemonResponseResult {
+        self.send_all(vec![call]).pop().unwrap_or_else(no_response)
     }
+}
+
+fn no_response() -> DaemonResponseResult {
+    Err(DaemonApiError::Other("no response".into()))
 }
 
 /// Returns the expiry of a request that is signed now, as Unix time in seconds.
@@ -218,6 +260,48 @@ mod tests {
         assert_eq!(
             percent_encode_path("/v1/log/role/a b?#é/latest"),
             "/v1/log/role/a%20b%3F%23%C3%A9/latest"
+        );
+    }
+
+    #[test]
+    fn errors_are_classified_by_cause_and_not_by_text() {
+        use std::io::Write;
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let daemon = std::thread::spawn(move || {
+            let (mut client, _) = server.accept().unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                let mut byte = [0];
+                client.read_exact(&mut byte).unwrap();
+                head.extend(byte);
+            }
+            let body = r#"{"error": "Connection refused"}"#;
+            write!(
+                client,
+                "HTTP/1.1 500 Error\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .unwrap();
+            client
+        });
+        let get = |address| {
+            DaemonApiClient::new(None, GET_IDLE_TIMEOUT)
+                .unwrap()
+                .get(address, "/")
+        };
+        assert_eq!(
+            get(address),
+            Err(DaemonApiError::Other("Connection refused".into()))
+        );
+        drop(daemon.join().unwrap());
+        // The local port of a connected socket is reserved, but nothing listens on it.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let connected = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let refused = get(connected.local_addr().unwrap());
+        assert!(
+            matches!(refused, Err(DaemonApiError::ConnectionRefused(_))),
+            "{refused:?}"
         );
     }
 

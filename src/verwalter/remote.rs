@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use crate::cluster::api_client::DaemonApiError;
+
 /// The default port of the verwalter daemon.
 pub const DEFAULT_PORT: u16 = 8379;
 /// The request timeout, which is long enough for a scheduler run to complete.
@@ -14,12 +16,13 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
     text.parse().or_else(|_| ip()).ok()
 }
 
-/// Appends a troubleshooting hint to a "connection refused" error, unless advice already follows the reason.
-pub fn add_connection_hint(error: String) -> String {
-    let after_reason = error.rsplit_once("Connection refused").map(|(_, rest)| rest);
-    match after_reason.is_some_and(|rest| !rest.contains([';', '\n'])) {
-        true => error + "; check that verwalter is running at that address",
-        false => error,
+/// Returns the message for a failed request, with a hint if no daemon is listening.
+pub fn explain_error(error: DaemonApiError) -> String {
+    match error {
+        DaemonApiError::ConnectionRefused(message) => {
+            message + "; check that verwalter is running at that address"
+        }
+        DaemonApiError::ConnectionFailed(message) | DaemonApiError::Other(message) => message,
     }
 }
 
@@ -31,9 +34,12 @@ mod tests {
     fn connection_error_gets_only_one_hint() {
         let refused = "10.1.0.2:22682: Connection refused (os error 111)";
         let expected = format!("{refused}; check that verwalter is running at that address");
-        assert_eq!(add_connection_hint(refused.into()), expected);
+        assert_eq!(
+            explain_error(DaemonApiError::ConnectionRefused(refused.into())),
+            expected
+        );
         let explained = format!("{refused}; check that cantal is running there");
-        assert_eq!(add_connection_hint(explained.clone()), explained);
+        assert_eq!(explain_error(DaemonApiError::Other(explained.clone())), explained);
     }
 
     #[test]

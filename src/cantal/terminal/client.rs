@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use crate::cluster::api_client::DaemonApiClient;
+use crate::cluster::api_client::{DaemonApiClient, DaemonApiError};
 use crate::cluster::{auth, ClusterSecretKey};
 use crate::sys::time::UnixTime;
 
@@ -32,16 +32,14 @@ impl CantalAgentClient {
 
     /// Sends a GET request and returns the JSON response.
     pub fn get(&self, path: &str) -> Result<Json, String> {
-        self.remote()?
-            .get(self.address, path)
-            .map_err(|message| self.explain_error(message))
+        self.remote()?.get(self.address, path).map_err(explain_error)
     }
 
     /// Sends a POST request with a JSON body and returns the JSON response.
     pub fn post(&self, path: &str, body: &Json) -> Result<Json, String> {
         self.remote()?
             .post(self.address, path, body)
-            .map_err(|message| self.explain_error(message))
+            .map_err(explain_error)
     }
 
     /// Returns a login URL that authorizes a browser to make changes. Fails if no cluster key is available.
@@ -55,13 +53,14 @@ impl CantalAgentClient {
     fn remote(&self) -> Result<DaemonApiClient, String> {
         DaemonApiClient::new(self.key.clone(), REQUEST_TIMEOUT)
     }
+}
 
-    /// Adds a hint to connection errors, which start with the agent's address. Errors returned by the agent
-    /// itself are left unchanged.
-    fn explain_error(&self, message: String) -> String {
-        match message.strip_prefix(&format!("{}: ", self.address)) {
-            Some(reason) => format!("cannot reach the cantal agent at {}: {reason}; check that it is running, or select another with --agent", self.address),
-            None => message,
-        }
+/// Adds a hint to connection errors. Errors that the agent has returned are left unchanged.
+fn explain_error(error: DaemonApiError) -> String {
+    match error {
+        DaemonApiError::ConnectionRefused(message) | DaemonApiError::ConnectionFailed(message) => format!(
+            "cannot reach the cantal agent at {message}; check that it is running, or select another with --agent"
+        ),
+        DaemonApiError::Other(message) => message,
     }
 }

@@ -12,7 +12,7 @@ use crate::verwalter::schedule::diff::sanitize_for_terminal;
 /// Prints the differences and returns the exit code.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {
     let leader = client.leader()?;
-    let expected = client.remote.get(leader, "/v1/files")?;
+    let expected = client.get_from(leader, "/v1/files")?;
     let all = client.get_from_all("/v1/files")?.into_iter();
     let all = all.map(|(host, files)| match files {
         Ok(files) => (host, differences(&expected, &files)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::VerwalterClient;
 use crate::cli::output;
 use crate::cluster::api_client;
+use crate::verwalter::remote::explain_error;
 
 /// Amount of existing log output that is printed first.
 const TAIL_BYTES: u64 = 16 << 10;
@@ -53,11 +54,7 @@ fn fetch_range(
         .remote
         .signed_get_request(client.address, path)
         .header("Range", range);
-    let response = client
-        .remote
-        .send_all(vec![call])
-        .pop()
-        .unwrap_or_else(|| Err("no response".into()))?;
+    let response = client.remote.send_and_wait(call).map_err(explain_error)?;
     let content_range = response
         .headers
         .get("content-range")

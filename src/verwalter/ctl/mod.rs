@@ -17,7 +17,7 @@ use serde_json::{json, Map, Value};
 
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
 use self::show::NodeStatusResponses;
-use super::remote;
+use super::remote::{self, explain_error};
 use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
 use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cli::ParsedArgs;
@@ -36,7 +36,7 @@ struct VerwalterClient {
 
 /// Runs `verwalter_ctl` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed).map_err(remote::add_connection_hint))
+    TOOL.run(|parsed| run(&parsed))
 }
 
 fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
@@ -85,9 +85,7 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         ["diff", ref names @ ..] => diff(&mut client, names, is_json),
         ["rollback", name] => {
             let leader = client.leader()?;
-            client
-                .remote
-                .post(leader, &format!("/v1/rollback/{name}"), &Value::Null)?;
+            client.post(leader, &format!("/v1/rollback/{name}"), &Value::Null)?;
             Ok(0)
         }
         ["drain", host] => {
@@ -130,7 +128,15 @@ impl VerwalterClient {
     }
 
     fn get(&mut self, path: &str) -> Result<Value, String> {
-        self.remote.get(self.address, path)
+        self.get_from(self.address, path)
+    }
+
+    fn get_from(&mut self, address: SocketAddr, path: &str) -> Result<Value, String> {
+        self.remote.get(address, path).map_err(explain_error)
+    }
+
+    fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, String> {
+        self.remote.post(address, path, body).map_err(explain_error)
     }
 
     /// Returns the address of the leader's daemon. Fails if the cluster has no leader.
@@ -161,8 +167,8 @@ impl VerwalterClient {
     /// Fetches the leader's list of all nodes, including the leader itself.
     fn nodes(&mut self) -> Result<Vec<Value>, String> {
         let leader = self.leader()?;
-        let status = self.remote.get(leader, "/v1/status")?;
-        let peers = self.remote.get(leader, "/v1/peers")?;
+        let status = self.get_from(leader, "/v1/status")?;
+        let peers = self.get_from(leader, "/v1/peers")?;
         let leader_entry = json!({
             "hostname": status["hostname"], "name": status["name"], "primary_addr": leader, "alive": true,
             "since": status["started"], "errors": status["num_errors"], "leads": true,
@@ -189,7 +195,7 @@ impl VerwalterClient {
         let responses = self.remote.send_all(calls.collect());
         let values = responses
             .into_iter()
-            .map(|response| response.and_then(parse_json_response));
+            .map(|response| parse_json_response(response.map_err(|e| e.to_string())?));
         Ok(targets.into_iter().map(|(name, _)| name).zip(values).collect())
     }
 }
@@ -208,7 +214,7 @@ fn resolve_node_name(
     local: SocketAddr,
     name: &str,
 ) -> Result<SocketAddr, String> {
-    let peers = remote.get(local, "/v1/peers");
+    let peers = remote.get(local, "/v1/peers").map_err(explain_error);
     let peers = peers.map_err(|e| {
         format!(
             "cannot look up node {name} through the local verwalter (pass the node's IP address to skip \
@@ -225,7 +231,7 @@ fn resolve_node_name(
     if let Some(address) = address.and_then(remote::parse_address) {
         return Ok(address);
     }
-    match remote.get(local, "/v1/status")?["hostname"] == name {
+    match remote.get(local, "/v1/status").map_err(explain_error)?["hostname"] == name {
         true => Ok(local),
         false => Err(format!("unknown node {name}; `verwalter nodes` lists the nodes")),
     }
@@ -276,9 +282,9 @@ fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result
         return try_action(client, leader, &action);
     }
     let schedule_hash =
-        |client: &mut VerwalterClient| Some(client.remote.get(leader, "/v1/schedule").ok()?["hash"].take());
+        |client: &mut VerwalterClient| Some(client.get_from(leader, "/v1/schedule").ok()?["hash"].take());
     let before = schedule_hash(client);
-    let response = client.remote.post(leader, "/v1/wait_action", &action)?;
+    let response = client.post(leader, "/v1/wait_action", &action)?;
     if !response.is_null() {
         return print_value(true, &response, |_| String::new());
     }
@@ -300,7 +306,7 @@ fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) ->
     if dry_run {
         return try_action(client, leader, action);
     }
-    let response = client.remote.post(leader, "/v1/wait_action", action)?;
+    let response = client.post(leader, "/v1/wait_action", action)?;
     match response {
         Value::Null => Ok(0),
         response => print_value(true, &response, |_| String::new()),
@@ -308,7 +314,7 @@ fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) ->
 }
 
 fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> Result<i32, String> {
-    let preview = client.remote.post(leader, "/v1/try_action", action)?;
+    let preview = client.post(leader, "/v1/try_action", action)?;
     let differences: Vec<ScheduledRoleChange> =
         serde_json::from_value(preview["changes"].clone()).map_err(|e| format!("{leader}: {e}"))?;
     let notes = preview["notes"].as_array().into_iter().flatten();
@@ -379,7 +385,7 @@ fn run_role_command(
 ) -> Result<i32, String> {
     let path = format!("/v1/{command}/{role}");
     if !on_all {
-        client.remote.post(client.address, &path, &Value::Null)?;
+        client.post(client.address, &path, &Value::Null)?;
         return Ok(0);
     }
     let schedule = client.schedule()?;
@@ -393,7 +399,7 @@ fn run_role_command(
         let target = address.ok_or(
             "the address of this node is unknown; check its status with `verwalter nodes`".to_string(),
         );
-        if let Err(e) = target.and_then(|address| client.remote.post(address, &path, &Value::Null)) {
+        if let Err(e) = target.and_then(|address| client.post(address, &path, &Value::Null)) {
             failed.push(format!("{name}: {e}"));
         }
     }

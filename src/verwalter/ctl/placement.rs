@@ -127,14 +127,14 @@ impl NodeDrainProgress {
     /// Fetches the progress of draining `host`. Returns `None` if the node is not marked as drained.
     fn fetch(client: &mut VerwalterClient, host: &str) -> Result<Option<NodeDrainProgress>, String> {
         let leader = client.leader()?;
-        let schedule = client.remote.get(leader, "/v1/schedule")?;
+        let schedule = client.get_from(leader, "/v1/schedule")?;
         let nodes = client.nodes()?;
         let member = nodes.iter().find(|member| member["hostname"] == host);
         let member = member.cloned().unwrap_or_default();
         let mut has_errors = member["errors"].as_u64() > Some(0);
         let is_settled = match member["leads"] == true {
             true => {
-                let status = client.remote.get(leader, "/v1/status")?;
+                let status = client.get_from(leader, "/v1/status")?;
                 let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
                 has_errors = roles.iter().any(|role| !role["error"].is_null());
                 roles.iter().all(|role| {
@@ -212,7 +212,7 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
         let leader = client.leader()?;
-        let schedule = client.remote.get(leader, "/v1/schedule")?;
+        let schedule = client.get_from(leader, "/v1/schedule")?;
         let names = schedule["data"].as_object().map(crate::verwalter::roles::names);
         if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
             return Err(format!("unknown role {role}; `verwalter roles` lists the roles"));
@@ -225,7 +225,7 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
 /// Asks the scheduler to retry the version of `role` that was rolled back.
 pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
     let leader = client.leader()?;
-    let schedule = client.remote.get(leader, "/v1/schedule")?;
+    let schedule = client.get_from(leader, "/v1/schedule")?;
     let rollout = match schedule["data"].as_object() {
         Some(data) => RoleRolloutState::for_role(data, role)?,
         None => None,

@@ -300,10 +300,7 @@ fn fetch_welcome(
     distribution_address: SocketAddr,
 ) -> Result<ClusterJoinInfo, String> {
     let path = "/v1/welcome";
-    let response = remote
-        .send_all(vec![remote.signed_get_request(distribution_address, path)])
-        .pop()
-        .ok_or("no response")?;
+    let response = remote.send_and_wait(remote.signed_get_request(distribution_address, path));
     let response = response.map_err(|reason| {
         format!(
             "{reason}; this port is open only on a running node that has an accept.yaml, which `verwalter init` creates"

@@ -14,7 +14,7 @@ use super::scheduler::worker::unread::UNREAD_FIELD;
 use super::scheduler::SchedulerResourceLimits;
 use super::{remote, roles};
 use crate::cli::output::{print, print_stderr, stdout_error};
-use crate::cluster::api_client::DaemonApiClient;
+use crate::cluster::api_client::{DaemonApiClient, DaemonApiError};
 use crate::cluster::ClusterSecretKey;
 use crate::sys::time::UnixTime;
 
@@ -125,10 +125,9 @@ fn active_schedule(state: &Value) -> Map<String, Value> {
 fn load_scheduler_input(source: &str) -> Result<Value, String> {
     if let Some(address) = remote::parse_address(source) {
         let mut remote = DaemonApiClient::new(ClusterSecretKey::load(None)?, remote::REQUEST_TIMEOUT)?;
-        // Error messages from the server do not include its address.
-        let explain = |e: String| match e.starts_with(source) {
-            true => remote::add_connection_hint(e),
-            false => format!("{source}: {e}"),
+        let explain = |error| match error {
+            DaemonApiError::Other(message) => format!("{source}: {message}"),
+            connection_error => remote::explain_error(connection_error),
         };
         let mut fetch = |path| remote.get(address, path).map_err(explain);
         let mut state = fetch("/v1/scheduler_input")?;

@@ -10,11 +10,12 @@ use serde::de::DeserializeOwned;
 use super::print_line;
 use super::progress::UploadProgressBar;
 use crate::cli::units::size;
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
-use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::cluster::api_client::{
+    parse_json_response, DaemonApiClient, DaemonApiError, DaemonResponseResult,
+};
+use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest};
 use crate::image::layout::{block_digest, ImageBlockLayout};
 use crate::secrets::Ed25519PrivateKey;
-use crate::sys::calendar;
 use crate::sys::time::{self, MonotonicTime, UnixTime};
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::messages::MissingImageData;
@@ -94,11 +95,8 @@ impl<'a> ReleaseUploader<'a> {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, ReleaseUploadError> {
-        let response = self
-            .remote
-            .send_all(vec![self.signed_call(method, path, body)])
-            .pop();
-        self.decode_response(response.unwrap_or(Err("no response".into())))
+        let response = self.remote.send_and_wait(self.signed_call(method, path, body));
+        self.decode_response(response)
     }
 
     fn signed_call(&self, method: HttpMethod, path: &str, body: Vec<u8>) -> OutgoingHttpRequest {
@@ -111,15 +109,15 @@ impl<'a> ReleaseUploader<'a> {
 
     fn decode_response<T: DeserializeOwned>(
         &mut self,
-        response: Result<ReceivedHttpResponse, String>,
+        response: DaemonResponseResult,
     ) -> Result<T, ReleaseUploadError> {
-        let response = response.map_err(|reason| match reason.contains("refused") {
-            true => ReleaseUploadError::Unreachable(format!(
+        let response = response.map_err(|error| match error {
+            DaemonApiError::ConnectionRefused(_) => ReleaseUploadError::Unreachable(format!(
                 "{}: the deployment port is closed; check that verwalter is running on that node and has \
                  an accept.yaml",
                 self.address
             )),
-            false => ReleaseUploadError::Unreachable(reason),
+            other => ReleaseUploadError::Unreachable(other.to_string()),
         })?;
         self.last_response_at = MonotonicTime::now();
         let failure = if response.status == 507 {
