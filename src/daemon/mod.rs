@@ -10,10 +10,11 @@
 //! | Re-executing a newer version | [`handover`], [`executable`] |
 //! | Publishing the daemon's own metrics | [`metric_files`], with [`crate::metrics`] |
 //! | Reporting the daemon's resource usage | [`usage`] |
-//! | Checking whether a service is ready | [`ready_notification`] |
+//! | Checking whether a service is ready | [`ready_notification`], [`http_check`] |
 
 pub mod executable;
 pub mod handover;
+pub mod http_check;
 pub mod journal;
 pub mod last_good;
 pub mod metric_files;

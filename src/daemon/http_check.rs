@@ -1,0 +1,284 @@
+//! HTTP health checks: the syntax of their target, and a request that never blocks.
+//!
+//! A check sends `GET PATH` with `Host: localhost` and passes on a status from 200 to 399. It does not follow
+//! redirects and does not support TLS.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use crate::sys::connect;
+use crate::sys::poll::FdPollCondition;
+
+/// A request of this size always fits into the send buffer of a new socket.
+const MAX_PATH_BYTES: usize = 1024;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+/// Time allowed for the rest of the response after the status line. Closing the connection earlier would make
+/// many servers log a broken pipe.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The port and path of an HTTP check, written as `PORT`, `PORT/PATH` or `:PORT/PATH`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpCheckTarget {
+    pub port: u16,
+    /// Starts with `/` and contains only visible ASCII characters, so it cannot add lines to the request.
+    path: String,
+}
+
+impl FromStr for HttpCheckTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<HttpCheckTarget, String> {
+        let target = text.strip_prefix(':').unwrap_or(text);
+        let (port, path) = target.split_once('/').unwrap_or((target, ""));
+        let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
+        let Some(port) = port.parse().ok().filter(|port| is_number && *port > 0) else {
+            return Err(format!(
+                "{text:?} does not start with a port from 1 to 65535; write PORT or PORT/PATH, such as 8000/health"
+            ));
+        };
+        if path.len() >= MAX_PATH_BYTES || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!(
+                "{text:?} has an invalid path; use at most {MAX_PATH_BYTES} characters, and percent-encode spaces \
+                 and characters outside ASCII"
+            ));
+        }
+        Ok(HttpCheckTarget {
+            port,
+            path: format!("/{path}"),
+        })
+    }
+}
+
+impl HttpCheckTarget {
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+}
+
+impl fmt::Display for HttpCheckTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, ":{}{}", self.port, self.path)
+    }
+}
+
+/// The reason why an HTTP check did not pass.
+#[derive(Debug)]
+pub enum HttpCheckError {
+    Status(u16),
+    InvalidResponse,
+    TimedOut,
+    Io(io::Error),
+}
+
+impl fmt::Display for HttpCheckError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            HttpCheckError::Status(status) => write!(f, "status {status}"),
+            HttpCheckError::InvalidResponse => f.write_str("no valid HTTP response"),
+            HttpCheckError::TimedOut => f.write_str("timed out"),
+            HttpCheckError::Io(e) => e.fmt(f),
+        }
+    }
+}
+
+/// An HTTP check in progress. Wait for `poll_condition` until `deadline`, and call `poll` until it returns a
+/// result.
+#[derive(Debug)]
+pub struct HttpCheckRequest {
+    stream: TcpStream,
+    /// The request, until it has been sent.
+    request: Option<String>,
+    response: Vec<u8>,
+    deadline: Instant,
+}
+
+impl HttpCheckRequest {
+    /// Starts connecting to `address`, which replaces the port of `target`. The check fails at `deadline`.
+    pub fn begin(
+        address: SocketAddr,
+        target: &HttpCheckTarget,
+        deadline: Instant,
+    ) -> Result<HttpCheckRequest, HttpCheckError> {
+        let request = format!(
+            "GET {} HTTP/1.1\r\nHost: localhost\r\nUser-Agent: health-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
+            target.path
+        );
+        Ok(HttpCheckRequest {
+            stream: connect::begin(address).map_err(HttpCheckError::Io)?,
+            request: Some(request),
+            response: Vec::new(),
+            deadline,
+        })
+    }
+
+    pub fn poll_condition(&self) -> FdPollCondition<'_> {
+        match self.request {
+            Some(_) => FdPollCondition::Connected(self.stream.as_fd()),
+            None => FdPollCondition::Readable(self.stream.as_fd()),
+        }
+    }
+
+    pub fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Continues the request. Returns `None` while the result is pending.
+    pub fn poll(&mut self, now: Instant) -> Option<Result<(), HttpCheckError>> {
+        let transferred = self.transfer();
+        let is_pending = matches!(&transferred, Err(e) if e.kind() == io::ErrorKind::WouldBlock);
+        let status = parse_status(&self.response);
+        if is_pending && now < self.deadline {
+            if status.is_some() {
+                self.deadline = self.deadline.min(now + DRAIN_TIMEOUT);
+            }
+            return None;
+        }
+        Some(match (status, transferred) {
+            (Some(200..=399), _) => Ok(()),
+            (Some(status), _) => Err(HttpCheckError::Status(status)),
+            (None, _) if is_pending => Err(HttpCheckError::TimedOut),
+            (None, Ok(())) => Err(HttpCheckError::InvalidResponse),
+            (None, Err(e)) => Err(HttpCheckError::Io(e)),
+        })
+    }
+
+    /// Sends the request and reads the response to its end or to the size limit. Fails with `WouldBlock` until
+    /// then.
+    fn transfer(&mut self) -> io::Result<()> {
+        if let Some(request) = &self.request {
+            if !connect::is_connected(&self.stream)? {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            self.stream.write_all(request.as_bytes())?;
+            self.request = None;
+        }
+        let remaining = MAX_RESPONSE_BYTES.saturating_sub(self.response.len());
+        (&self.stream)
+            .take(remaining as u64)
+            .read_to_end(&mut self.response)
+            .map(drop)
+    }
+}
+
+/// Returns the final status of `response`, or `None` if its status line is incomplete or invalid. Interim
+/// responses such as `103 Early Hints` are skipped.
+fn parse_status(response: &[u8]) -> Option<u16> {
+    let lines = response.split_inclusive(|byte| *byte == b'\n');
+    let mut lines = lines
+        .filter(|line| line.ends_with(b"\n"))
+        .map(<[u8]>::trim_ascii_end);
+    loop {
+        let mut words = lines
+            .next()?
+            .strip_prefix(b"HTTP/1.")?
+            .split(|byte| *byte == b' ');
+        let status = std::str::from_utf8(words.nth(1)?).ok()?.parse().ok()?;
+        if !(100..200).contains(&status) {
+            return Some(status);
+        }
+        lines.find(|line| line.is_empty())?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::poll::wait_with_conditions;
+    use std::net::{Shutdown, TcpListener};
+
+    #[test]
+    fn parses_targets() {
+        for (text, expected) in [
+            ("8000", ":8000/"),
+            (":80", ":80/"),
+            ("80/a/b?c=d", ":80/a/b?c=d"),
+            (":80/up", ":80/up"),
+        ] {
+            assert_eq!(text.parse::<HttpCheckTarget>().unwrap().to_string(), expected);
+        }
+        let long = format!("80/{}", "a".repeat(MAX_PATH_BYTES));
+        for text in [
+            "",
+            "/up",
+            "0",
+            "+80",
+            "65536",
+            "host:80",
+            "http://localhost:80/",
+            "80/a b",
+            "80/\r\nX:1",
+            "80/é",
+            &long,
+        ] {
+            assert!(text.parse::<HttpCheckTarget>().is_err(), "{text:?}");
+        }
+    }
+
+    fn wait(request: &HttpCheckRequest) {
+        wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline())).unwrap();
+    }
+
+    /// Starts a check and returns it with the server's end of the connection, after the request has arrived.
+    fn begin() -> (HttpCheckRequest, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (target, deadline) = ("1/up".parse().unwrap(), Instant::now() + Duration::from_secs(30));
+        let mut request = HttpCheckRequest::begin(listener.local_addr().unwrap(), &target, deadline).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        wait(&request);
+        assert!(request.poll(Instant::now()).is_none());
+        let mut received = [0; 512];
+        assert!(server.read(&mut received).unwrap() > 0);
+        assert!(received.starts_with(b"GET /up HTTP/1.1\r\nHost: localhost\r\n"));
+        (request, server)
+    }
+
+    fn finish(mut request: HttpCheckRequest) -> Result<(), String> {
+        loop {
+            wait(&request);
+            if let Some(result) = request.poll(Instant::now()) {
+                return result.map_err(|e| e.to_string());
+            }
+        }
+    }
+
+    #[test]
+    fn result_depends_on_the_final_status() {
+        for (response, expected) in [
+            ("HTTP/1.1 200 OK\r\n\r\nbody", Ok(())),
+            ("HTTP/1.0 399\n\n", Ok(())),
+            ("HTTP/1.1 400 Bad Request\r\n\r\n", Err("status 400")),
+            (
+                "HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 500 x\r\n\r\n",
+                Err("status 500"),
+            ),
+            ("HTTP/1.1 200", Err("no valid HTTP response")),
+            ("-ERR 200 unknown command\r\n", Err("no valid HTTP response")),
+            ("", Err("no valid HTTP response")),
+        ] {
+            let (request, mut server) = begin();
+            server.write_all(response.as_bytes()).unwrap();
+            server.shutdown(Shutdown::Write).unwrap();
+            assert_eq!(finish(request), expected.map_err(String::from), "{response:?}");
+        }
+    }
+
+    #[test]
+    fn silent_server_times_out_and_endless_response_passes() {
+        let (mut request, _server) = begin();
+        assert!(matches!(
+            request.poll(request.deadline()),
+            Some(Err(HttpCheckError::TimedOut))
+        ));
+
+        let (mut request, mut server) = begin();
+        server.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+        wait(&request);
+        let now = Instant::now();
+        assert!(request.poll(now).is_none());
+        assert!(matches!(request.poll(now + DRAIN_TIMEOUT), Some(Ok(()))));
+    }
+}
