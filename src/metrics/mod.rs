@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 
 pub mod instance;
+pub mod job;
 pub mod meta;
 pub mod reader;
 #[cfg(feature = "cluster")]
