@@ -90,3 +90,62 @@ PY
     restarted() { [ "$(grep -xE 'started|saved' "$L/log/stderr/app.log" | head -n 3 | xargs)" = 'started saved started' ]; }
     eventually restarted
 }
+
+is_ready() { grep -q "\"ready\":$2" "$L/run/knots/app/$1.0.exit"; }
+
+@test "HTTP checks follow the response status, and a program outside the container cannot pass them" {
+    shell web 'exec httpd -f -p 127.0.0.1:17311 -h /data' 'volumes: {/data: !Persistent /data}' 'restart-timeout: 60' \
+        'ready: {http: "17311/up"}' 'health: {http: ":17311/up", interval: 1, failures: 1}'
+    shell broken 'exec httpd -f -p 17312 -h /tmp' 'ready: {http: "17312/up", timeout: 1.5}'
+    sleeper foreign 'ready: {http: "17311/up", timeout: 1.5}'
+    mkdir -m 755 "$L/host/data"
+    install -m 644 /dev/null "$L/host/data/up"
+    for name in web broken foreign; do echo "$name: {image: img.v1, config: /config/$name.yaml}"; done | processes
+    lithos_check -C "$L/master.yaml" --explain app/web | grep -qx 'ready GET http://127.0.0.1:17311/up timeout=60s'
+    start_tree
+    eventually is_ready web true
+    eventually is_ready broken false
+    eventually is_ready foreign false
+    contains "$(cat "$L/log/stderr/app.log")" 'readiness timeout: GET http://127.0.0.1:17312/up: status 404'
+    is web deaths 0
+    rm "$L/host/data/up"
+    eventually is web unhealthy 1
+    contains "$(cat "$L/log/app.log")" 'GET http://127.0.0.1:17311/up: status 404, consecutive failures: 1'
+}
+
+@test "command checks run confined as the service's user, and a hung command is killed" {
+    cat > "$IMAGE/config/ready.sh" <<'SH'
+{ id -u; pwd; echo "$GREETING"; grep -E '^(CapEff|NoNewPrivs|Seccomp):' /proc/self/status; } > /data/seen
+SH
+    mkdir -m 777 "$L/host/data"
+    sleeper good 'environ: {GREETING: hello}' 'workdir: /data' 'volumes: {/data: !Persistent /data}' \
+        'ready: {command: [sh, /config/ready.sh]}' 'health: {command: ["true"], interval: 1, failures: 1}'
+    sleeper bad 'ready: {command: [sh, -c, "echo no database >&2; exit 3"], timeout: 1.5}'
+    sleeper hung 'restart-timeout: 60' 'health: {command: ["yes"], interval: 1, timeout: 1, failures: 1}'
+    sleeper typo 'health: {command: [missing], interval: 1, failures: 1}'
+    sleeper slow 'kill-timeout: 600' 'ready: {command: [sh, -c, "trap : TERM; while :; do sleep 1; done"]}'
+    for name in good bad hung typo slow; do echo "$name: {image: img.v1, config: /config/$name.yaml}"; done | processes
+    start_tree
+    eventually is_ready good true
+    [ "$(xargs < "$L/host/data/seen")" = '1 /data hello CapEff: 0000000000000000 NoNewPrivs: 1 Seccomp: 2' ]
+    eventually is_ready bad false
+    grep -q 'app/bad.0 did not become ready.*exited with code 3, output "no database"' "$L/log/app.log"
+    eventually is hung unhealthy 1
+    grep -q 'app/hung.0 is unhealthy.*command "yes": timed out' "$L/log/app.log"
+    eventually grep -q 'app/typo.0: cannot run the liveness check.*cannot execute "missing"' "$L/log/app.log"
+    is typo deaths 0
+    is good deaths 0
+    # A check in progress does not delay a stop.
+    kill -TERM "$TREE"
+    eventually running 0
+}
+
+@test "invalid HTTP and command checks are rejected" {
+    for case in 'ready: {http: /up}|ready.http' 'health: {http: "80/a b"}|health.http' 'ready: {command: []}|ready.command' \
+        'ready: {http: "@{port}"}|is not declared' 'health: {http: "80", command: [x]}|needs exactly one'; do
+        sleeper web "${case%|*}"
+        run lithos_check --check-container "$IMAGE/config/web.yaml"
+        [ "$status" -eq 1 ]
+        contains "$output" "${case#*|}"
+    done
+}

@@ -391,3 +391,14 @@ SH
     run ! pgrep -f "^lithos_knot .*$L/"
     [ ! -e "$L/run/state/app/cmd.early.1" ]
 }
+
+@test "subdirs of a tmpfs belong to the process's user and can be its working directory" {
+    script dirs 'workdir: /tmp/a/b' 'volumes: {/tmp: !Tmpfs {mode: 0o755, subdirs: {a/b: {mode: 0o750}}}}' \
+        <<< 'touch file && stat -c "%n %a %u" /tmp/a /tmp/a/b'
+    echo 'dirs: {image: img.v1, config: /config/dirs.yaml, kind: Command}' | processes
+    lithos_check -C "$L/master.yaml"
+    [ "$(inside dirs | xargs)" = '/tmp/a 755 1 /tmp/a/b 750 1' ]
+    script dirs 'volumes: {/tmp: !Tmpfs {subdirs: {../etc/x: {}}}}' < /dev/null
+    run ! lithos_check -C "$L/master.yaml"
+    contains "$output" subdirs
+}

@@ -183,3 +183,13 @@ SH
     eventually said
     running 0
 }
+
+# bats test_tags=root
+@test "the command of a health check receives the secrets of the service" {
+    keyed myapp
+    echo '[ "$PASSWORD" = the_secret ]' > "$IMAGE/config/ready.sh"
+    sleeper web "secret-environ: {PASSWORD: \"$SECRET\"}" 'ready: {command: [sh, /config/ready.sh]}'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    start_tree
+    eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
+}

@@ -37,6 +37,11 @@ pub fn check_container(
     for op in &spec.root.ops {
         problems.extend(simulate_mount(&mut view, op, &spec.directories).err());
     }
+    problems.extend(
+        spec.tmpfs_subdirs
+            .keys()
+            .filter_map(|path| view.create_dir(path).err()),
+    );
     let secrets = has_secrets.then_some(policy::SECRETS_DIR);
     for dir in [TMP].into_iter().chain(secrets) {
         problems.extend(view.resolve_as_root(Path::new(dir)).err());

@@ -170,6 +170,19 @@ impl<'a> SimulatedRootfs<'a> {
         Ok(())
     }
 
+    /// Simulates the creation of an empty directory in a tmpfs.
+    pub fn create_dir(&mut self, path: &Path) -> Result<(), ContainerSetupProblem> {
+        let parent = self.resolve_as_root(path.parent().unwrap_or(path))?;
+        let directory = SimulatedMount {
+            point: parent.path.join(path.file_name().unwrap_or_default()),
+            contents: SimulatedMountContents::EmptyDirectory,
+            name: parent.mounted.name.clone(),
+            flags: parent.mounted.flags,
+        };
+        self.mounts.push(directory);
+        Ok(())
+    }
+
     /// Resolves `path` without checking permissions.
     pub fn resolve_as_root(&self, path: &Path) -> Result<ResolvedContainerPath<'_>, ContainerSetupProblem> {
         self.walk(path, false)

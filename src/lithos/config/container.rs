@@ -10,7 +10,7 @@ use serde_derive::Deserialize;
 use super::ids::ID;
 use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
 use crate::config::keys::{defaults, keys, HasConfigSchema};
-use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE, MODE, RELATIVE};
+use crate::config::schema::{ConfigPathConstraint, YamlMappingKeyConstraint, ABSOLUTE, MODE, RELATIVE};
 use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 
 const TEXT: ConfigValueSchema = ConfigValueSchema::Text;
@@ -31,6 +31,10 @@ const DESCRIPTOR: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 
 const DIGITS: ConfigValueSchema = ConfigValueSchema::Digits;
 const PERCENT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100 };
 const FAILURES: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };
+const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+    &TmpfsSubdirConfig::KIND,
+);
 const ACTIVATION: ConfigValueSchema = ConfigValueSchema::Choice(&["systemd"]);
 
 keys! {
@@ -251,6 +255,16 @@ keys! {
         user: Option<u32> as ID,
         /// Group ID inside the container. Defaults to root's group.
         group: Option<u32> as ID,
+        /// Directories to create in the volume. They belong to the user and group of the process.
+        subdirs: BTreeMap<PathBuf, TmpfsSubdirConfig> as SUBDIRS,
+    }
+}
+
+keys! {
+    /// A directory in a `!Tmpfs` volume.
+    pub struct TmpfsSubdirConfig {
+        /// Permissions of the directory.
+        mode: u32 as MODE = 0o755,
     }
 }
 
@@ -295,6 +309,10 @@ keys! {
     pub struct ReadinessCheckConfig {
         /// TCP port that accepts connections once the process is ready.
         tcp: Option<String>,
+        /// `PORT` or `PORT/PATH` that responds to an HTTP GET request with a status from 200 to 399 once the process is ready.
+        http: Option<String>,
+        /// Program and arguments of a command that exits with code 0 once the process is ready.
+        command: Option<Vec<String>>,
         /// File that exists once the process is ready.
         file: Option<PathBuf> as ABSOLUTE,
         /// Waits for the process to send `READY=1` to the socket in `NOTIFY_SOCKET`; see sd_notify(3).
@@ -309,13 +327,17 @@ keys! {
     pub struct LivenessCheckConfig {
         /// TCP port that must accept connections.
         tcp: Option<String>,
+        /// `PORT` or `PORT/PATH` that must respond to an HTTP GET request with a status from 200 to 399.
+        http: Option<String>,
+        /// Program and arguments of a command that must exit with code 0.
+        command: Option<Vec<String>>,
         /// File that the process must modify regularly.
         file: Option<PathBuf> as ABSOLUTE,
         /// Requires the process to send `WATCHDOG=1` regularly; see sd_notify(3).
         watchdog: bool,
         /// Interval between checks, or maximum interval between `WATCHDOG=1` messages, in seconds.
         interval: u32 as WHOLE_SECONDS = 10,
-        /// Connection timeout of the `tcp` check, in seconds.
+        /// Timeout of one `tcp`, `http` or `command` check, in seconds.
         timeout: u32 as WHOLE_SECONDS = 5,
         /// Maximum time since `file` was last modified, in seconds.
         max_age: u32 as WHOLE_SECONDS = 60,

@@ -131,7 +131,8 @@ fn tags_without_value_use_defaults() {
             size,
             mode: None,
             user: None,
-            group: None
+            group: None,
+            subdirs: Default::default()
         })
     );
     assert!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::InstanceTemplateVariables;
+use crate::daemon::http_check::HttpCheckTarget;
 use crate::lithos::config::container::PortVariableOptions;
 use crate::lithos::config::{LithosContainerConfig, TcpPortConfig, TemplateVariableType};
 
@@ -36,6 +37,26 @@ pub struct SubstitutedContainerConfig {
     pub ready_port: Option<u16>,
     /// Port of the TCP liveness check (`health.tcp`).
     pub health_port: Option<u16>,
+    /// The value of `ready.http` or `ready.command`.
+    pub ready_probe: Option<SubstitutedProbe>,
+    /// The value of `health.http` or `health.command`.
+    pub health_probe: Option<SubstitutedProbe>,
+}
+
+/// An HTTP or command health check, after substitution.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SubstitutedProbe {
+    Http(HttpCheckTarget),
+    Command { program: String, arguments: Vec<String> },
+}
+
+impl SubstitutedProbe {
+    pub fn http_port(&self) -> Option<u16> {
+        match self {
+            SubstitutedProbe::Http(target) => Some(target.port),
+            SubstitutedProbe::Command { .. } => None,
+        }
+    }
 }
 
 /// Returns the template variables that use socket activation, sorted by name, with their file descriptors.
@@ -98,6 +119,14 @@ impl SubstitutedContainerConfig {
         effective.ready_port = ready.and_then(|port| substituter.substitute_port("ready.tcp", port));
         let health = container.health.as_ref().and_then(|h| h.tcp.as_deref());
         effective.health_port = health.and_then(|port| substituter.substitute_port("health.tcp", port));
+        if let Some(ready) = &container.ready {
+            effective.ready_probe =
+                substituter.substitute_probe("ready", ready.http.as_deref(), ready.command.as_deref());
+        }
+        if let Some(health) = &container.health {
+            effective.health_probe =
+                substituter.substitute_probe("health", health.http.as_deref(), health.command.as_deref());
+        }
         add_socket_activation(&mut effective, container, &mut substituter);
         match substituter.errors.is_empty() {
             true => Ok(effective),
@@ -142,6 +171,28 @@ impl TemplateSubstituter<'_> {
             self.errors
                 .extend(errors.iter().map(|reason| format!("{key}: {reason}")));
             String::new()
+        })
+    }
+
+    fn substitute_probe(
+        &mut self,
+        section: &str,
+        http: Option<&str>,
+        command: Option<&[String]>,
+    ) -> Option<SubstitutedProbe> {
+        if let Some(http) = http {
+            let (key, before) = (format!("{section}.http"), self.errors.len());
+            let target = self.substitute(&key, http).parse::<HttpCheckTarget>();
+            if let (Err(reason), true) = (&target, self.errors.len() == before) {
+                self.errors.push(format!("{key}: {reason}"));
+            }
+            return target.ok().map(SubstitutedProbe::Http);
+        }
+        let key = format!("{section}.command");
+        let mut words = command?.iter().map(|word| self.substitute(&key, word));
+        Some(SubstitutedProbe::Command {
+            program: words.next()?,
+            arguments: words.collect(),
         })
     }
 
@@ -212,6 +263,25 @@ mod tests {
         );
         let errors = effective("environ: {P: \"pid @{lithos:pid}\"}", &[]).unwrap_err();
         assert!(errors[0].starts_with("environ.P: "), "{errors:?}");
+    }
+
+    #[test]
+    fn probes_are_checked_after_substitution() {
+        let file =
+            "variables: {p: !TcpPort}\nready: {http: \":@{p}/up\"}\nhealth: {command: [ping, \"@{p}\"]}";
+        let e = effective(file, &[("p", "81")]).unwrap();
+        assert_eq!(
+            e.ready_probe,
+            Some(SubstitutedProbe::Http("81/up".parse().unwrap()))
+        );
+        assert_eq!(
+            e.health_probe,
+            Some(SubstitutedProbe::Command {
+                program: "ping".into(),
+                arguments: vec!["81".into()]
+            })
+        );
+        assert!(effective(file, &[("p", "x")]).unwrap_err()[0].starts_with("ready.http: "));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::config::{ProcessEntryKind, ProcessesFileEntry};
 
-pub use effective::{socket_activation_fds, SubstitutedContainerConfig, TcpListenerSpec};
+pub use effective::{socket_activation_fds, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
 pub use substitute::InstanceTemplateVariables;
 

@@ -176,7 +176,7 @@ impl ContainerLauncher {
         // Secrets override the container file's environment variables, but not the reserved ones that lithos
         // sets.
         let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
-        spec.process.set_environment(secrets.environ);
+        spec.set_environment(secrets.environ);
         let inherits_output = match channel.is_some() && !loaded.is_supervised_by_tree(channel) {
             true => command_output::inherited_streams(&spec.process, &loaded.output_log()),
             false => [spec.process.interactive; 2],
@@ -458,6 +458,7 @@ impl ContainerLauncher {
         let ContainerSpec {
             name,
             settings,
+            tmpfs_subdirs,
             ids,
             process,
             sockets,
@@ -467,6 +468,7 @@ impl ContainerLauncher {
         } = self.spec;
         ContainerInitSetup {
             settings,
+            tmpfs_subdirs,
             container_sockets: sockets.into_iter().filter(|socket| socket.inside).collect(),
             network,
             init: ContainerInitProcess {

@@ -4,21 +4,30 @@
 use std::path::{Path, PathBuf};
 
 use super::{effective_ids, state_dir_permissions, SandboxPolicyViolation};
+use crate::daemon::http_check::HttpCheckTarget;
 use crate::lithos::config::{
     ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig,
 };
-use crate::lithos::instance::SubstitutedContainerConfig;
+use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe};
 
 /// Validates the `health` section of a container file, independently of the sandbox.
 pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let health = container.health.as_ref()?;
-    let kinds =
-        usize::from(health.tcp.is_some()) + usize::from(health.file.is_some()) + usize::from(health.watchdog);
-    if kinds != 1 {
+    let kinds = [
+        health.tcp.is_some(),
+        health.http.is_some(),
+        health.command.is_some(),
+        health.file.is_some(),
+        health.watchdog,
+    ];
+    if kinds.iter().filter(|is_set| **is_set).count() != 1 {
         return Some(SandboxPolicyViolation::new(
             "health",
-            "needs exactly one of tcp, file and watchdog",
+            "needs exactly one of tcp, http, command, file and watchdog",
         ));
+    }
+    if let Some(violation) = check_probe("health", health.http.as_deref(), health.command.as_deref()) {
+        return Some(violation);
     }
     if container.kind == ContainerRunMode::Command {
         return Some(SandboxPolicyViolation::new(
@@ -32,6 +41,43 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyVi
     }
     let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
     Some(SandboxPolicyViolation::new("health.file", text))
+}
+
+/// Validates the `http` and `command` keys of `section`. A target with template variables is validated after
+/// their substitution.
+pub(super) fn check_probe(
+    section: &str,
+    http: Option<&str>,
+    command: Option<&[String]>,
+) -> Option<SandboxPolicyViolation> {
+    if let Some(target) = http.filter(|target| !target.contains("@{")) {
+        let reason = target.parse::<HttpCheckTarget>().err()?;
+        return Some(SandboxPolicyViolation::new(format!("{section}.http"), reason));
+    }
+    command?.first().is_none_or(String::is_empty).then(|| {
+        let text = "needs a program and its arguments, such as [pg_isready, -q]";
+        SandboxPolicyViolation::new(format!("{section}.command"), text)
+    })
+}
+
+/// Rejects HTTP checks of a socket that is outside the container's network namespace.
+pub(super) fn check_http_ports(
+    sandbox: &SandboxConfig,
+    effective: &SubstitutedContainerConfig,
+) -> Option<SandboxPolicyViolation> {
+    sandbox.bridged_network.as_ref()?;
+    let probes = [
+        ("ready.http", &effective.ready_probe),
+        ("health.http", &effective.health_probe),
+    ];
+    probes.into_iter().find_map(|(key, probe)| {
+        let port = probe.as_ref()?.http_port()?;
+        let mut listeners = effective.listeners.iter();
+        listeners.any(|listener| listener.port == port && listener.socket.external).then(|| {
+            let text = format!("port {port} is `external`, so the check cannot reach it; use another port or another kind of check");
+            SandboxPolicyViolation::new(key, text)
+        })
+    })
 }
 
 /// Returns whether `file` is in a `!Statedir` or `!Tmpfs` volume.
@@ -88,9 +134,9 @@ pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -
     effective.listeners.iter().any(|listener| listener.port == port)
 }
 
-/// Returns a warning if the TCP readiness check always passes or may block a rolling update.
+/// Returns a warning if a TCP or HTTP readiness check always passes or may block a rolling update.
 ///
-/// The check always passes if lithos itself listens on the port. It may block an update if the old and the
+/// A TCP check always passes if lithos itself listens on the port. A check may block an update if the old and the
 /// new instance need the same port. Neither is an error, because earlier releases accept such configurations
 /// and a program can share its port with `SO_REUSEPORT` (see socket(7)).
 pub fn readiness_warning(
@@ -98,7 +144,13 @@ pub fn readiness_warning(
     entry: &ProcessesFileEntry,
     effective: &SubstitutedContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
-    let port = effective.ready_port?;
+    let http_port = effective
+        .ready_probe
+        .as_ref()
+        .and_then(SubstitutedProbe::http_port);
+    let port = effective
+        .ready_port
+        .or(http_port.filter(|port| !is_lithos_owned_port(effective, *port)))?;
     if is_lithos_owned_port(effective, port) {
         return Some(lithos_owned_port_violation("ready.tcp", &port.to_string()));
     }
@@ -162,7 +214,7 @@ pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<Sandb
     Some(lithos_owned_port_violation("health.tcp", &port.to_string()))
 }
 
-/// Rejects a TCP liveness check if several instances share the port.
+/// Rejects a TCP or HTTP liveness check if several instances share the port.
 ///
 /// The check could reach the wrong instance, so one unhealthy instance could get the others killed.
 pub(super) fn check_shared_port(
@@ -170,10 +222,15 @@ pub(super) fn check_shared_port(
     entry: &ProcessesFileEntry,
     container: &LithosContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
-    container.health.as_ref()?.tcp.as_ref()?;
+    let health = container.health.as_ref()?;
+    let key = health
+        .tcp
+        .as_ref()
+        .map(|_| "health.tcp")
+        .or(health.http.as_ref().map(|_| "health.http"))?;
     (entry.instances > 1 && sandbox.bridged_network.is_none()).then(|| {
         let text = "several instances share this port on the host network, so the check may reach the wrong one; use \
-         `file` or `watchdog` instead";
-        SandboxPolicyViolation::new("health.tcp", text)
+         `command`, `file` or `watchdog` instead";
+        SandboxPolicyViolation::new(key, text)
     })
 }

@@ -92,6 +92,7 @@ pub fn check(
         Ok(effective) => {
             violations.extend(ports::check(sandbox, container, &effective));
             violations.extend(health::check_port(&effective));
+            violations.extend(health::check_http_ports(sandbox, &effective));
             violations.extend(effective.host_name.as_deref().and_then(process::check_host_name));
             if violations.is_empty() {
                 return Ok(effective);

@@ -88,11 +88,22 @@ pub(super) fn check_name(name: &ContainerInstanceName) -> Option<SandboxPolicyVi
     })
 }
 
-fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
+pub(super) fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let ready = container.ready.as_ref()?;
-    let kinds =
-        usize::from(ready.tcp.is_some()) + usize::from(ready.file.is_some()) + usize::from(ready.notify);
-    (kinds != 1).then(|| SandboxPolicyViolation::new("ready", "needs exactly one of tcp, file and notify"))
+    let kinds = [
+        ready.tcp.is_some(),
+        ready.http.is_some(),
+        ready.command.is_some(),
+        ready.file.is_some(),
+        ready.notify,
+    ];
+    if kinds.iter().filter(|is_set| **is_set).count() != 1 {
+        return Some(SandboxPolicyViolation::new(
+            "ready",
+            "needs exactly one of tcp, http, command, file and notify",
+        ));
+    }
+    super::health::check_probe("ready", ready.http.as_deref(), ready.command.as_deref())
 }
 
 /// The environment variables that socket activation sets. A container file that uses socket activation must

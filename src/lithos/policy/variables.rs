@@ -49,6 +49,7 @@ pub(super) fn check_values(
 pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
     let mut violations = check_activation(container);
     violations.extend(super::health::check(container));
+    violations.extend(super::process::check_ready(container));
     let values = container
         .variables
         .keys()
@@ -77,6 +78,22 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolic
     }
     for port in container.tcp_ports.keys() {
         check_template("tcp-ports".into(), port);
+    }
+    let ready = container
+        .ready
+        .iter()
+        .map(|ready| ("ready", &ready.http, &ready.command));
+    let health = container
+        .health
+        .iter()
+        .map(|health| ("health", &health.http, &health.command));
+    for (section, http, command) in ready.chain(health) {
+        if let Some(target) = http {
+            check_template(format!("{section}.http"), target);
+        }
+        for word in command.iter().flatten() {
+            check_template(format!("{section}.command"), word);
+        }
     }
     if let Some(name) = &container.host_name {
         check_template("host-name".into(), name);

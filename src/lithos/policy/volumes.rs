@@ -62,7 +62,15 @@ pub(super) fn check(
             LithosVolumeConfig::Persistent(volume) => host_path(&volume.path, &[writable]).err(),
             LithosVolumeConfig::Statedir(volume) => has_parent_dir_component(&volume.path)
                 .then(|| format!("{:?} must not contain `..`", volume.path)),
-            LithosVolumeConfig::Tmpfs(_) => None,
+            LithosVolumeConfig::Tmpfs(volume) => {
+                let mut subdirs = volume.subdirs.keys();
+                let invalid = subdirs.find(|path| {
+                    path.is_absolute() || path.file_name().is_none() || has_parent_dir_component(path)
+                });
+                invalid.map(|path| {
+                    format!("subdirs: {path:?} must be a relative path below the mount point, without `..`")
+                })
+            }
         };
         let object = format!("volumes.{}", target.display());
         if has_parent_dir_component(target) {

@@ -8,14 +8,18 @@ use std::time::Duration;
 
 use crate::container::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::lithos::instance::SubstitutedProbe;
 use crate::lithos::instance::TcpListenerSpec;
 use crate::lithos::knot::planning::hosts;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
 use crate::lithos::knot::planning::spec::*;
 use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
-use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, plan_volume, shared_memory};
+use crate::lithos::knot::planning::volumes::{
+    disk_io_limits, has_private_shm, plan_volume, shared_memory, tmpfs_subdirs,
+};
 use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerKernelSettings};
 use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
+use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;
 use crate::lithos::policy;
 use crate::sys::capability::CapabilitySet;
@@ -113,7 +117,8 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
         disks: disk_io_limits(s)?,
         network,
         settings,
-        supervision: supervision(s)?,
+        tmpfs_subdirs: tmpfs_subdirs(s.container),
+        supervision: supervision(s, &process, &ids)?,
         ids,
         process,
     })
@@ -283,15 +288,17 @@ fn network(s: &ContainerSpecInputs<'_>) -> ContainerNetworkMode {
     ContainerNetworkMode::Bridged(attachment, bridged.after_setup_command.clone())
 }
 
-fn supervision(s: &ContainerSpecInputs<'_>) -> Result<ProcessSupervisionSpec, String> {
+fn supervision(
+    s: &ContainerSpecInputs<'_>,
+    process: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+) -> Result<ProcessSupervisionSpec, String> {
     let container = s.container;
     let port = s.values.health_port.map(|port| probe_address(s, port));
-    let ids = policy::effective_ids(s.sandbox, container)
-        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
-    let health = container
-        .health
-        .as_ref()
-        .map(|keys| LivenessCheckSpec::from_config(keys, port, (ids.uid, ids.gid)));
+    let probe = |probe: &Option<SubstitutedProbe>| Some(service_probe(s, probe.as_ref()?, process, ids));
+    let health = container.health.as_ref().map(|keys| {
+        LivenessCheckSpec::from_config(keys, port, probe(&s.values.health_probe), (ids.uid, ids.gid))
+    });
     Ok(ProcessSupervisionSpec {
         stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
             format!(
@@ -303,7 +310,7 @@ fn supervision(s: &ContainerSpecInputs<'_>) -> Result<ProcessSupervisionSpec, St
         restart_in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),
-        ready: readiness_check(s)?,
+        ready: readiness_check(s, probe(&s.values.ready_probe))?,
         health: health.transpose()?,
     })
 }
@@ -313,15 +320,44 @@ fn probe_address(s: &ContainerSpecInputs<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(s.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
 }
 
-fn readiness_check(s: &ContainerSpecInputs<'_>) -> Result<Option<ReadinessCheckSpec>, String> {
+fn service_probe(
+    s: &ContainerSpecInputs<'_>,
+    probe: &SubstitutedProbe,
+    service: &ContainerProcessSpec,
+    ids: &ContainerCredentials,
+) -> ServiceProbe {
+    match probe {
+        SubstitutedProbe::Http(target) => ServiceProbe::Http {
+            address: probe_address(s, target.port),
+            target: target.clone(),
+            ids: (ids.uid, ids.gid),
+        },
+        SubstitutedProbe::Command { program, arguments } => {
+            let process = ContainerProcessSpec {
+                program: program.clone(),
+                arguments: arguments.clone(),
+                pid_variables: Vec::new(),
+                output: None,
+                ..service.clone()
+            };
+            ServiceProbe::Command(Box::new(process), ids.clone())
+        }
+    }
+}
+
+fn readiness_check(
+    s: &ContainerSpecInputs<'_>,
+    probe: Option<ServiceProbe>,
+) -> Result<Option<ReadinessCheckSpec>, String> {
     let Some(ready) = &s.container.ready else {
         return Ok(None);
     };
-    let condition = match (s.values.ready_port, &ready.file, ready.notify) {
-        (Some(port), None, false) => ReadinessCondition::Tcp(probe_address(s, port)),
-        (None, Some(file), false) => ReadinessCondition::File(file.clone()),
-        (None, None, true) => ReadinessCondition::Notify,
-        _ => return Err("ready: needs exactly one of tcp, file and notify".into()),
+    let condition = match (s.values.ready_port, probe, &ready.file, ready.notify) {
+        (Some(port), None, None, false) => ReadinessCondition::Tcp(probe_address(s, port)),
+        (None, Some(probe), None, false) => ReadinessCondition::Service(probe),
+        (None, None, Some(file), false) => ReadinessCondition::File(file.clone()),
+        (None, None, None, true) => ReadinessCondition::Notify,
+        _ => return Err("ready: needs exactly one of tcp, http, command, file and notify".into()),
     };
     if s.values
         .ready_port

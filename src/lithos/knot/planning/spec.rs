@@ -2,7 +2,7 @@
 //!
 //! This module makes no system calls. `lithos_check --explain` prints the spec's `Display` output.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use crate::lithos::config::IoRateLimits;
 use crate::lithos::knot::message::RunningContainerState;
 use crate::lithos::knot::setup::sysctl::ContainerKernelSettings;
 use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
+use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;
 use crate::sys::capability::CapabilitySet;
 use crate::sys::cgroup::CgroupLimits;
@@ -31,6 +32,8 @@ pub struct ContainerSpec {
     pub files: Vec<GeneratedContainerFile>,
     /// Host directories that must exist before the root file system is assembled.
     pub directories: Vec<VolumeDirectorySpec>,
+    /// Directories to create in `!Tmpfs` volumes, with their modes. A parent sorts before its children.
+    pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
     /// The hostname and namespaced sysctls.
     pub settings: ContainerKernelSettings,
     /// The user and group IDs, and their mappings to host IDs.
@@ -256,10 +259,30 @@ pub struct ReadinessCheckSpec {
 pub enum ReadinessCondition {
     /// The process accepts TCP connections on this address, which is either loopback or the container's own.
     Tcp(SocketAddr),
+    /// The process passes an HTTP or command probe.
+    Service(ServiceProbe),
     /// The process has created this file.
     File(PathBuf),
     /// The process has sent `READY=1`. See sd_notify(3).
     Notify,
+}
+
+impl ContainerSpec {
+    /// Sets environment variables for the main process and for the commands of its health checks.
+    pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
+        let ProcessSupervisionSpec { ready, health, .. } = &mut self.supervision;
+        if let Some(ReadinessCondition::Service(ServiceProbe::Command(process, _))) =
+            ready.as_mut().map(|ready| &mut ready.condition)
+        {
+            process.set_environment(variables.clone());
+        }
+        if let Some(LivenessProbe::Service(ServiceProbe::Command(process, _), _)) =
+            health.as_mut().map(|health| &mut health.probe)
+        {
+            process.set_environment(variables.clone());
+        }
+        self.process.set_environment(variables);
+    }
 }
 
 impl fmt::Display for ContainerSpec {
@@ -269,6 +292,9 @@ impl fmt::Display for ContainerSpec {
             writeln!(f, "{directory}")?;
         }
         write!(f, "{}", self.root)?;
+        for (path, mode) in &self.tmpfs_subdirs {
+            writeln!(f, "subdir {} mode={mode:o}", path.display())?;
+        }
         for file in &self.files {
             writeln!(f, "{file}")?;
         }
@@ -441,7 +467,11 @@ impl fmt::Display for ProcessSupervisionSpec {
             writeln!(f, "restart in place, at most every {:?}", self.restart_timeout)?;
         }
         if let Some(ready) = &self.ready {
-            writeln!(f, "ready {:?} timeout={:?}", ready.condition, ready.timeout)?;
+            match &ready.condition {
+                ReadinessCondition::Service(probe) => write!(f, "ready {probe}")?,
+                condition => write!(f, "ready {condition:?}")?,
+            }
+            writeln!(f, " timeout={:?}", ready.timeout)?;
         }
         if let Some(health) = &self.health {
             writeln!(f, "health {health}")?;

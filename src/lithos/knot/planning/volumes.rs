@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use crate::container::plan::FileOwnerOverride;
 use crate::container::{MountOpSource, MountOperation};
 use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig};
-use crate::lithos::config::LithosVolumeConfig;
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig};
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
 use crate::lithos::knot::planning::spec::{ContainerCredentials, DiskIoLimit, VolumeDirectorySpec};
 use crate::lithos::policy;
@@ -89,6 +89,24 @@ pub fn plan_volume(
         target: point.into(),
         flags,
     })
+}
+
+/// Returns the `subdirs` of all `!Tmpfs` volumes and their missing parents, as absolute paths with modes.
+pub fn tmpfs_subdirs(container: &LithosContainerConfig) -> BTreeMap<PathBuf, u32> {
+    let mut modes = BTreeMap::new();
+    for (point, volume) in &container.volumes {
+        let LithosVolumeConfig::Tmpfs(tmpfs) = volume else {
+            continue;
+        };
+        for (subdir, options) in &tmpfs.subdirs {
+            let path: PathBuf = point.join(subdir).components().collect();
+            for parent in path.ancestors().take_while(|parent| parent != point) {
+                modes.entry(parent.to_path_buf()).or_insert(0o755);
+            }
+            modes.insert(path, options.mode);
+        }
+    }
+    modes
 }
 
 fn persistent(
@@ -239,5 +257,22 @@ fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<Hos
             path: s.image.into(),
         }),
         None => Err("is neither / nor the mount point of a volume".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subdirs_include_their_parents() {
+        let text =
+            "executable: /x\nvolumes: {/run: !Tmpfs {subdirs: {a/b/c: {mode: 0o700}, a: {mode: 0o777}}}}";
+        let container = crate::lithos::config::parse("c", text.as_bytes()).unwrap();
+        let expected = [("/run/a", 0o777), ("/run/a/b", 0o755), ("/run/a/b/c", 0o700)];
+        assert_eq!(
+            Vec::from_iter(tmpfs_subdirs(&container)),
+            expected.map(|(path, mode)| (PathBuf::from(path), mode))
+        );
     }
 }

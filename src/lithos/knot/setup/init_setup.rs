@@ -4,8 +4,10 @@
 //! The init process is a clone of the host process and never calls exec, so it needs no host files inside the
 //! container. Its exit code is the exit code of `lithos_knot`.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 
 use crate::container::PreparedMountPlan;
 use crate::lithos::knot::message::{self, exit};
@@ -18,6 +20,7 @@ use crate::lithos::log::reopen::LogFileReceiver;
 use crate::sys::capability::{self, CapabilitySet};
 use crate::sys::descriptors::{close_all_but, set_non_dumpable};
 use crate::sys::namespace::unshare;
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, NamespaceFlags};
 use crate::sys::{keyring, listen};
@@ -27,6 +30,8 @@ use crate::sys::{keyring, listen};
 pub struct ContainerInitSetup {
     /// The hostname and sysctls.
     pub settings: ContainerKernelSettings,
+    /// Directories to create in `!Tmpfs` volumes, with their modes.
+    pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
     /// Sockets to open in the container's network namespace.
     pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
@@ -113,6 +118,27 @@ impl ContainerInitSetup {
         close_all_but(3, &keep)
     }
 
+    /// Creates the `subdirs` of `!Tmpfs` volumes. This is not part of the mount plan, because a process cannot
+    /// create files in a tmpfs of a user namespace until it has switched to a mapped user.
+    fn create_tmpfs_subdirs(&self) -> io::Result<()> {
+        for (path, mode) in &self.tmpfs_subdirs {
+            let create = || {
+                capability::raise_permitted()?;
+                let root = ConfinedRootDir::open("/")?;
+                root.mkdir(path, 0o700)?;
+                root.chown(path, self.init.ids.uid, self.init.ids.gid)?;
+                root.chmod(path, *mode)
+            };
+            create().map_err(|e| {
+                io::Error::new(
+                    e.kind(),
+                    format!("cannot create {} from `subdirs`: {e}", path.display()),
+                )
+            })?;
+        }
+        Ok(())
+    }
+
     /// Drops privileges. Init keeps only the service's capabilities, plus the capabilities needed to signal
     /// the service and to switch to its user on restart.
     fn drop_privileges(&mut self) -> io::Result<()> {
@@ -140,6 +166,7 @@ impl ContainerInitSetup {
                 e,
             )
         })?;
+        self.create_tmpfs_subdirs()?;
         if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
             let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
             self.init.relay = Some(relay.map_err(|e| {

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
@@ -45,7 +45,8 @@ pub fn start(
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
-    fork_service(process, ids, descriptors, None)
+    let (child, errors) = start_in_background(process, ids, descriptors)?;
+    wait_for_exec(child, errors, None)
 }
 
 fn describe_failure(step: &str, error: &io::Error) -> String {
@@ -69,15 +70,17 @@ pub fn start_with_timeout(
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
-    fork_service(process, ids, descriptors, Some(EXEC_TIMEOUT))
+    let (child, errors) = start_in_background(process, ids, descriptors)?;
+    wait_for_exec(child, errors, Some(EXEC_TIMEOUT))
 }
 
-fn fork_service(
+/// Starts a process like [`start`], but returns without waiting for `execve`. If the start fails, the child
+/// sends its error message on the returned socket and exits with code 1.
+pub fn start_in_background(
     process: &ContainerProcessSpec,
     ids: &ContainerCredentials,
     descriptors: &ServiceFileDescriptors<'_>,
-    timeout: Option<Duration>,
-) -> io::Result<ChildProcess> {
+) -> io::Result<(ChildProcess, UnixStream)> {
     let (parent_end, child_end) = UnixStream::pair()?;
     // Move the error socket off the descriptor numbers that the process gets, so that none of them overwrites
     // it.
@@ -96,10 +99,7 @@ fn fork_service(
             let _ = write!(File::from(child_end), "{}", describe_failure(&step, &error));
             process::exit_now(1)
         }
-        ForkOutcome::Parent(child) => {
-            drop(child_end);
-            wait_for_exec(child, parent_end, timeout)
-        }
+        ForkOutcome::Parent(child) => Ok((child, parent_end)),
     }
 }
 
@@ -147,7 +147,7 @@ fn exec_service(
     }
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
-    let environment = environment(process);
+    let (program, environment) = (find_program(process), environment(process));
     if process.seccomp {
         if let Err(e) = seccomp_profile::install() {
             return (
@@ -156,8 +156,23 @@ fn exec_service(
             );
         }
     }
-    let error = process::exec(Path::new(&process.program), &argv, &environment);
+    let error = process::exec(&program, &argv, &environment);
     (format!("cannot execute {:?}", process.program), error)
+}
+
+/// Searches the process's `PATH` for a program name without a slash. Only health checks can have such a name.
+fn find_program(process: &ContainerProcessSpec) -> PathBuf {
+    let program = Path::new(&process.program);
+    if process.program.contains('/') {
+        return program.into();
+    }
+    let search_path = process.environment.iter().filter(|(name, _)| name == "PATH");
+    let mut candidates = search_path
+        .flat_map(|(_, dirs)| std::env::split_paths(dirs))
+        .map(|dir| dir.join(program));
+    candidates
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| program.into())
 }
 
 fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {

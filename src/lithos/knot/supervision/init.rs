@@ -21,7 +21,7 @@ use crate::lithos::knot::planning::spec::{
 use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
 use crate::lithos::log::reopen::LogFileReceiver;
 use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
+use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
 use crate::sys::{memory, proc, tty};
 
@@ -55,7 +55,7 @@ pub struct ContainerInitProcess {
     /// The socket on which this process reports the container's status to `lithos_tree` or `lithos_cmd` (the
     /// start channel). `None` once it is closed.
     pub channel: Option<FdPassingSocket>,
-    /// Receives reopened log files from `lithos_tree`.
+    /// Receives reopened log files from `lithos_tree`. `None` unless it supervises this container.
     pub log_receiver: Option<LogFileReceiver>,
     /// Tracks OOM kills in the container's cgroup.
     pub oom_monitor: Option<OomKillMonitor>,
@@ -141,7 +141,7 @@ impl ContainerInitProcess {
 
     /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
     fn has_terminal(&self) -> bool {
-        let is_supervised_by_tree = self.daemon && self.channel.is_some();
+        let is_supervised_by_tree = self.log_receiver.is_some();
         !is_supervised_by_tree && tty::any_stdio_is_terminal()
     }
 
@@ -182,11 +182,7 @@ impl ContainerInitProcess {
             fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
             let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
             let polls_oom = oom_event.is_some();
-            let extra_events = health
-                .connecting()
-                .map(FdPollCondition::Connected)
-                .into_iter()
-                .chain(oom_event);
+            let extra_events = health.poll_condition().into_iter().chain(oom_event);
             let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
             if polls_oom && ready.last() == Some(&true) {
                 self.oom_monitor
@@ -205,7 +201,7 @@ impl ContainerInitProcess {
                 let actions = match signal {
                     libc::SIGTERM => main.stop(Instant::now()),
                     libc::SIGINT => main.disable_restart(),
-                    _ => self.reap(&mut main, &child, &mut has_unreaped)?,
+                    _ => self.reap(&mut main, &child, &mut health, &mut has_unreaped)?,
                 };
                 if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
                     return Ok(code);
@@ -227,7 +223,7 @@ impl ContainerInitProcess {
                 } else if event == HealthCheckEvent::Ready(true) && proc::is_exiting(child.pid) {
                     // The service became ready but has crashed since. Do not report it as ready, because its
                     // exit is handled next.
-                } else if self.handle_health_event(event) {
+                } else if self.handle_health_event(event, &health) {
                     actions.extend(main.on_unhealthy(now));
                 }
             }
@@ -246,15 +242,12 @@ impl ContainerInitProcess {
     }
 
     /// Logs and reports a health check event. Returns `true` if the service is unhealthy and must be stopped.
-    fn handle_health_event(&mut self, event: HealthCheckEvent) -> bool {
+    fn handle_health_event(&mut self, event: HealthCheckEvent, health: &ServiceHealthMonitor) -> bool {
         let name = &self.name;
         match event {
             HealthCheckEvent::Ready(is_ready) => {
                 if !is_ready {
-                    self.report.log(
-                        Level::Warn,
-                        &format!("{name} did not become ready within its readiness timeout"),
-                    );
+                    self.report.log_readiness_timeout(health.readiness_failure());
                 }
                 self.report_readiness(is_ready);
             }
@@ -306,6 +299,7 @@ impl ContainerInitProcess {
         &mut self,
         main: &mut MainProcessStateMachine,
         child: &ChildProcess,
+        health: &mut ServiceHealthMonitor,
         has_unreaped: &mut bool,
     ) -> io::Result<Vec<MainProcessAction>> {
         let nonblocking = ChildWaitOptions {
@@ -321,6 +315,7 @@ impl ContainerInitProcess {
                     {
                         main_status = Some(status);
                     }
+                    health.on_child_exit(pid, status);
                     continue;
                 }
                 Ok(None) => {}

@@ -99,6 +99,20 @@ impl ContainerLogger {
         self.log(level, &text);
     }
 
+    /// Logs that the process missed its readiness timeout. The `reason` for the latest failed probe also goes to
+    /// the output log, where developers can see it.
+    pub fn log_readiness_timeout(&self, reason: Option<&str>) {
+        let mut text = format!(
+            "{} did not become ready within its readiness timeout",
+            self.formatter.name
+        );
+        if let Some(reason) = reason {
+            text = format!("{text}: {reason}");
+            self.marker(&text);
+        }
+        self.log(Level::Warn, &text);
+    }
+
     /// Logs that the process received `signal` but did not exit within the timeout `after`.
     pub fn log_stop_timeout(&self, signal: i32, after: Duration, uptime: Duration) {
         let (name, uptime) = (&self.formatter.name, uptime.as_secs());

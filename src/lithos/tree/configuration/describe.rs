@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig};
-use crate::lithos::instance::{self, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec};
+use crate::lithos::instance::{
+    self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec,
+};
 use crate::lithos::policy::{self, BridgeAddress};
 use crate::lithos::tree::lifecycle::{
     DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
@@ -25,7 +27,14 @@ pub fn describe_instance(
     let effective = policy::check(sandbox, container, &instance, &name)
         .map_err(|violations| format!("{name}: {}", policy::join_violations(&violations)))?;
     let backoff = &container.restart_backoff;
-    let port = effective.ready_port;
+    // In the host network, another instance that shares the socket may respond to an HTTP check.
+    let http_port = effective
+        .ready_probe
+        .as_ref()
+        .and_then(SubstitutedProbe::http_port);
+    let port = effective
+        .ready_port
+        .or(http_port.filter(|_| sandbox.bridged_network.is_none()));
     let is_lithos_port = port.is_some_and(|port| policy::is_lithos_owned_port(&effective, port));
     Ok(DesiredContainerInstance {
         name: name.to_string(),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::probe::ServiceProbe;
 use crate::lithos::config::container;
 
 /// A validated liveness check: its probe, interval and failure threshold.
@@ -29,6 +30,8 @@ pub enum LivenessProbe {
         /// The connection timeout.
         timeout: Duration,
     },
+    /// The process must pass an HTTP or command probe within the timeout.
+    Service(ServiceProbe, Duration),
     /// The process must modify a file regularly.
     File {
         /// Path of the file inside the container.
@@ -41,28 +44,30 @@ pub enum LivenessProbe {
 }
 
 impl LivenessCheckSpec {
-    /// Builds the check from the container file's `health` section. `address` is the resolved `tcp` port and
-    /// `ids` are the process's user and group.
+    /// Builds the check from the container file's `health` section. `address` is the resolved `tcp` port,
+    /// `service_probe` is its `http` or `command`, and `ids` are the process's user and group.
     ///
     /// Fails unless exactly one probe is configured.
     pub fn from_config(
         keys: &container::LivenessCheckConfig,
         address: Option<SocketAddr>,
+        service_probe: Option<ServiceProbe>,
         ids: (u32, u32),
     ) -> Result<LivenessCheckSpec, String> {
         let seconds = |n: u32| Duration::from_secs(n.into());
-        let probe = match (address, &keys.file, keys.watchdog) {
-            (Some(address), None, false) => LivenessProbe::Tcp {
+        let probe = match (address, service_probe, &keys.file, keys.watchdog) {
+            (Some(address), None, None, false) => LivenessProbe::Tcp {
                 address,
                 ids,
                 timeout: seconds(keys.timeout),
             },
-            (None, Some(path), false) => LivenessProbe::File {
+            (None, Some(probe), None, false) => LivenessProbe::Service(probe, seconds(keys.timeout)),
+            (None, None, Some(path), false) => LivenessProbe::File {
                 path: path.clone(),
                 max_age: seconds(keys.max_age),
             },
-            (None, None, true) => LivenessProbe::Watchdog,
-            _ => return Err("health: needs exactly one of tcp, file and watchdog".into()),
+            (None, None, None, true) => LivenessProbe::Watchdog,
+            _ => return Err("health: needs exactly one of tcp, http, command, file and watchdog".into()),
         };
         Ok(LivenessCheckSpec {
             probe,
@@ -78,6 +83,7 @@ impl LivenessCheckSpec {
             LivenessProbe::File { path, max_age } => {
                 format!("{} was not modified for {max_age:?}", path.display())
             }
+            LivenessProbe::Service(probe, _) => format!("{probe} failed"),
             LivenessProbe::Watchdog => format!("no WATCHDOG=1 received for {:?}", self.interval),
         }
     }
@@ -90,6 +96,7 @@ impl fmt::Display for LivenessCheckSpec {
             LivenessProbe::File { path, max_age } => {
                 write!(f, "file={} max-age={max_age:?}", path.display())?
             }
+            LivenessProbe::Service(probe, timeout) => write!(f, "{probe} timeout={timeout:?}")?,
             LivenessProbe::Watchdog => f.write_str("watchdog")?,
         }
         write!(f, " interval={:?} failures={}", self.interval, self.failures)

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
 use crate::lithos::knot::supervision::health::listen_address;
+use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 use crate::sys::connect;
 use crate::sys::fs::FileTimestamp;
 use crate::sys::listeners::ListenSocketOwnership;
@@ -46,6 +47,10 @@ pub struct LivenessChecker {
     /// Time of the next probe, or the timeout of the pending connection.
     due: Instant,
     connecting: Option<TcpStream>,
+    /// Runs the probe of an `http` or `command` check.
+    pub(super) runner: Option<ServiceProbeRunner>,
+    /// The reason for the runner's latest failure.
+    failure_reason: Option<String>,
     /// The file's last observed mtime, and the time at which that change was observed.
     modified: (Option<FileTimestamp>, Instant),
     has_reported_probe_error: bool,
@@ -58,6 +63,13 @@ impl LivenessChecker {
             consecutive_failures: 0,
             due: now + check.interval,
             connecting: None,
+            runner: match &check.probe {
+                LivenessProbe::Service(probe, timeout) => {
+                    Some(ServiceProbeRunner::new(probe.clone(), *timeout))
+                }
+                _ => None,
+            },
+            failure_reason: None,
             modified: (None, now),
             has_reported_probe_error: false,
             check,
@@ -66,7 +78,10 @@ impl LivenessChecker {
 
     /// Returns the latest time at which `poll` must be called.
     pub fn deadline(&self) -> Instant {
-        self.due
+        self.runner
+            .as_ref()
+            .and_then(ServiceProbeRunner::deadline)
+            .unwrap_or(self.due)
     }
 
     /// Returns the socket of the pending TCP probe. It becomes writable when the connection attempt
@@ -91,7 +106,7 @@ impl LivenessChecker {
         let result = match self.connection_result() {
             Some(result) => result,
             None if now < self.due => return None,
-            None if now > self.due + STALL_THRESHOLD => {
+            None if now > self.deadline() + STALL_THRESHOLD => {
                 self.reset(now);
                 return None;
             }
@@ -105,6 +120,7 @@ impl LivenessChecker {
         self.consecutive_failures = 0;
         self.due = now + self.check.interval;
         self.connecting = None;
+        self.runner.iter_mut().for_each(ServiceProbeRunner::cancel);
         self.modified.1 = now;
     }
 
@@ -136,6 +152,14 @@ impl LivenessChecker {
                 }
                 Err(e) => Some(classify_connect_error(e)),
             },
+            LivenessProbe::Service(..) => Some(match self.runner.as_mut()?.poll(now, self.due)? {
+                ProbeOutcome::Passed => Ok(true),
+                ProbeOutcome::Failed(reason) => {
+                    self.failure_reason = Some(reason);
+                    Ok(false)
+                }
+                ProbeOutcome::CannotRun(reason) => Err(io::Error::other(reason)),
+            }),
             LivenessProbe::File { path, max_age } => {
                 let max_age = *max_age;
                 Some(read_mtime(path).map(|time| self.is_fresh(time, max_age, now)))
@@ -159,7 +183,9 @@ impl LivenessChecker {
                 let reason = || {
                     format!(
                         "{}, consecutive failures: {}",
-                        self.check.failure_message(),
+                        self.failure_reason
+                            .clone()
+                            .unwrap_or_else(|| self.check.failure_message()),
                         self.consecutive_failures
                     )
                 };

@@ -1,8 +1,10 @@
 //! Health checks of a service: the readiness check, followed by the liveness check.
 
 pub mod checks;
+mod command_probe;
 pub mod listen_address;
 pub mod liveness;
+pub mod probe;
 pub mod readiness;
 pub mod sd_notify;
 
@@ -17,6 +19,8 @@ use crate::lithos::knot::supervision::health::checks::LivenessProbe;
 use crate::lithos::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
 use crate::lithos::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
 use crate::lithos::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
+use crate::sys::poll::FdPollCondition;
+use crate::sys::process::ChildWaitStatus;
 
 /// An event from a service's health checks. Each event is reported once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,9 +106,31 @@ impl ServiceHealthMonitor {
         self.notify_socket.as_ref().map(SdNotifySocket::fd)
     }
 
-    /// Returns the socket of a pending TCP liveness probe, to be polled for writability.
-    pub fn connecting(&self) -> Option<BorrowedFd<'_>> {
-        self.liveness.as_ref().and_then(LivenessChecker::connecting)
+    /// Returns the event that a probe in progress is waiting for. At most one probe runs at a time.
+    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
+        let Some(liveness) = &self.liveness else {
+            return self.readiness.runner.as_ref()?.poll_condition();
+        };
+        match &liveness.runner {
+            Some(runner) => runner.poll_condition(),
+            None => liveness.connecting().map(FdPollCondition::Connected),
+        }
+    }
+
+    /// Handles the exit of a child of the init process, which may be the command of a check.
+    pub fn on_child_exit(&mut self, pid: i32, status: ChildWaitStatus) {
+        let liveness = self
+            .liveness
+            .as_mut()
+            .and_then(|liveness| liveness.runner.as_mut());
+        for runner in self.readiness.runner.iter_mut().chain(liveness) {
+            runner.on_child_exit(pid, status);
+        }
+    }
+
+    /// Returns the reason for the latest failure of an `http` or `command` readiness check.
+    pub fn readiness_failure(&self) -> Option<&str> {
+        self.readiness.failure_reason.as_deref()
     }
 
     /// Returns the time at which `poll` must be called next.
@@ -117,6 +143,10 @@ impl ServiceHealthMonitor {
     pub fn mark_stopping(&mut self) {
         self.is_stopping = true;
         self.liveness = None;
+        // A readiness command would count as a remaining process and delay the stop.
+        if self.readiness.runner.is_some() {
+            self.readiness = ReadinessChecker::default();
+        }
     }
 
     /// Stops all checks, because the process has exited.
@@ -232,7 +262,7 @@ mod tests {
         let mut monitor = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
         let now = Instant::now();
         assert!(monitor.start(now));
-        assert!(monitor.deadline().is_none() && monitor.fd().is_none() && monitor.connecting().is_none());
+        assert!(monitor.deadline().is_none() && monitor.fd().is_none() && monitor.poll_condition().is_none());
         assert_eq!(monitor.poll(now), []);
     }
 

@@ -6,10 +6,15 @@ use std::time::{Duration, Instant};
 use crate::daemon::ready_notification;
 use crate::lithos::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
 use crate::lithos::knot::supervision::health::listen_address;
+use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 use crate::sys::listeners::ListenSocketOwnership;
 
 /// Interval between readiness probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between HTTP or command probes, which cost the service more than the other kinds.
+const SERVICE_PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time allowed for one HTTP or command probe. The first request to an application is often slow.
+const SERVICE_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the connection of a TCP readiness probe.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -28,6 +33,10 @@ pub enum ReadinessPollResult {
 #[derive(Debug, Default)]
 pub struct ReadinessChecker {
     pending: Option<PendingReadinessCheck>,
+    /// Runs the probe of a pending `http` or `command` check.
+    pub(super) runner: Option<ServiceProbeRunner>,
+    /// The reason for the runner's latest failure.
+    pub(super) failure_reason: Option<String>,
 }
 
 #[derive(Debug)]
@@ -55,15 +64,26 @@ impl ReadinessChecker {
             timeout_at: now + ready.timeout,
             next_probe_at: now,
         });
-        ReadinessChecker { pending }
+        let runner = match ready.map(|ready| &ready.condition) {
+            Some(ReadinessCondition::Service(probe)) => {
+                Some(ServiceProbeRunner::new(probe.clone(), SERVICE_PROBE_TIMEOUT))
+            }
+            _ => None,
+        };
+        ReadinessChecker {
+            pending,
+            runner,
+            failure_reason: None,
+        }
     }
 
     /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let pending = self.pending.as_ref()?;
+        let probe_end = self.runner.as_ref().and_then(ServiceProbeRunner::deadline);
         Some(match pending.condition {
             ReadinessCondition::Notify => pending.timeout_at,
-            _ => pending.next_probe_at.min(pending.timeout_at),
+            _ => probe_end.unwrap_or(pending.next_probe_at).min(pending.timeout_at),
         })
     }
 
@@ -86,16 +106,29 @@ impl ReadinessChecker {
                 is_service_listening(*address, pending.ids, &pending.preexisting_sockets)
             }
             ReadinessCondition::File(path) => ready_notification::exists(path),
+            ReadinessCondition::Service(_) => match self
+                .runner
+                .as_mut()
+                .and_then(|runner| runner.poll(now, pending.next_probe_at))
+            {
+                None => false,
+                Some(ProbeOutcome::Passed) => true,
+                Some(ProbeOutcome::Failed(reason) | ProbeOutcome::CannotRun(reason)) => {
+                    self.failure_reason = Some(reason);
+                    pending.next_probe_at = now + SERVICE_PROBE_INTERVAL;
+                    false
+                }
+            },
         };
-        if now >= pending.next_probe_at {
+        if self.runner.is_none() && now >= pending.next_probe_at {
             pending.next_probe_at = now + POLL_INTERVAL;
         }
         if is_ready {
-            self.pending = None;
+            (self.pending, self.runner) = (None, None);
             return ReadinessPollResult::Ready;
         }
         if now >= pending.timeout_at {
-            self.pending = None;
+            (self.pending, self.runner) = (None, None);
             return ReadinessPollResult::TimedOut;
         }
         ReadinessPollResult::Pending

@@ -1,0 +1,214 @@
+//! HTTP and command probes, which both readiness and liveness checks use. A probe runs in the background of
+//! the init process's event loop and never blocks it.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use super::command_probe::RunningProbeCommand;
+use super::listen_address;
+use crate::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};
+use crate::lithos::knot::planning::spec::{ContainerCredentials, ContainerProcessSpec};
+use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::poll::FdPollCondition;
+use crate::sys::process::ChildWaitStatus;
+
+/// A test that a service must respond to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServiceProbe {
+    Http {
+        /// Loopback or the container's own address, with the port of `target`.
+        address: SocketAddr,
+        target: HttpCheckTarget,
+        /// User and group ID of the service inside the container.
+        ids: (u32, u32),
+    },
+    /// A command that has the environment, user and confinement of the service.
+    Command(Box<ContainerProcessSpec>, ContainerCredentials),
+}
+
+impl fmt::Display for ServiceProbe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ServiceProbe::Http { address, target, .. } => write!(f, "GET http://{address}{}", target.path()),
+            ServiceProbe::Command(process, _) => {
+                write!(f, "command {:?}", process.program)?;
+                process
+                    .arguments
+                    .iter()
+                    .try_for_each(|argument| write!(f, " {argument:?}"))
+            }
+        }
+    }
+}
+
+/// The result of one run of a probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    Passed,
+    Failed(String),
+    /// The probe could not run, for a reason that is no evidence against the service.
+    CannotRun(String),
+}
+
+#[derive(Debug)]
+enum RunningProbe {
+    Http(HttpCheckRequest),
+    Command(RunningProbeCommand),
+}
+
+/// Runs a probe repeatedly, one run at a time. Dropping the runner cancels the current run.
+#[derive(Debug)]
+pub struct ServiceProbeRunner {
+    probe: ServiceProbe,
+    timeout: Duration,
+    running: Option<RunningProbe>,
+}
+
+impl ServiceProbeRunner {
+    pub fn new(probe: ServiceProbe, timeout: Duration) -> ServiceProbeRunner {
+        ServiceProbeRunner {
+            probe,
+            timeout,
+            running: None,
+        }
+    }
+
+    /// Returns the time at which the current run ends, or `None` between runs.
+    pub fn deadline(&self) -> Option<Instant> {
+        Some(match self.running.as_ref()? {
+            RunningProbe::Http(request) => request.deadline(),
+            RunningProbe::Command(command) => command.deadline(),
+        })
+    }
+
+    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
+        match self.running.as_ref()? {
+            RunningProbe::Http(request) => Some(request.poll_condition()),
+            RunningProbe::Command(command) => command.output_fd().map(FdPollCondition::Readable),
+        }
+    }
+
+    /// Handles the exit of a child of the init process, which may be the probe's command.
+    pub fn on_child_exit(&mut self, pid: i32, status: ChildWaitStatus) {
+        if let Some(RunningProbe::Command(command)) = &mut self.running {
+            command.on_child_exit(pid, status);
+        }
+    }
+
+    pub fn cancel(&mut self) {
+        self.running = None;
+    }
+
+    /// Continues the current run, or starts one if `due` has passed. Returns the outcome when a run has ended.
+    /// The reason in an outcome names the probe.
+    pub fn poll(&mut self, now: Instant, due: Instant) -> Option<ProbeOutcome> {
+        let outcome = match &mut self.running {
+            None if now < due => return None,
+            None => match self.start(now + self.timeout) {
+                Ok(running) => {
+                    self.running = Some(running);
+                    return None;
+                }
+                Err(outcome) => outcome,
+            },
+            Some(RunningProbe::Http(request)) => request
+                .poll(now)?
+                .map_or_else(classify_http_error, |()| ProbeOutcome::Passed),
+            Some(RunningProbe::Command(command)) => command.poll(now)?,
+        };
+        self.running = None;
+        Some(match outcome {
+            ProbeOutcome::Passed => ProbeOutcome::Passed,
+            ProbeOutcome::Failed(reason) => ProbeOutcome::Failed(format!("{}: {reason}", self.probe)),
+            ProbeOutcome::CannotRun(reason) => ProbeOutcome::CannotRun(format!("{}: {reason}", self.probe)),
+        })
+    }
+
+    fn start(&self, deadline: Instant) -> Result<RunningProbe, ProbeOutcome> {
+        match &self.probe {
+            ServiceProbe::Http { address, target, ids } => {
+                let address = service_address(*address, *ids)?;
+                let request = HttpCheckRequest::begin(address, target, deadline);
+                request.map(RunningProbe::Http).map_err(classify_http_error)
+            }
+            ServiceProbe::Command(process, ids) => RunningProbeCommand::start(process, ids, deadline)
+                .map(RunningProbe::Command)
+                .map_err(|e| ProbeOutcome::CannotRun(e.to_string())),
+        }
+    }
+}
+
+/// Returns the address at which the service listens. In the host network, another program on the same port, such
+/// as the previous instance, must not pass the check in its place.
+fn service_address(address: SocketAddr, ids: (u32, u32)) -> Result<SocketAddr, ProbeOutcome> {
+    if !address.ip().is_loopback() {
+        return Ok(address);
+    }
+    let is_foreign = |address| listen_address::socket_owner(address, ids) == ListenSocketOwnership::Other;
+    let address = listen_address::find(address, |other| !is_foreign(other));
+    match is_foreign(address) {
+        true => Err(ProbeOutcome::Failed(
+            "a program outside the container listens on this port".into(),
+        )),
+        false => Ok(address),
+    }
+}
+
+fn classify_http_error(error: HttpCheckError) -> ProbeOutcome {
+    use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, TimedOut};
+    match &error {
+        HttpCheckError::Io(e)
+            if !matches!(
+                e.kind(),
+                ConnectionRefused | ConnectionReset | BrokenPipe | TimedOut
+            ) =>
+        {
+            ProbeOutcome::CannotRun(error.to_string())
+        }
+        _ => ProbeOutcome::Failed(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::poll::wait_with_conditions;
+    use nix::unistd::{getegid, geteuid};
+    use std::net::TcpListener;
+
+    #[test]
+    fn http_probe_of_a_hung_service_fails_at_its_timeout_without_blocking() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let probe = ServiceProbe::Http {
+            address,
+            target: format!("{}/up", address.port()).parse().unwrap(),
+            ids: (geteuid().as_raw(), getegid().as_raw()),
+        };
+        let (now, timeout) = (Instant::now(), Duration::from_secs(30));
+        let mut runner = ServiceProbeRunner::new(probe, timeout);
+        assert_eq!((runner.poll(now, now + timeout), runner.deadline()), (None, None));
+        assert_eq!(
+            (runner.poll(now, now), runner.deadline()),
+            (None, Some(now + timeout))
+        );
+        wait_with_conditions(&[], runner.poll_condition(), runner.deadline()).unwrap();
+        assert_eq!(runner.poll(now, now), None);
+        let reason = format!("GET http://{address}/up: timed out");
+        assert_eq!(
+            runner.poll(now + timeout, now),
+            Some(ProbeOutcome::Failed(reason))
+        );
+        assert_eq!(runner.deadline(), None);
+    }
+
+    #[test]
+    fn local_errors_do_not_count_against_the_service() {
+        let classify = |code| classify_http_error(HttpCheckError::Io(io::Error::from_raw_os_error(code)));
+        assert!(matches!(classify(libc::ECONNREFUSED), ProbeOutcome::Failed(_)));
+        assert!(matches!(classify(libc::ECONNRESET), ProbeOutcome::Failed(_)));
+        assert!(matches!(classify(libc::EMFILE), ProbeOutcome::CannotRun(_)));
+    }
+}
