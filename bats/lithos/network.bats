@@ -236,3 +236,28 @@ PY
     start_tree
     eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
 }
+
+# bats test_tags=root
+@test "an HTTP check reaches the container's address on a bridge" {
+    shell web 'exec httpd -f -p 10.88.0.10:80 -h /config' 'ready: {http: "80/web.yaml"}' 'user-id: 1'
+    one
+    start_tree
+    eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
+}
+
+# bats test_tags=root
+@test "commands that run at the same time take different addresses" {
+    script console <<< 'ip -o address show; exec sleep "$1"'
+    echo 'console: {image: img.v1, config: /config/console.yaml, kind: Command, ip-addresses: [10.88.0.20, 10.88.0.21]}' | processes
+    console() { exec nsenter --net="/proc/$HOST/ns/net" lithos_cmd --master "$L/master.yaml" app console "$1" < /dev/null 3>&-; }
+    console 30 > "$L/first" & first=$!
+    eventually grep -q 10.88.0.20/24 "$L/first"
+    console 30 > "$L/second" & second=$!
+    eventually grep -q 10.88.0.21/24 "$L/second"
+    [ "$(links | wc -l)" -eq 2 ]
+    run ! console 0
+    contains "$output" 'other commands are using all IP addresses'
+    kill "$first"; wait "$first"
+    contains "$(console 0)" 10.88.0.20/24
+    kill "$second"; wait "$second"
+}

@@ -64,7 +64,9 @@ pub fn container_name(
     index: u32,
 ) -> ContainerInstanceName {
     match entry.kind {
-        ProcessEntryKind::Daemon => ContainerInstanceName::daemon(sandbox, process, index),
+        ProcessEntryKind::Daemon | ProcessEntryKind::Job => {
+            ContainerInstanceName::daemon(sandbox, process, index)
+        }
         ProcessEntryKind::Command => {
             ContainerInstanceName::command(sandbox, process, PLACEHOLDER_COMMAND_PID)
         }
@@ -113,6 +115,7 @@ fn describe_host_settings(
             entry.instances,
             Duration::from_millis(container.restart_timeout)
         ),
+        ProcessEntryKind::Job => writeln!(text, "run once when the entry appears or changes"),
         ProcessEntryKind::Command => writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process),
     };
     let names: Vec<&str> = container.secret_environ.keys().map(String::as_str).collect();

@@ -357,7 +357,7 @@ impl SandboxChecker<'_> {
         if check_entry.standby.is_some() {
             report.warning(&format!("{location}: standby {OBSOLETE_KEY_MESSAGE}"));
         }
-        if check_entry.kind == ProcessEntryKind::Daemon && check_entry.instances == 0 {
+        if check_entry.kind != ProcessEntryKind::Command && check_entry.instances == 0 {
             // With zero instances nothing runs, so the image does not have to exist.
             return;
         }
@@ -392,7 +392,12 @@ impl SandboxChecker<'_> {
                 .instances
                 .saturating_add(check_entry.max_surge)
                 .min(policy::MAX_INSTANCES),
-            ProcessEntryKind::Command => 1,
+            ProcessEntryKind::Job => 1,
+            // A command may take any of its addresses.
+            ProcessEntryKind::Command => check_entry
+                .ip_addresses
+                .len()
+                .clamp(1, policy::MAX_INSTANCES as usize) as u32,
         };
         for index in 0..count {
             let name = ContainerInstanceName::daemon(self.sandbox_name, process, index);

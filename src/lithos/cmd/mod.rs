@@ -3,11 +3,13 @@
 //! It acts as a minimal `lithos_tree` for a single container. It starts `lithos_knot`, forwards signals, and
 //! cleans up afterwards. `lithos_knot` reports the exit status over a socket pair called the start channel.
 
+mod address;
 pub(super) mod flags;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -25,6 +27,7 @@ use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::daemon::executable;
 use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::fs::FileLock;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
 
@@ -60,14 +63,18 @@ pub fn main() -> i32 {
     }
 }
 
-/// Looks up the command `name` in the processes file `file`.
-fn listed_command(file: &Path, name: &str) -> Result<ContainerInstanceConfig, String> {
+/// Looks up the command `name` in the processes file `file`. Returns it with all its IP addresses.
+fn listed_command(file: &Path, name: &str) -> Result<(ContainerInstanceConfig, Vec<IpAddr>), String> {
     let processes: ProcessesFileConfig = config::read(file).map_err(|e| e.to_string())?;
     let file = file.display();
     match processes.get(name) {
-        Some(entry) if entry.kind == ProcessEntryKind::Command => {
-            Ok(ContainerInstanceConfig::from_entry(entry, 0))
-        }
+        Some(entry) if entry.kind == ProcessEntryKind::Command => Ok((
+            ContainerInstanceConfig::from_entry(entry, 0),
+            entry.ip_addresses.clone(),
+        )),
+        Some(entry) if entry.kind == ProcessEntryKind::Job => Err(format!(
+            "{file}: {name} is a job: to run it again, change its `revision`"
+        )),
         Some(_) => Err(format!(
             "{file}: {name} is a daemon: only a process with `kind: Command` can be run"
         )),
@@ -105,6 +112,8 @@ struct OneOffCommand {
     /// The instance configuration as JSON.
     instance_json: String,
     knot_path: PathBuf,
+    /// Keeps other commands from taking the IP address of this one.
+    _address_reservation: Option<FileLock>,
 }
 
 impl OneOffCommand {
@@ -129,11 +138,25 @@ impl OneOffCommand {
         let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
         let file = settings.processes_file(sandbox, &master, path);
-        let instance = match parsed.last(LithosCmdFlag::Image) {
-            Some(CURRENT_IMAGE) => ContainerInstanceConfig::command(&current_image(&file)?, entry),
-            Some(image) => ContainerInstanceConfig::command(image, entry),
+        let (mut instance, addresses) = match parsed.last(LithosCmdFlag::Image) {
+            Some(CURRENT_IMAGE) => (
+                ContainerInstanceConfig::command(&current_image(&file)?, entry),
+                Vec::new(),
+            ),
+            Some(image) => (ContainerInstanceConfig::command(image, entry), Vec::new()),
             None => listed_command(&file, entry)?,
         };
+        umask::adopt(&master.runtime_dir);
+        state::create_base_dirs(&master)?;
+        let mut reservation = None;
+        if let Some(network) = settings
+            .bridged_network
+            .as_ref()
+            .filter(|_| !addresses.is_empty())
+        {
+            let (ip, lock) = address::reserve_first_free(&master.runtime_dir, &network.bridge, &addresses)?;
+            (instance.ip_address, reservation) = (Some(ip), Some(lock));
+        }
         let name = ContainerInstanceName::command(sandbox, entry, std::process::id());
         let json = instance.to_json();
         let argv = knot_arguments(parsed, path, &name, &json, words.as_slice());
@@ -143,12 +166,11 @@ impl OneOffCommand {
             argv,
             instance_json: json,
             knot_path: executable::sibling("lithos_knot")?,
+            _address_reservation: reservation,
         })
     }
 
     fn run(&self) -> Result<i32, String> {
-        umask::adopt(&self.master.runtime_dir);
-        state::create_base_dirs(&self.master)?;
         self.clean_up_stale_commands();
         let signals = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGCHLD])
             .map_err(|e| {

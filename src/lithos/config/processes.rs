@@ -12,8 +12,8 @@ use crate::config::ConfigValueSchema;
 const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
 
 keys! {
-    /// Whether an entry is a supervised daemon or a one-off command for `lithos cmd`.
-    pub enum ProcessEntryKind = Daemon | Command;
+    /// Whether an entry is a supervised daemon, a one-off command for `lithos cmd`, or a job that runs once.
+    pub enum ProcessEntryKind = Daemon | Command | Job;
 }
 
 keys! {
@@ -23,13 +23,15 @@ keys! {
         image: String,
         /// Absolute path of the container file inside the image.
         config: String,
-        /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`.
+        /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`. A `Job` runs once when its entry appears or changes.
         kind: ProcessEntryKind,
+        /// Any text. Changing it replaces the instances of a daemon and runs a job again.
+        revision: Option<String>,
         /// Number of instances (replicas) to run.
         instances: u32 as COUNT = 1,
         /// Values for the template variables of the container file.
         variables: BTreeMap<String, String>,
-        /// IP addresses of the instances in a `bridged-network`.
+        /// IP addresses of the instances in a `bridged-network`. A command takes the first one that no other command is using.
         ip_addresses: Vec<IpAddr>,
         /// Number of extra instances that a rolling update may start. In a `bridged-network`, each needs an IP address too.
         max_surge: u32 as COUNT = 0,

@@ -39,24 +39,32 @@ pub struct ContainerInstanceConfig {
     /// The instance's IP address if the sandbox uses `bridged-network`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_address: Option<IpAddr>,
-    /// Whether the instance is a daemon or a one-off command.
+    /// The `revision` of the entry. It has no effect other than changing the JSON form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// Whether the instance is a daemon, a one-off command or a job.
     pub kind: ProcessEntryKind,
 }
 
 impl ContainerInstanceConfig {
-    /// Returns the configuration of instance `index` of `entry`. A command always uses index 0.
+    /// Returns the configuration of instance `index` of `entry`. For a command, `index` selects one of its addresses.
     pub fn from_entry(entry: &ProcessesFileEntry, index: u32) -> ContainerInstanceConfig {
-        let index = match entry.kind {
-            ProcessEntryKind::Daemon => index as usize,
-            ProcessEntryKind::Command => 0,
-        };
+        let fallback_address = entry
+            .ip_addresses
+            .first()
+            .filter(|_| entry.kind == ProcessEntryKind::Command);
         ContainerInstanceConfig {
             instances: 1,
             image: entry.image.clone(),
             config: entry.config.clone(),
             variables: entry.variables.clone(),
             extra_secrets_namespaces: entry.extra_secrets_namespaces.clone(),
-            ip_address: entry.ip_addresses.get(index).copied(),
+            ip_address: entry
+                .ip_addresses
+                .get(index as usize)
+                .or(fallback_address)
+                .copied(),
+            revision: entry.revision.clone(),
             kind: entry.kind,
         }
     }
@@ -71,6 +79,7 @@ impl ContainerInstanceConfig {
             variables: BTreeMap::new(),
             extra_secrets_namespaces: Vec::new(),
             ip_address: None,
+            revision: None,
             kind: ProcessEntryKind::Command,
         }
     }
@@ -87,6 +96,11 @@ impl ContainerInstanceConfig {
         let mut instance = ContainerInstanceConfig::parse(json).ok()?;
         let hidden = std::mem::take(&mut instance.variables);
         (!hidden.is_empty()).then(|| instance.to_json())
+    }
+
+    /// Returns whether `json` describes a job.
+    pub fn is_job(json: &str) -> bool {
+        ContainerInstanceConfig::parse(json).is_ok_and(|instance| instance.kind == ProcessEntryKind::Job)
     }
 
     /// Parses JSON that `to_json` wrote in this or an older release.
@@ -138,6 +152,14 @@ mod tests {
         assert_eq!(
             ContainerInstanceConfig::from_entry(&command, 7).ip_address,
             Some("10.0.0.1".parse().unwrap())
+        );
+    }
+
+    #[test]
+    fn revision_is_part_of_the_identity() {
+        assert_eq!(
+            ContainerInstanceConfig::from_entry(&entry("kind: Job, revision: 7"), 0).to_json(),
+            r#"{"instances":1,"image":"img.v1","config":"/config/web.yaml","revision":"7","kind":"Job"}"#
         );
     }
 

@@ -19,7 +19,7 @@ mod volumes;
 
 use std::fmt;
 
-use crate::lithos::config::{LithosContainerConfig, ProcessesFileEntry, SandboxConfig};
+use crate::lithos::config::{LithosContainerConfig, ProcessEntryKind, ProcessesFileEntry, SandboxConfig};
 use crate::lithos::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
 };
@@ -108,8 +108,13 @@ pub fn check(
 /// The maximum `instances` value of an entry in a processes file.
 pub const MAX_INSTANCES: u32 = 10_000;
 
-/// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many.
+/// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many. A job has
+/// at most one instance.
 pub fn check_instance_count(entry: &ProcessesFileEntry) -> Option<SandboxPolicyViolation> {
+    if entry.kind == ProcessEntryKind::Job && (entry.instances > 1 || entry.max_surge > 0) {
+        let text = "a job runs in one container; remove `instances` and `max-surge`";
+        return Some(SandboxPolicyViolation::new("instances", text));
+    }
     let text = || format!("{} exceeds the maximum of {MAX_INSTANCES}", entry.instances);
     (entry.instances > MAX_INSTANCES).then(|| SandboxPolicyViolation::new("instances", text()))
 }

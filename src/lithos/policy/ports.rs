@@ -51,7 +51,7 @@ pub(super) fn check(
 }
 
 /// Checks that an instance in a bridged sandbox has a usable host address in the bridge's network. Only
-/// daemons are required to have an address.
+/// commands may run without an address.
 pub(super) fn check_address(
     sandbox: &SandboxConfig,
     instance: &ContainerInstanceConfig,
@@ -61,7 +61,7 @@ pub(super) fn check_address(
         return Vec::new();
     };
     let text = match instance.ip_address {
-        None if instance.kind == ProcessEntryKind::Daemon => {
+        None if instance.kind != ProcessEntryKind::Command => {
             format!("no address for {name}; list one address per instance in the processes file")
         }
         Some(ip) if !bridged.network.contains(ip) => {

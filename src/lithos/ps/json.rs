@@ -9,6 +9,7 @@ use super::super::running::{
     ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
 use super::status::{ContainerConfigDrift, LithosSupervisorStatus};
+use crate::metrics::job::JobStatusMap;
 
 #[derive(Serialize)]
 struct PsJsonOutput {
@@ -29,6 +30,9 @@ struct SupervisorJson {
     /// A map from each instance in a crash loop to the cause of its crashes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     crashes: BTreeMap<String, String>,
+    /// The latest run of each job, keyed by `SANDBOX/PROCESS`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    jobs: JobStatusMap,
 }
 
 #[derive(Serialize)]
@@ -80,6 +84,7 @@ pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], boot_time
             .map(|names| names.into_iter().map(String::from).collect()),
         waits: status.blocked_by().clone(),
         crashes: status.crashes().clone(),
+        jobs: status.jobs().clone(),
     };
     let document = PsJsonOutput {
         trees: trees.iter().map(tree).collect(),

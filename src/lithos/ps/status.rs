@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
 use crate::lithos::tree::{self, ContainerReloadAction};
+use crate::metrics::job::{self, JobStatus, JobStatusMap};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{instance, reader, MetricLabels};
 use crate::sys::time::UnixTime;
@@ -24,6 +25,7 @@ pub struct LithosSupervisorStatus {
     restarts: BTreeMap<String, u64>,
     /// Causes of crash loops, such as `exit code 1, 27 restarts`, keyed by `SANDBOX/PROCESS.N`.
     crashes: BTreeMap<String, String>,
+    jobs: JobStatusMap,
     /// The action that a reload would take, keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot
     /// be read.
     reload_actions: Option<BTreeMap<String, ContainerReloadAction>>,
@@ -64,10 +66,15 @@ impl LithosSupervisorStatus {
         if let Some(actions) = &mut verdicts {
             align_with_scan(actions, &tree.knots);
         }
-        let metrics = read_metrics(&process).unwrap_or_default();
+        let prefix = metrics_prefix(&process);
+        let metrics = prefix.as_deref().and_then(|prefix| reader::read(prefix).ok());
+        let metrics = BTreeMap::from_iter(metrics.unwrap_or_default());
         LithosSupervisorStatus {
             restarts: restart_counts(&metrics, names.iter().map(String::as_str)),
             crashes: crash_loops(&metrics),
+            jobs: prefix
+                .and_then(|prefix| job::read(&prefix).ok())
+                .unwrap_or_default(),
             reload_actions: verdicts,
             edited_files: edited,
             blocked_by: waits
@@ -85,6 +92,15 @@ impl LithosSupervisorStatus {
     /// Returns the cause of each crash loop, keyed by instance name.
     pub fn crashes(&self) -> &BTreeMap<String, String> {
         &self.crashes
+    }
+
+    pub fn jobs(&self) -> &JobStatusMap {
+        &self.jobs
+    }
+
+    /// Returns the latest run of the container's entry if that entry is a job.
+    pub fn job(&self, knot: &RunningContainer) -> Option<&JobStatus> {
+        self.jobs.get(&entry_name(knot))
     }
 
     /// Returns the container's configuration drift, or `None` if the configuration cannot be read.
@@ -117,11 +133,13 @@ impl LithosSupervisorStatus {
         self.edited_files.get(&knot.full_name()).map(Vec::as_slice)
     }
 
-    /// Returns the containers of `tree` plus a placeholder with PID 0 for each configured instance that is
-    /// not running.
+    /// Returns the containers of `tree` plus a placeholder with PID 0 for each configured instance or job that
+    /// is not running.
     pub fn containers_including_missing(&self, tree: &RunningSupervisor) -> Vec<RunningContainer> {
         let mut knots = tree.knots.clone();
-        let missing = self.missing_instances().unwrap_or_default();
+        let mut missing: BTreeSet<String> = self.jobs.keys().map(|job| format!("{job}.0")).collect();
+        missing.retain(|job| knots.iter().all(|knot| knot.full_name() != *job));
+        missing.extend(self.missing_instances().into_iter().flatten().map(String::from));
         knots.extend(missing.iter().filter_map(|name| {
             let (sandbox, rest) = name.split_once('/')?;
             let (process, index) = rest.rsplit_once('.')?;
@@ -156,6 +174,7 @@ impl LithosSupervisorStatus {
         LithosSupervisorStatus {
             restarts: BTreeMap::from([("shop/web".into(), 3), ("blog/php".into(), 0)]),
             crashes: BTreeMap::from([("shop/web.2".into(), "exit code 1, 3 restarts".into())]),
+            jobs: JobStatusMap::new(),
             reload_actions: Some(BTreeMap::from([
                 verdict("0", ContainerReloadAction::Keep),
                 verdict("1", ContainerReloadAction::Start),
@@ -207,15 +226,13 @@ fn is_trusted(process: &Path) -> bool {
     std::fs::metadata(process).is_ok_and(|metadata| metadata.uid() == 0 || metadata.uid() == me)
 }
 
-/// Reads the metrics that a supervisor publishes at its `CANTAL_PATH`. The values are keyed by their JSON
-/// description.
-fn read_metrics(process: &Path) -> Option<BTreeMap<String, MetricValue>> {
+/// Returns the `CANTAL_PATH` of a supervisor, at which it publishes its metrics and jobs.
+fn metrics_prefix(process: &Path) -> Option<PathBuf> {
     let environ = std::fs::read(process.join("environ")).ok()?;
     let path = environ
         .split(|b| *b == 0)
         .find_map(|line| line.strip_prefix(b"CANTAL_PATH="))?;
-    let values = reader::read(Path::new(OsStr::from_bytes(path))).ok()?;
-    Some(values.into_iter().collect())
+    Some(OsStr::from_bytes(path).into())
 }
 
 fn restart_counts<'a>(

@@ -8,6 +8,7 @@ use super::super::running::{
 };
 use super::status::LithosSupervisorStatus;
 use crate::cli::units;
+use crate::metrics::job::{JobState, JobStatus};
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
 const RECENT_START: Duration = Duration::from_secs(30);
@@ -156,6 +157,17 @@ fn restarts_suffix(view: PsRenderContext<'_>, knots: &[RunningContainer]) -> Str
     }
 }
 
+fn format_job(colors: TextColorizer, job: &JobStatus) -> String {
+    let label = match &job.revision {
+        Some(revision) => format!("<job {job}, revision {}>", revision.escape_debug()),
+        None => format!("<job {job}>"),
+    };
+    match job.state {
+        JobState::Running | JobState::Done => colors.green(&label),
+        JobState::Failed | JobState::Interrupted => colors.red(&label),
+    }
+}
+
 fn write_instance(text: &mut String, view: PsRenderContext<'_>, knot: &RunningContainer, end: &str) {
     let PsRenderContext { colors, now, status } = view;
     let name = knot.full_name();
@@ -164,6 +176,15 @@ fn write_instance(text: &mut String, view: PsRenderContext<'_>, knot: &RunningCo
         .get(&name)
         .map(|cause| colors.red(&format!("<crashes: {cause}>")));
     let end = &crash.map_or_else(|| end.to_string(), |crash| format!(" {crash}{end}"));
+    let job = status.job(knot).map(|job| format_job(colors, job));
+    if let Some(job) = job
+        .as_ref()
+        .filter(|_| knot.pid == 0 && !status.blocked_by().contains_key(&name))
+    {
+        let _ = writeln!(text, "(-) {name} {job}");
+        return;
+    }
+    let end = &job.map_or_else(|| end.to_string(), |job| format!(" {job}{end}"));
     if knot.pid == 0 {
         let label = match status.blocked_by().get(&name) {
             Some(other) => format!("<waiting for {other} to exit>"),

@@ -145,20 +145,28 @@ impl SandboxSwitchWaiter {
         }
     }
 
+    /// Lists the running containers except jobs, for which a switch never waits.
     fn find_containers(&self) -> ContainerScanResult {
         let knot = executable::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
-        scan_containers(
+        let mut found = scan_containers(
             &ContainerRecordStore::new(&self.runtime),
             &self.master,
             &knot,
             None,
-        )
+        );
+        let is_job = instance::ContainerInstanceConfig::is_job;
+        found.adopted.retain(|adopted| !is_job(&adopted.container.json));
+        found.in_setup.retain(|(_, json)| !is_job(json));
+        found
     }
 
     /// Returns whether the supervisor's active configuration still matches the processes file that this
     /// switch installed. A later switch may have replaced that file.
     fn is_active(&self, active_config: &BTreeMap<String, DesiredProcessEntry>) -> bool {
-        let instances = active_config.values().flat_map(|entry| &entry.instances);
+        let instances = active_config
+            .values()
+            .filter(|entry| !entry.is_job)
+            .flat_map(|entry| &entry.instances);
         let sandbox_instances = instances.filter(|instance| self.is_in_sandbox(&instance.name));
         let sandbox_instances: BTreeMap<&str, &str> = sandbox_instances
             .map(|container| (container.name.as_str(), container.json.as_str()))

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::configuration::last_good;
 use super::configuration::read::{self as reading, ProcessesFileOverrides};
 use super::containers::records::ContainerRecordStore;
+use super::job_store::JobRunStore;
 use super::lifecycle::{ContainerReloadAction, ContainerSupervisionStateMachine, StartBlockingContainer};
 use super::options::LoadedMasterConfigFile;
 use super::takeover::adoption;
@@ -37,6 +38,8 @@ pub fn compute_preview(
     alternates: &ProcessesFileOverrides,
 ) -> Result<ConfigReloadPreview, String> {
     let mut lifecycle = ContainerSupervisionStateMachine::new(0);
+    lifecycle
+        .restore_started_jobs(JobRunStore::open(&loaded.master.processes_dir(&loaded.path)).started_jobs());
     let mut problems = Vec::new();
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(last_good_entries) => lifecycle.restore(last_good_entries),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use super::lifecycle::counters::{ContainerCounters, SupervisorCounters};
 use crate::metrics::instance::InstanceStateMetric;
+use crate::metrics::job::{self, JobStatusMap};
 use crate::metrics::meta::MAX_FIELDS;
 use crate::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
 use crate::sys::time::{MonotonicTime, UnixTime};
@@ -89,6 +90,8 @@ pub struct SupervisorMetricsPublisher {
     entries: Vec<(String, CachedStartTime)>,
     /// The published instances, each with the status that was last written.
     instances: Vec<(IndexedInstanceName, Option<TimedInstanceStatus>)>,
+    /// The job statuses that were last written.
+    jobs: Option<JobStatusMap>,
 }
 
 /// A start time, both on the monotonic clock and as a Unix timestamp in seconds.
@@ -107,6 +110,7 @@ impl SupervisorMetricsPublisher {
             open_attempted: false,
             entries: Vec::new(),
             instances: Vec::new(),
+            jobs: None,
         }
     }
 
@@ -194,8 +198,19 @@ impl SupervisorMetricsPublisher {
         Ok(())
     }
 
+    /// Writes the job statuses if they have changed. A failed write is retried only after the next change.
+    pub fn publish_jobs(&mut self, jobs: JobStatusMap) -> Result<(), String> {
+        if self.jobs.as_ref() == Some(&jobs) {
+            return Ok(());
+        }
+        job::publish(&self.prefix, self.jobs.insert(jobs)).map_err(|e| {
+            format!("cannot publish the status of jobs in {}.jobs: {e}; check free space and permissions in its directory", self.prefix.display())
+        })
+    }
+
     /// Deletes the metrics files.
     pub fn remove(&mut self) {
+        let _ = self.publish_jobs(JobStatusMap::new());
         if let Some(writer) = self.writer.take() {
             writer.remove();
         }

@@ -103,18 +103,20 @@ impl LoadedContainerConfig {
             values: &values,
             facts: &facts,
         })?;
-        if self.instance.kind == ProcessEntryKind::Command {
-            // One-off commands have no liveness check, because their caller monitors them. If a container
+        if self.instance.kind != ProcessEntryKind::Daemon {
+            // Commands and jobs have no liveness check, because they are never restarted. If a container
             // file can run as either a command or a daemon, `health` applies only to the daemon.
             spec.supervision.health = None;
+            // Nothing waits for their readiness either, and its probes would run next to the program.
+            spec.supervision.ready = None;
         }
         Ok(spec)
     }
 
-    /// Returns `true` for a daemon that `lithos_tree` started. Returns `false` for one-off commands and
+    /// Returns `true` for a daemon or job that `lithos_tree` started. Returns `false` for one-off commands and
     /// manually started containers, where a user is waiting for the result.
     pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
-        channel.is_some() && self.instance.kind == ProcessEntryKind::Daemon
+        channel.is_some() && self.instance.kind != ProcessEntryKind::Command
     }
 
     fn gather_facts(&self, term: Option<String>) -> Result<HostAndImageFacts, String> {

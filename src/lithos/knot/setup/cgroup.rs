@@ -37,7 +37,7 @@ pub fn create(
     has_tree: bool,
 ) -> Result<Option<ContainerCgroup>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
-    let by_tree = has_tree && loaded.instance.kind == ProcessEntryKind::Daemon;
+    let by_tree = has_tree && loaded.instance.kind != ProcessEntryKind::Command;
     // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
     // this process's own cgroup.
     let detected = match by_tree {

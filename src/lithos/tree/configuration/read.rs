@@ -164,6 +164,14 @@ pub fn read_with_progress(
     }
 }
 
+/// Returns the desired state of an entry that must not run now. A job stays a job, so that its result is kept.
+fn without_instances(entry: &ProcessesFileEntry) -> DesiredProcessEntry {
+    DesiredProcessEntry {
+        is_job: entry.kind == ProcessEntryKind::Job,
+        ..DesiredProcessEntry::default()
+    }
+}
+
 /// A parsed container file, its fingerprint, and the identity of the image that contains it.
 type LoadedContainerFile = (LithosContainerConfig, u64, Option<FileIdentity>);
 
@@ -225,19 +233,16 @@ impl ConfigFilesReader<'_> {
             }
             Ok(held) => held,
         };
-        let daemons = processes
+        let supervised = processes
             .iter()
-            .filter(|(_, entry)| entry.kind == ProcessEntryKind::Daemon);
-        let entries = daemons.map(|(process, entry)| {
+            .filter(|(_, entry)| entry.kind != ProcessEntryKind::Command);
+        let entries = supervised.map(|(process, entry)| {
             if held.contains(process) {
                 self.warnings.push(format!(
                     "{name}/{process} is not started: it must run only once in the cluster, \
                      and waits for verwalter to confirm this node after the boot"
                 ));
-                return (
-                    process.clone(),
-                    ConfigReadResult::Good(DesiredProcessEntry::default()),
-                );
+                return (process.clone(), ConfigReadResult::Good(without_instances(entry)));
             }
             (
                 process.clone(),
@@ -285,7 +290,7 @@ impl ConfigFilesReader<'_> {
     ) -> ConfigReadResult<DesiredProcessEntry> {
         // An entry without instances does not need its image to exist.
         if entry.instances == 0 {
-            return ConfigReadResult::Good(DesiredProcessEntry::default());
+            return ConfigReadResult::Good(without_instances(entry));
         }
         (self.on_progress)(sandbox_name);
         match self.build_instances(sandbox_name, sandbox, process, entry) {
@@ -330,6 +335,7 @@ impl ConfigFilesReader<'_> {
                 .collect::<Result<_, String>>()?,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
+            is_job: entry.kind == ProcessEntryKind::Job,
         })
     }
 

@@ -517,7 +517,7 @@ impl ContainerManager {
     }
 
     /// Logs a failed start, queues the reason for the container's output log, and returns the failure event.
-    fn report_start_failure(
+    pub fn report_start_failure(
         &mut self,
         name: &str,
         reason: &str,

@@ -9,6 +9,7 @@ use super::exit_history::ContainerExitHistory;
 use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
 use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
 use super::ContainerSupervisionStateMachine;
+use crate::lithos::instance::ContainerInstanceConfig;
 use crate::sys::fs::FileIdentity;
 use crate::sys::time::MonotonicTime;
 
@@ -64,10 +65,14 @@ impl ContainerSupervisionStateMachine {
         if group.slots.get(&index).is_some_and(|slot| slot.json().is_some()) {
             return false;
         }
+        let is_job = ContainerInstanceConfig::is_job(&found.json);
+        if is_job {
+            self.started_jobs.insert(key.to_string(), found.json.clone());
+        }
         let state = ContainerInstanceSlotState::Running {
             pid: found.pid,
             json: found.json,
-            ready: found.ready == Some(true),
+            ready: is_job || found.ready == Some(true),
             stop: false,
         };
         let slot = ContainerInstanceSlot {
@@ -80,6 +85,7 @@ impl ContainerSupervisionStateMachine {
             claims: found.claims,
             blocked_by: None,
             history: ContainerExitHistory::default(),
+            is_job,
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);
@@ -89,10 +95,12 @@ impl ContainerSupervisionStateMachine {
         if let Some(slot) = group.slots.get_mut(&index) {
             slot.probation_end = probation_end.filter(|_| slot.is_serving());
         }
-        let started = slot_start;
+        if is_job {
+            return true;
+        }
         self.counters.update(key, |counts| {
             counts.running += 1;
-            counts.last_start = counts.last_start.max(started);
+            counts.last_start = counts.last_start.max(slot_start);
         });
         true
     }

@@ -178,6 +178,7 @@ impl ContainerSupervisionStateMachine {
         let entries = self
             .groups
             .iter()
+            .filter(|(key, group)| !self.is_job_up_to_date(key, group))
             .filter_map(|(key, group)| Some((key, group, group.entry()?)));
         let all = entries.flat_map(|(key, group, entry)| {
             (0..).zip(&entry.instances).filter_map(move |(index, instance)| {
@@ -257,6 +258,7 @@ mod tests {
                 instances: vec![build_instance(0)],
                 surge_instances: if rolling { vec![build_instance(1)] } else { vec![] },
                 max_unavailable: rolling.then_some(0),
+                is_job: false,
             };
             all.insert(process.into(), ConfigReadResult::Good(entry));
         }

@@ -145,6 +145,9 @@ pub struct DesiredProcessEntry {
     /// at once.
     #[serde(default)]
     pub max_unavailable: Option<usize>,
+    /// Whether the entry runs once instead of being restarted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
 }
 
 /// The result of reading one part of the configuration.
@@ -158,7 +161,7 @@ pub enum ConfigReadResult<T> {
     Broken(String),
 }
 
-/// The read results of one sandbox's daemon entries, keyed by process name.
+/// The read results of one sandbox's daemon and job entries, keyed by process name.
 pub type ProcessEntryReadResults = BTreeMap<String, ConfigReadResult<DesiredProcessEntry>>;
 /// The read results of all sandboxes, keyed by sandbox name.
 pub type SandboxReadResults = ConfigReadResult<BTreeMap<String, ConfigReadResult<ProcessEntryReadResults>>>;

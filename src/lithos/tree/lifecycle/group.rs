@@ -51,6 +51,11 @@ impl ProcessEntryInstances {
         }
     }
 
+    /// Returns whether the entry is configured as a job.
+    pub fn is_job(&self) -> bool {
+        self.entry().is_some_and(|entry| entry.is_job)
+    }
+
     /// Returns the time at which the ready container `index` starts to count as available in a rolling
     /// update. Until then it is on probation, which began at `since`. Returns `None` if no probation applies.
     ///
@@ -183,7 +188,8 @@ impl ProcessEntryInstances {
         }
     }
 
-    fn start_due(
+    /// Starts the waiting containers whose time has come, unless another container blocks them.
+    pub fn start_due(
         &mut self,
         key: &str,
         others: &BTreeMap<String, ProcessEntryInstances>,
@@ -211,6 +217,7 @@ impl ProcessEntryInstances {
             slot.history.readiness_timed_out = false;
             slot.claims = instance.claims();
             slot.image = instance.image;
+            slot.is_job = entry.is_job;
             slot.state = ContainerInstanceSlotState::Starting {
                 json: instance.json.clone(),
                 stop: false,

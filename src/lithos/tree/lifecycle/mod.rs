@@ -19,6 +19,7 @@ pub mod counters;
 mod desired;
 mod exit_history;
 mod group;
+mod jobs;
 #[cfg(test)]
 mod model;
 mod overdue;
@@ -146,6 +147,10 @@ pub enum ContainerSupervisorAction {
 pub struct ContainerSupervisionStateMachine {
     /// The instance groups, keyed by `SANDBOX/PROCESS`.
     groups: BTreeMap<String, ProcessEntryInstances>,
+    /// The JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. It is restored
+    /// from disk after `exec`.
+    #[serde(skip)]
+    started_jobs: BTreeMap<String, String>,
     stopping: bool,
     random: u64,
     /// The counters that are published as metrics.
@@ -160,6 +165,7 @@ impl ContainerSupervisionStateMachine {
     pub fn new(seed: u64) -> ContainerSupervisionStateMachine {
         ContainerSupervisionStateMachine {
             groups: BTreeMap::new(),
+            started_jobs: BTreeMap::new(),
             stopping: false,
             random: seed,
             counters: SupervisorCounters::default(),
@@ -198,7 +204,12 @@ impl ContainerSupervisionStateMachine {
                 ConfigEntryLookup::Configured(entry) => group.set_desired(entry, now),
             }
         }
-        let entries = self.groups.values().filter_map(ProcessEntryInstances::entry);
+        self.forget_removed_jobs(readings);
+        let entries = self
+            .groups
+            .values()
+            .filter_map(ProcessEntryInstances::entry)
+            .filter(|entry| !entry.is_job);
         self.counters.containers = entries.map(|entry| entry.instances.len() as u64).sum();
         self.init_entry_counters();
     }
@@ -207,7 +218,7 @@ impl ContainerSupervisionStateMachine {
     pub fn init_entry_counters(&mut self) {
         for (key, group) in &self.groups {
             let configured = group.entry().is_some_and(|entry| !entry.instances.is_empty());
-            if configured && !self.counters.entries.contains_key(key) {
+            if configured && !group.is_job() && !self.counters.entries.contains_key(key) {
                 self.counters
                     .entries
                     .insert(key.clone(), ContainerCounters::default());
@@ -341,12 +352,18 @@ impl ContainerSupervisionStateMachine {
         })
     }
 
-    /// Returns each instance's `SANDBOX/PROCESS` key, index and status, with the time of its last start or
+    /// Returns each daemon instance's `SANDBOX/PROCESS` key, index and status, with the time of its last start or
     /// exit.
     pub fn instance_statuses(
         &self,
     ) -> impl Iterator<Item = (&str, u32, (InstanceStateMetric, MonotonicTime))> + Clone {
-        self.slots().map(|(key, index, slot)| (key, index, slot.status()))
+        let is_daemon = |key: &str, slot: &ContainerInstanceSlot| match slot.json() {
+            Some(_) => !slot.is_job,
+            None => !self.groups.get(key).is_some_and(ProcessEntryInstances::is_job),
+        };
+        self.slots()
+            .filter(move |(key, _, slot)| is_daemon(key, slot))
+            .map(|(key, index, slot)| (key, index, slot.status()))
     }
 
     fn slot(&self, key: &str, index: u32) -> Option<&ContainerInstanceSlot> {
@@ -410,6 +427,9 @@ impl ContainerSupervisionStateMachine {
         let Some(slot) = group.slots.get_mut(&index) else {
             return false;
         };
+        if slot.is_job {
+            return slot.apply_job_event(&event, now);
+        }
         let running = matches!(slot.state, ContainerInstanceSlotState::Running { .. });
         let starting = matches!(slot.state, ContainerInstanceSlotState::Starting { .. });
         match event {
@@ -493,10 +513,15 @@ impl ContainerSupervisionStateMachine {
         let mut actions = Vec::new();
         match self.stopping {
             true => group.retire(|_| true, key, &mut actions),
+            false if group.is_job() => self.reconcile_job(key, &mut group, now, &mut actions),
             false => group.reconcile(key, &self.groups, now, &mut actions),
         }
         let empty = group.slots.is_empty();
-        if empty && group.entry().is_none_or(|entry| entry.instances.is_empty()) {
+        if empty
+            && group
+                .entry()
+                .is_none_or(|entry| entry.is_job || entry.instances.is_empty())
+        {
             self.counters.entries.remove(key);
         }
         if !empty || group.entry().is_some() {

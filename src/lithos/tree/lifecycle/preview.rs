@@ -33,9 +33,13 @@ impl ContainerSupervisionStateMachine {
                     (_, None, None) => continue,
                     (_, Some(_), None) => ContainerReloadAction::Stop,
                     (_, Some(_), Some(desired)) if slot.matches(desired) => ContainerReloadAction::Keep,
+                    _ if slot.is_job && group.is_job() => ContainerReloadAction::Keep,
                     _ => ContainerReloadAction::Replace,
                 };
                 actions.insert(format!("{key}.{index}"), action);
+            }
+            if self.is_job_up_to_date(key, group) {
+                continue;
             }
             for instance in group.entry().iter().flat_map(|entry| &entry.instances) {
                 actions

@@ -47,6 +47,9 @@ pub struct ContainerInstanceSlot {
     #[serde(default, skip_serializing_if = "ContainerExitHistory::is_empty")]
     #[serde(rename = "past")]
     pub history: ContainerExitHistory,
+    /// Whether the starting or running container is a job. Its entry may have changed since the start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_job: bool,
 }
 
 /// The lifecycle state of one container instance.
@@ -91,6 +94,7 @@ impl ContainerInstanceSlot {
             claims: None,
             blocked_by: None,
             history: ContainerExitHistory::default(),
+            is_job: false,
         }
     }
 

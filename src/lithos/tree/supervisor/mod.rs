@@ -3,6 +3,7 @@
 //!
 //! Only a completed shutdown may terminate the process.
 
+mod jobs;
 mod start;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +19,7 @@ use super::configuration::read::LoadedNodeConfig;
 use super::configuration::report::{self, ConfigReloadReport};
 use super::configuration::{last_good, BackgroundConfigLoader, ConfigLoadInputs, TimestampedNodeConfig};
 use super::containers::{ContainerManager, ContainerPollEvent};
+use super::job_store::JobRunStore;
 use super::lifecycle::{ContainerStateEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
@@ -43,6 +45,8 @@ pub struct NodeContainerSupervisor {
     containers: ContainerManager,
     /// The background loader for the configuration.
     config_loader: BackgroundConfigLoader,
+    /// The latest run of each job.
+    jobs: JobRunStore,
     /// The rotation and reopening of log files.
     logs: LogMaintenanceScheduler,
     /// The writer of the metrics files.
@@ -298,6 +302,7 @@ impl NodeContainerSupervisor {
                 self.lifecycle
                     .record_image(name, origin.and_then(|origin| origin.image));
             }
+            self.record_job_event(name, &event);
             let actions = self.lifecycle.handle(name, event, MonotonicTime::now());
             self.execute_actions(actions);
         }
@@ -317,11 +322,15 @@ impl NodeContainerSupervisor {
             let now = MonotonicTime::now();
             match action {
                 ContainerSupervisorAction::Start(instance) => {
+                    let refused = self.record_job_start(&instance);
                     let others = match instance.ports.is_empty() {
                         true => Vec::new(),
                         false => self.lifecycle.socket_users().collect(),
                     };
-                    if let Some(failed) = self.containers.start(&instance, &others, &self.journal) {
+                    if let Some(failed) =
+                        refused.or_else(|| self.containers.start(&instance, &others, &self.journal))
+                    {
+                        self.record_job_event(&instance.name, &failed);
                         queue.extend(self.lifecycle.handle(&instance.name, failed, now));
                     }
                 }
@@ -488,6 +497,7 @@ impl NodeContainerSupervisor {
     }
 
     fn publish_metrics(&mut self) {
+        self.publish_jobs();
         self.lifecycle.counters.queue = self.lifecycle.delayed_start_count() as u64;
         let published = self.publisher.publish(
             &self.lifecycle.counters,

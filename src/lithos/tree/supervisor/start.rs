@@ -19,6 +19,7 @@ use crate::lithos::tree::containers::cleanup::ContainerCleaner;
 use crate::lithos::tree::containers::launcher::LithosKnotLauncher;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
 use crate::lithos::tree::containers::ContainerManager;
+use crate::lithos::tree::job_store::JobRunStore;
 use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::lithos::tree::metrics::{self, SupervisorMetricsPublisher};
 use crate::lithos::tree::options::{self, LithosTreeFlag};
@@ -122,6 +123,7 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         ),
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
+        jobs: JobRunStore::open(&loaded.master.processes_dir(&loaded.path)),
         logs: LogMaintenanceScheduler::default(),
         publisher: SupervisorMetricsPublisher::new(metrics),
         master_file: loaded,
@@ -305,6 +307,9 @@ impl NodeContainerSupervisor {
                 } = state;
                 self.logs.growth.inherit(log_watch);
                 self.lifecycle = lifecycle;
+                self.lifecycle.restore_started_jobs(self.jobs.started_jobs());
+                self.jobs
+                    .recover(self.containers.records(), |name| lives.contains_key(name));
                 standbys
                     .into_values()
                     .for_each(takeover::legacy::LegacyStandbyContainer::kill);
@@ -329,11 +334,13 @@ impl NodeContainerSupervisor {
     fn adopt(&mut self) {
         let runtime = &self.master_file.master.runtime_dir;
         let (lifecycle, containers) = (&mut self.lifecycle, &mut self.containers);
+        lifecycle.restore_started_jobs(self.jobs.started_jobs());
         takeover::restore(lifecycle, runtime, &self.journal);
         let knot = self.program.with_file_name(KNOT_PROCESS_NAME);
         for (name, pid) in takeover::adopt(
             lifecycle,
             containers,
+            &mut self.jobs,
             &self.master_file.path,
             &knot,
             &self.journal,

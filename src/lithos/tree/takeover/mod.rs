@@ -12,6 +12,7 @@ use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
 use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
+use super::job_store::JobRunStore;
 use super::lifecycle::ContainerSupervisionStateMachine;
 use crate::daemon::journal::DaemonLogger;
 use crate::sys::time::MonotonicTime;
@@ -32,6 +33,7 @@ pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path,
 pub fn adopt(
     lifecycle: &mut ContainerSupervisionStateMachine,
     containers: &mut ContainerManager,
+    jobs: &mut JobRunStore,
     master: &Path,
     knot: &Path,
     journal: &DaemonLogger,
@@ -46,6 +48,10 @@ pub fn adopt(
         ));
     }
     lifecycle.counters.unknown = findings.strays.len() as u64;
+    // Read the exit records of finished jobs before they are removed with the stale records.
+    jobs.recover(containers.records(), |name| {
+        findings.adopted.iter().any(|found| found.container.name == name)
+    });
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
             journal.warn(&format!(

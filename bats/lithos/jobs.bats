@@ -1,0 +1,119 @@
+# Jobs (`kind: Job`) and the `revision` key of the processes file.
+# bats file_tags=root,young
+load lithos.bash
+load world.bash
+
+setup() {
+    setup_lithos
+    DATA=$L/host/data
+    mkdir -m 777 "$DATA"
+    service_paths | sandbox
+    # Counts its runs, waits for the file `code`, and exits with the code in it.
+    script job 'volumes: {/data: !Persistent /data}' <<'SH'
+trap 'exit 0' TERM
+echo run >> /data/runs
+echo migrating
+until [ -s /data/code ]; do sleep 0.05; done
+exit "$(cat /data/code)"
+SH
+    sleeper web
+}
+
+job_entry() { echo "job: {image: img.v1, config: /config/job.yaml, kind: Job, revision: $1}"; }
+switch() { cat > "$L/new.yaml"; lithos_switch --master "$L/master.yaml" --wait --timeout 20 app "$L/new.yaml"; }
+has_runs() { [ "$(wc -l < "$DATA/runs")" -eq "$1" ]; }
+shows() { lithos_ps | sed -n "/^$TREE tree/,/^[0-9]/p" | grep -q "app/job.0 .*<job $1>"; }
+kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
+
+@test "a job runs once per revision, and its result survives a reload and a reboot" {
+    echo 3 > "$DATA/code"
+    job_entry one | processes
+    start_tree
+    eventually shows 'failed, exit code 3, revision one'
+    contains "$(lithos_ps --json)" '"missing":[],"jobs":{"app/job":{"state":"failed","revision":"one","exit_code":3}}'
+    grep -qx migrating "$L/log/stderr/app.log"
+    job_entry one | switch
+    stop_tree
+    rm -r "$L/run"
+    start_tree
+    job_entry one | switch
+    shows 'failed, exit code 3, revision one'
+    [ -z "$(lithos_tree -C "$L/master.yaml" --dry-run)" ]
+    has_runs 1
+    echo 0 > "$DATA/code"
+    job_entry two | switch
+    eventually shows 'done, revision two'
+    has_runs 2
+    switch < /dev/null
+    [ "$(cat "$L/processes/.jobs.json")" = '{}' ]
+}
+
+@test "a changed job waits for the run in progress, and switch waits for neither" {
+    job_entry one | processes
+    start_tree
+    eventually has_runs 1
+    first=$(knot_of app/job.0)
+    job_entry two | switch
+    shows 'running, revision one'
+    [ "$(knots)" = "$first" ]
+    echo 0 > "$DATA/code"
+    eventually shows 'done, revision two'
+    has_runs 2
+}
+
+@test "a job outlives a killed supervisor, and the next supervisor records its result" {
+    job_entry one | processes
+    start_tree
+    eventually has_runs 1
+    eventually running 1
+    kill_tree
+    start_tree
+    shows 'running, revision one'
+    kill_tree
+    echo 4 > "$DATA/code"
+    eventually running 0
+    start_tree
+    shows 'failed, exit code 4, revision one'
+    has_runs 1
+}
+
+@test "a job that a shutdown or a power failure interrupts is not repeated" {
+    job_entry one | processes
+    start_tree
+    eventually has_runs 1
+    stop_tree
+    start_tree
+    shows 'interrupted, revision one'
+    job_entry two | switch
+    eventually has_runs 2
+    kill_tree
+    knots | xargs kill -KILL
+    eventually running 0
+    rm -r "$L/run"
+    start_tree
+    job_entry two | switch
+    shows 'interrupted, revision two'
+    has_runs 2
+}
+
+@test "a job does not start unless its run can be recorded" {
+    echo damaged > "$L/processes/.jobs.json"
+    job_entry one | processes
+    start_tree
+    eventually shows 'failed to start, revision one'
+    contains "$(cat "$L/log/master.log")" 'cannot read the results of earlier jobs'
+    [ ! -e "$DATA/runs" ]
+    run ! switch <<< 'job: {image: img.v1, config: /config/job.yaml, kind: Job, instances: 2}'
+    contains "$output" 'a job runs in one container'
+}
+
+@test "a changed revision replaces a daemon" {
+    web() { echo "web: {image: img.v1, config: /config/web.yaml, revision: $1}"; }
+    web one | processes
+    start_tree
+    first=$(knot_of app/web.0)
+    web one | switch
+    [ "$(knot_of app/web.0)" = "$first" ]
+    web two | switch
+    [ "$(knot_of app/web.0)" != "$first" ]
+}

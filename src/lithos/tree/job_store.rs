@@ -1,0 +1,235 @@
+//! Stores the latest run of each job in `PROCESSES_DIR/.jobs.json`, which survives a reboot.
+//!
+//! A run is on disk before its container starts, so a job never starts twice with the same configuration.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::containers::container_handle::container_exit;
+use super::containers::records::ContainerRecordStore;
+use super::lifecycle::{ContainerExitDetails, ContainerStateEvent};
+use crate::lithos::instance::ContainerInstanceConfig;
+use crate::lithos::knot::message::ContainerExitStatus;
+use crate::metrics::instance::InstanceExitCause;
+use crate::metrics::job::{JobState, JobStatus, JobStatusMap};
+use crate::sys::fs::replace;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct JobRun {
+    /// The JSON description with which the job started.
+    instance: String,
+    status: JobStatus,
+}
+
+/// The latest run of each job, keyed by `SANDBOX/PROCESS`.
+#[derive(Debug)]
+pub struct JobRunStore {
+    path: PathBuf,
+    runs: BTreeMap<String, JobRun>,
+    /// Set if the file exists but cannot be used. No job starts then, because it may have run already.
+    read_error: Option<String>,
+    has_unsaved_changes: bool,
+}
+
+impl JobRunStore {
+    pub fn open(processes_dir: &Path) -> JobRunStore {
+        let path = processes_dir.join(".jobs.json");
+        let runs = match fs::read(&path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+            text => text.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+        };
+        JobRunStore {
+            read_error: runs.as_ref().err().map(|e| {
+                format!(
+                    "cannot read the results of earlier jobs from {}: {e}; repair the file, or delete it to run every \
+                     job again, and then reload",
+                    path.display()
+                )
+            }),
+            runs: runs.unwrap_or_default(),
+            path,
+            has_unsaved_changes: false,
+        }
+    }
+
+    /// Returns the JSON description with which each job was last started.
+    pub fn started_jobs(&self) -> BTreeMap<String, String> {
+        self.runs
+            .iter()
+            .map(|(key, run)| (key.clone(), run.instance.clone()))
+            .collect()
+    }
+
+    pub fn statuses(&self) -> JobStatusMap {
+        self.runs
+            .iter()
+            .map(|(key, run)| (key.clone(), run.status.clone()))
+            .collect()
+    }
+
+    /// Records that the job `key` is about to start. The job must not start if this fails.
+    pub fn record_start(&mut self, key: &str, instance: &str) -> Result<(), String> {
+        let status = JobStatus {
+            state: JobState::Running,
+            revision: ContainerInstanceConfig::parse(instance)
+                .ok()
+                .and_then(|config| config.revision),
+            exit_code: None,
+        };
+        self.runs.insert(
+            key.to_string(),
+            JobRun {
+                instance: instance.to_string(),
+                status,
+            },
+        );
+        self.has_unsaved_changes = true;
+        self.read_error.clone().map_or_else(|| self.save(), Err)
+    }
+
+    /// Records the result if `event` ends the running job `key`.
+    pub fn record_event(&mut self, key: &str, event: &ContainerStateEvent, is_stop_requested: bool) {
+        let result = match event {
+            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if is_stop_requested => {
+                (JobState::Interrupted, None)
+            }
+            ContainerStateEvent::Exited(exit) => job_result(exit),
+            ContainerStateEvent::Failed { .. } => (JobState::Failed, None),
+            _ => return,
+        };
+        if let Some(run) = self
+            .runs
+            .get_mut(key)
+            .filter(|run| run.status.state == JobState::Running)
+        {
+            (run.status.state, run.status.exit_code) = result;
+            self.has_unsaved_changes = true;
+        }
+    }
+
+    /// Completes the runs that ended while no supervisor was running. A run without an exit record was
+    /// interrupted, usually by a reboot. `is_alive` receives a container name.
+    pub fn recover(&mut self, records: &ContainerRecordStore, is_alive: impl Fn(&str) -> bool) {
+        for (key, run) in &mut self.runs {
+            let name = format!("{key}.0");
+            if run.status.state != JobState::Running || is_alive(&name) {
+                continue;
+            }
+            let exit = records
+                .exit_text(&name)
+                .and_then(|text| ContainerExitStatus::parse(&text));
+            let is_normal = exit.as_ref().is_some_and(|exit| exit.normal);
+            (run.status.state, run.status.exit_code) =
+                job_result(&container_exit(is_normal, exit.as_ref(), None));
+            self.has_unsaved_changes = true;
+        }
+    }
+
+    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        let count = self.runs.len();
+        self.runs.retain(|key, _| keep(key));
+        self.has_unsaved_changes |= self.runs.len() != count;
+    }
+
+    /// Writes the runs to disk if they have changed. A failed write is retried only after the next change.
+    pub fn save(&mut self) -> Result<(), String> {
+        if !std::mem::take(&mut self.has_unsaved_changes) || self.read_error.is_some() {
+            return Ok(());
+        }
+        let write = || {
+            self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            // The descriptions contain template variables, which may be passwords.
+            replace(&self.path, &serde_json::to_vec(&self.runs)?, 0o600)
+        };
+        write().map_err(|e| {
+            format!("cannot record the state of jobs in {}: {e}; check free space and permissions in processes-dir", self.path.display())
+        })
+    }
+}
+
+/// Returns the state and exit code of a job whose container has exited.
+fn job_result(exit: &ContainerExitDetails) -> (JobState, Option<u8>) {
+    let killed_by = |signal: u8| (JobState::Failed, Some(signal.saturating_add(128)));
+    match exit.cause {
+        // A program that handles the stop signal often exits with code 0 without finishing its work.
+        _ if exit.stop_requested => (JobState::Interrupted, None),
+        InstanceExitCause::Code(code) if exit.normal => (JobState::Done, Some(code)),
+        InstanceExitCause::Code(code) => (JobState::Failed, Some(code)),
+        InstanceExitCause::Signal(signal) => killed_by(signal),
+        // The OOM killer killed a helper process, and the main process succeeded anyway.
+        InstanceExitCause::Memory if exit.normal => (JobState::Done, Some(0)),
+        InstanceExitCause::Memory => killed_by(libc::SIGKILL as u8),
+        InstanceExitCause::Setup => (JobState::Failed, None),
+        InstanceExitCause::Unhealthy | InstanceExitCause::Unknown => (JobState::Interrupted, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    const INSTANCE: &str = r#"{"instances":1,"image":"a","config":"/c","revision":"v1","kind":"Job"}"#;
+
+    #[test]
+    fn only_a_normal_exit_code_counts_as_done() {
+        for (cause, normal, stop_requested, expected) in [
+            (InstanceExitCause::Code(0), true, false, "done"),
+            (InstanceExitCause::Code(3), false, false, "failed, exit code 3"),
+            (InstanceExitCause::Code(0), true, true, "interrupted"),
+            (
+                InstanceExitCause::Signal(15),
+                true,
+                false,
+                "failed, exit code 143",
+            ),
+            (InstanceExitCause::Memory, false, false, "failed, exit code 137"),
+        ] {
+            let dir = TestTempDir::new();
+            let mut store = JobRunStore::open(&dir.0);
+            store.record_start("app/job", INSTANCE).unwrap();
+            let exit = ContainerExitDetails {
+                cause,
+                stop_requested,
+                ..container_exit(normal, None, None)
+            };
+            store.record_event("app/job", &ContainerStateEvent::Exited(exit), false);
+            store.save().unwrap();
+            let status = &JobRunStore::open(&dir.0).statuses()["app/job"];
+            assert_eq!(
+                (status.to_string().as_str(), status.revision.as_deref()),
+                (expected, Some("v1"))
+            );
+        }
+    }
+
+    #[test]
+    fn run_without_container_or_exit_record_was_interrupted() {
+        let dir = TestTempDir::new();
+        JobRunStore::open(&dir.0)
+            .record_start("app/job", INSTANCE)
+            .unwrap();
+        let (mut store, records) = (JobRunStore::open(&dir.0), ContainerRecordStore::new(&dir.0));
+        store.recover(&records, |name| name == "app/job.0");
+        assert_eq!(store.statuses()["app/job"].state, JobState::Running);
+        store.recover(&records, |_| false);
+        assert_eq!(store.statuses()["app/job"].state, JobState::Interrupted);
+        assert_eq!(store.started_jobs()["app/job"], INSTANCE);
+    }
+
+    #[test]
+    fn damaged_file_prevents_starts_and_is_not_overwritten() {
+        let dir = TestTempDir::new();
+        fs::write(dir.0.join(".jobs.json"), "{").unwrap();
+        let mut store = JobRunStore::open(&dir.0);
+        assert!(store
+            .record_start("app/job", INSTANCE)
+            .unwrap_err()
+            .contains(".jobs.json"));
+        store.save().unwrap();
+        assert_eq!(fs::read_to_string(dir.0.join(".jobs.json")).unwrap(), "{");
+    }
+}

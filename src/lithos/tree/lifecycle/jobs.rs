@@ -1,0 +1,213 @@
+//! The lifecycle of jobs. A job starts once for each configuration of its entry and is never restarted.
+//!
+//! A changed entry waits for a run in progress. Only a shutdown, the removal of the entry or a change of its
+//! kind stops a run. Jobs appear neither in the counters nor in the instance statuses, because a failed job is
+//! not a fault of the node.
+
+use std::collections::BTreeMap;
+
+use super::desired::{look_up_entry, split_name, ConfigEntryLookup, SandboxReadResults};
+use super::group::ProcessEntryInstances;
+use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::{ContainerStateEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
+use crate::sys::time::MonotonicTime;
+
+impl ContainerSupervisionStateMachine {
+    /// Sets the JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`.
+    pub fn restore_started_jobs(&mut self, started: BTreeMap<String, String>) {
+        self.started_jobs = started;
+    }
+
+    /// Returns whether the job `key` has been started and has not been removed from the configuration since.
+    pub fn has_started_job(&self, key: &str) -> bool {
+        self.started_jobs.contains_key(key)
+    }
+
+    /// Returns whether the container `name` has been asked to stop and has not exited yet.
+    pub fn is_stop_requested(&self, name: &str) -> bool {
+        let slot = split_name(name).and_then(|(key, index)| self.slot(key, index));
+        slot.is_some_and(ContainerInstanceSlot::is_stopping)
+    }
+
+    /// Returns whether the entry `key` is a job that has already started with its current configuration.
+    pub(super) fn is_job_up_to_date(&self, key: &str, group: &ProcessEntryInstances) -> bool {
+        let job = group.entry().filter(|entry| entry.is_job);
+        job.and_then(|job| job.instance(0))
+            .is_some_and(|job| self.started_jobs.get(key) == Some(&job.json))
+    }
+
+    /// Forgets the runs of jobs that are no longer configured. An unreadable entry keeps its run.
+    pub(super) fn forget_removed_jobs(&mut self, readings: &SandboxReadResults) {
+        self.started_jobs
+            .retain(|key, _| match look_up_entry(readings, key) {
+                ConfigEntryLookup::Unreadable => true,
+                ConfigEntryLookup::Removed => false,
+                ConfigEntryLookup::Configured(entry) => entry.is_job,
+            });
+    }
+
+    /// Starts the job `key` if it is due. `group` has been taken out of `self.groups`.
+    pub(super) fn reconcile_job(
+        &mut self,
+        key: &str,
+        group: &mut ProcessEntryInstances,
+        now: MonotonicTime,
+        actions: &mut Vec<ContainerSupervisorAction>,
+    ) {
+        let is_enabled = group.entry().is_some_and(|entry| !entry.instances.is_empty());
+        if is_enabled
+            && group
+                .slots
+                .get(&0)
+                .is_some_and(|slot| slot.is_job && slot.json().is_some())
+        {
+            return;
+        }
+        // Any remaining container belongs to a daemon of the same name or to a job with `instances: 0`.
+        let is_idle = group.slots.values().all(|slot| slot.json().is_none());
+        if !is_enabled || !is_idle || self.is_job_up_to_date(key, group) {
+            return group.retire(|_| true, key, actions);
+        }
+        group.retire(|index| index > 0, key, actions);
+        group
+            .slots
+            .entry(0)
+            .or_insert_with(|| ContainerInstanceSlot::waiting(now));
+        group.start_due(key, &self.groups, now, actions);
+        if let Some(json) = group.slots.get(&0).and_then(ContainerInstanceSlot::json) {
+            self.started_jobs.insert(key.to_string(), json.to_string());
+        }
+    }
+}
+
+impl ContainerInstanceSlot {
+    /// Applies `event` to the container of a job. Returns `true` if the container has ceased to exist.
+    pub(super) fn apply_job_event(&mut self, event: &ContainerStateEvent, now: MonotonicTime) -> bool {
+        match event {
+            ContainerStateEvent::Started(pid)
+                if matches!(self.state, ContainerInstanceSlotState::Starting { .. }) =>
+            {
+                self.mark_running(*pid, false);
+                false
+            }
+            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if self.json().is_some() => {
+                *self = ContainerInstanceSlot::waiting(now);
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{
+        action_strings, at, config_with, discovered_container, entry, running_lifecycle,
+    };
+    use super::super::{ConfigReadResult, ContainerExitDetails, ContainerReloadAction, DesiredProcessEntry};
+    use super::*;
+
+    const NAME: &str = "app/web.0";
+    const EXITED: ContainerStateEvent = ContainerStateEvent::Exited(ContainerExitDetails::FAILURE);
+
+    fn job(json: &str) -> SandboxReadResults {
+        config_with(Some(ConfigReadResult::Good(DesiredProcessEntry {
+            is_job: true,
+            ..entry(json, 1)
+        })))
+    }
+
+    fn running_job() -> ContainerSupervisionStateMachine {
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        assert_eq!(
+            action_strings(&lifecycle.configure(&job("a"), at(0))),
+            ["start app/web.0 a"]
+        );
+        assert_eq!(lifecycle.handle(NAME, ContainerStateEvent::Started(7), at(0)), []);
+        lifecycle
+    }
+
+    #[test]
+    fn job_runs_once_and_is_not_reported_as_an_instance() {
+        for event in [EXITED, ContainerStateEvent::Failed { counted: true }] {
+            let mut lifecycle = running_job();
+            assert_eq!(lifecycle.instance_statuses().count(), 0);
+            assert_eq!(
+                action_strings(&lifecycle.handle(NAME, event, at(1))),
+                ["clean app/web.0 for good"]
+            );
+            assert_eq!(lifecycle.configure(&job("a"), at(9000)), []);
+            assert_eq!((lifecycle.deadline(), lifecycle.preview().len()), (None, 0));
+            assert_eq!(lifecycle.counters, Default::default());
+        }
+    }
+
+    #[test]
+    fn changed_job_waits_for_the_run_in_progress() {
+        let mut lifecycle = running_job();
+        assert_eq!(lifecycle.configure(&job("b"), at(1)), []);
+        assert_eq!(lifecycle.configure(&job("c"), at(2)), []);
+        assert_eq!(lifecycle.preview()[NAME], ContainerReloadAction::Keep);
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(3))),
+            ["clean app/web.0", "start app/web.0 c"]
+        );
+    }
+
+    #[test]
+    fn restored_run_survives_an_unreadable_configuration_but_not_a_removal() {
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        lifecycle.restore_started_jobs([("app/web".into(), "a".into())].into());
+        lifecycle.configure(&ConfigReadResult::Broken("typo".into()), at(0));
+        assert_eq!(lifecycle.configure(&job("a"), at(1)), []);
+        lifecycle.configure(&config_with(None), at(2));
+        assert_eq!(
+            action_strings(&lifecycle.configure(&job("a"), at(3))),
+            ["start app/web.0 a"]
+        );
+    }
+
+    #[test]
+    fn removal_and_shutdown_stop_a_job() {
+        assert_eq!(
+            action_strings(&running_job().configure(&config_with(None), at(1))),
+            ["stop app/web.0"]
+        );
+        let mut lifecycle = running_job();
+        assert_eq!(action_strings(&lifecycle.terminate(at(1))), ["stop app/web.0"]);
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(2))),
+            ["clean app/web.0 for good", "finish"]
+        );
+    }
+
+    #[test]
+    fn job_starts_after_all_instances_of_a_daemon_with_the_same_name() {
+        let mut lifecycle = running_lifecycle(entry("daemon", 2));
+        assert_eq!(
+            action_strings(&lifecycle.configure(&job("a"), at(1))),
+            ["stop app/web.0", "stop app/web.1"]
+        );
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(2))),
+            ["clean app/web.0 for good"]
+        );
+        let actions = lifecycle.handle("app/web.1", EXITED, at(3));
+        assert_eq!(
+            action_strings(&actions),
+            ["clean app/web.1 for good", "start app/web.0 a"]
+        );
+    }
+
+    #[test]
+    fn adopted_job_is_not_started_again() {
+        let json = r#"{"instances":1,"image":"a","config":"/c","kind":"Job"}"#;
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        assert!(lifecycle.adopt(discovered_container(0, json), at(0)));
+        assert_eq!(lifecycle.configure(&job(json), at(1)), []);
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(2))),
+            ["clean app/web.0 for good"]
+        );
+    }
+}
