@@ -26,9 +26,10 @@ impl ProcessListAccess {
         is_local: impl Fn() -> bool,
         now: ClockReading,
     ) -> ProcessListAccess {
-        match auth::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
-            true => ProcessListAccess::Full,
-            false => ProcessListAccess::Restricted,
+        if auth::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
+            ProcessListAccess::Full
+        } else {
+            ProcessListAccess::Restricted
         }
     }
 

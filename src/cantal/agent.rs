@@ -396,9 +396,10 @@ impl MonitoringAgent {
     }
 
     fn record_event(&mut self, event: MonitoringEvent) {
-        match event.is_problem {
-            true => self.journal.warn(&event.text),
-            false => self.journal.info(&event.text),
+        if event.is_problem {
+            self.journal.warn(&event.text)
+        } else {
+            self.journal.info(&event.text)
         }
         self.state.events.push(event);
     }

@@ -154,9 +154,12 @@ impl CantalAgentOptions {
             let invalid = |text| {
                 format!("{name} {text:?}: expected 1 to {MAX_NAME_BYTES} bytes without control characters")
             };
-            all.map(|text| match is_invalid(&text) {
-                true => Err(invalid(text)),
-                false => Ok(text),
+            all.map(|text| {
+                if is_invalid(&text) {
+                    Err(invalid(text))
+                } else {
+                    Ok(text)
+                }
             })
             .collect()
         };

@@ -116,9 +116,10 @@ fn item(text: &mut String, names: &[&str], value: Option<&str>, help: &str) {
 /// request.
 pub fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('-', "\\-");
-    match text.starts_with(['.', '\'']) {
-        true => format!("\\&{text}"),
-        false => text,
+    if text.starts_with(['.', '\'']) {
+        format!("\\&{text}")
+    } else {
+        text
     }
 }
 

@@ -24,9 +24,10 @@ pub fn print(text: &str) -> io::Result<()> {
 /// Writes `bytes` to stdout unchanged if it is a pipe or a file. On a terminal, control characters are
 /// escaped.
 pub fn print_raw(bytes: &[u8]) -> io::Result<()> {
-    match io::stdout().is_terminal() {
-        true => print(&String::from_utf8_lossy(bytes)),
-        false => write_stdout(bytes),
+    if io::stdout().is_terminal() {
+        print(&String::from_utf8_lossy(bytes))
+    } else {
+        write_stdout(bytes)
     }
 }
 
@@ -95,9 +96,10 @@ fn escape_controls(text: &str) -> Cow<'_, str> {
     }
     let mut output = String::with_capacity(text.len() + 20);
     for c in text.chars() {
-        match needs_escaping(c) {
-            true => output.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => output.push(c),
+        if needs_escaping(c) {
+            output.push_str(&format!("\\u{:04x}", u32::from(c)))
+        } else {
+            output.push(c)
         }
     }
     output.into()

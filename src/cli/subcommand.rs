@@ -84,15 +84,16 @@ impl MulticallSubcommand {
             }
         }
         let nested: Vec<&str> = tool.commands.iter().map(|command| command.name).collect();
-        let positionals = match nested.is_empty() {
-            true => tool.positionals,
-            false => vec![PositionalArg {
+        let positionals = if nested.is_empty() {
+            tool.positionals
+        } else {
+            vec![PositionalArg {
                 name: "command",
                 arity: PositionalArgArity::Required,
                 help: format!("One of {}", nested.join(", ")).leak(),
                 completion: ShellCompletionSource::Words(nested.leak()),
             }]
-            .leak(),
+            .leak()
         };
         CliSubcommandSpec {
             name: self.name,

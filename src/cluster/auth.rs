@@ -136,9 +136,12 @@ pub fn authenticate_write(
     if keys.is_empty() {
         return Ok(());
     }
-    let result = verify_signature(keys, request).and_then(|validity| match validity.contains('-') {
-        true => challenges.redeem(validity, now),
-        false => check_expiry(validity, now),
+    let result = verify_signature(keys, request).and_then(|validity| {
+        if validity.contains('-') {
+            challenges.redeem(validity, now)
+        } else {
+            check_expiry(validity, now)
+        }
     });
     result.map_err(|reason| {
         let challenge = challenges.issue(now);
@@ -168,20 +171,28 @@ fn verify_signature<'a>(
         None => validity.into(),
     };
     let signed = [message, decode_mac(mac)].concat();
-    match keys.iter().any(|key| key.verify(HTTP_MAC_PURPOSE, &signed).is_some()) {
-        true => Ok(validity),
-        false => Err(
+    if keys
+        .iter()
+        .any(|key| key.verify(HTTP_MAC_PURPOSE, &signed).is_some())
+    {
+        Ok(validity)
+    } else {
+        Err(
             "invalid request signature: the request was signed with a different cluster key or modified in transit; check --cluster-key",
-        ),
+        )
     }
 }
 
 fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
-    match expiry.parse::<u64>().is_ok_and(|expiry| expiry >= now.wall.as_secs()) {
-        true => Ok(()),
-        false => Err(
+    if expiry
+        .parse::<u64>()
+        .is_ok_and(|expiry| expiry >= now.wall.as_secs())
+    {
+        Ok(())
+    } else {
+        Err(
             "the login or request has expired; log in again, and check that the clocks of the client and the node are synchronized",
-        ),
+        )
     }
 }
 

@@ -21,9 +21,10 @@ pub struct ClockReading {
 impl ClockReading {
     /// Converts a monotonic timestamp to Unix time, using the clock offset of this reading.
     pub fn to_wall_time(&self, timestamp: MonotonicTime) -> UnixTime {
-        match timestamp <= self.monotonic {
-            true => self.wall - self.monotonic.duration_since(timestamp),
-            false => self.wall + timestamp.duration_since(self.monotonic),
+        if timestamp <= self.monotonic {
+            self.wall - self.monotonic.duration_since(timestamp)
+        } else {
+            self.wall + timestamp.duration_since(self.monotonic)
         }
     }
 

@@ -116,9 +116,10 @@ impl ClusterKeyring {
     /// Verifies `packet` against each key and returns the message without its MAC. If the cluster has no key,
     /// returns `packet` unchanged.
     pub fn verify<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
-        match self.keys.is_empty() {
-            true => Some(packet),
-            false => self.keys.iter().find_map(|key| key.verify(purpose, packet)),
+        if self.keys.is_empty() {
+            Some(packet)
+        } else {
+            self.keys.iter().find_map(|key| key.verify(purpose, packet))
         }
     }
 }

@@ -181,12 +181,13 @@ impl<'a> SchemaValidator<'a> {
             }
             ConfigValueSchema::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
             ConfigValueSchema::Integer { min, max } => {
-                match text.trim_end().trim_end_matches(['i', 'B']).ends_with(['T', 't']) {
-                    true => self.invalid(
+                if text.trim_end().trim_end_matches(['i', 'B']).ends_with(['T', 't']) {
+                    self.invalid(
                         pos,
                         format!("invalid number {text:?}: unknown unit; the largest units are G and Gi"),
-                    ),
-                    false => self.number(number::parse(&text), &text, pos, (*min, *max)),
+                    )
+                } else {
+                    self.number(number::parse(&text), &text, pos, (*min, *max))
                 }
             }
             ConfigValueSchema::Seconds { max } => {
@@ -252,12 +253,11 @@ impl<'a> SchemaValidator<'a> {
             Ok(n) if n > max => self.invalid(pos, format!("value must be at most {max}")),
             Ok(n) => ValidatedConfigValue::Number(n),
             Err(reason) => {
-                let advice = match self.is_user_or_group_name(text) {
-                    true => {
-                        "; user and group names are not supported, so write the numeric ID that `id` prints"
-                            .into()
-                    }
-                    false => number::syntax_hint(text, max),
+                let advice = if self.is_user_or_group_name(text) {
+                    "; user and group names are not supported, so write the numeric ID that `id` prints"
+                        .into()
+                } else {
+                    number::syntax_hint(text, max)
                 };
                 self.invalid(pos, format!("invalid number {text:?}: {reason}{advice}"))
             }

@@ -339,15 +339,16 @@ impl YamlDocumentLoader {
         self.nodes.set(nodes);
         let depth = depth + guarded.depth;
         if nodes > MAX_TOTAL_NODES || depth > MAX_TOTAL_DEPTH {
-            let text = match nodes > MAX_TOTAL_NODES {
-                true => format!(
+            let text = if nodes > MAX_TOTAL_NODES {
+                format!(
                     "the file and its includes together have more than {MAX_TOTAL_NODES} YAML nodes; use \
                      fewer includes or aliases"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "the file and its includes together are nested deeper than {MAX_TOTAL_DEPTH} levels; use \
                      fewer nested includes"
-                ),
+                )
             };
             self.report(ConfigDiagnostic::new(
                 ConfigErrorStage::Preprocess,
@@ -411,13 +412,15 @@ impl YamlDocumentLoader {
             .find_map(|(prefix, stage)| Some((stage, rest.strip_prefix(prefix)?)));
         let (stage, text) = known.unwrap_or((ConfigErrorStage::Parse, rest));
         // quire reports a missing colon at the next token, so move the location back to the incomplete line.
-        let location = match text.starts_with("Expected colon") {
-            true => self.sources.borrow().missing_value_location(location),
-            false => location,
+        let location = if text.starts_with("Expected colon") {
+            self.sources.borrow().missing_value_location(location)
+        } else {
+            location
         };
-        let text = match text == "Duplicate key" && self.sources.borrow().has_text_at("<<", location) {
-            true => "Duplicate key: merge several anchors with a single `<<`, as in `<<: [*a, *b]`",
-            false => text,
+        let text = if text == "Duplicate key" && self.sources.borrow().has_text_at("<<", location) {
+            "Duplicate key: merge several anchors with a single `<<`, as in `<<: [*a, *b]`"
+        } else {
+            text
         };
         let unicode_space = self.sources.borrow().find_unicode_space(location);
         self.report(

@@ -246,9 +246,10 @@ impl JsonSchemaBuilder {
 /// Returns the name of `key` with dashes, followed by the name with underscores if that differs.
 fn spellings(key: &ConfigKeySchema) -> Vec<String> {
     let dashed = key.name.replace('_', "-");
-    match dashed == key.name {
-        true => vec![dashed],
-        false => vec![dashed, key.name.to_string()],
+    if dashed == key.name {
+        vec![dashed]
+    } else {
+        vec![dashed, key.name.to_string()]
     }
 }
 

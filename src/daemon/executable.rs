@@ -28,12 +28,13 @@ pub fn current_path() -> Result<PathBuf, String> {
 /// `lithos_knot`.
 pub fn sibling(name: &str) -> Result<PathBuf, String> {
     let path = current_path()?.with_file_name(name);
-    match path.is_file() {
-        true => Ok(path),
-        false => Err(format!(
+    if path.is_file() {
+        Ok(path)
+    } else {
+        Err(format!(
             "{} is missing; reinstall {}",
             path.display(),
             name.split('_').next().unwrap_or(name)
-        )),
+        ))
     }
 }

@@ -124,9 +124,10 @@ fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUs
     sample.children_cpu_ms = millis(stat.child_cpu_ticks.iter().sum());
     let emulated = emulated_proc_files
         .get_or_init(|| ProcFuseMounts::new(proc.read_all("self/mountinfo").unwrap_or_default()));
-    let system_cpu = match emulated.contains("/proc/stat") {
-        true => cgroup_cpu_times(sample.uptime_ms),
-        false => host_cpu_times(&mut proc),
+    let system_cpu = if emulated.contains("/proc/stat") {
+        cgroup_cpu_times(sample.uptime_ms)
+    } else {
+        host_cpu_times(&mut proc)
     };
     sample.system_cpu = system_cpu.unwrap_or_default();
     if let Ok(text) = proc.read_all("self/io") {

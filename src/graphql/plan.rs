@@ -387,11 +387,12 @@ impl<'a> GraphqlQueryPlanner<'a> {
 }
 
 fn check_type_condition(type_name: &str, name: &str, at: Pos) -> Result<(), GraphqlError> {
-    match name == type_name {
-        true => Ok(()),
-        false => Err(GraphqlError(
+    if name == type_name {
+        Ok(())
+    } else {
+        Err(GraphqlError(
             format!("a fragment on \"{name}\" cannot be used in \"{type_name}\""),
             Some(at),
-        )),
+        ))
     }
 }

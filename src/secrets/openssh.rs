@@ -104,9 +104,12 @@ pub fn parse_private_keys(text: &str) -> Result<Vec<Ed25519PrivateKey>, SshKeyPa
     let blocks = decode_pem_blocks(text)?;
     let several = blocks.len() > 1;
     let key = |(i, block): (usize, &Zeroizing<Vec<u8>>)| {
-        parse_private_block(block).map_err(|error| match several {
-            true => SshKeyParseError::AtPosition(i + 1, Box::new(error)),
-            false => error,
+        parse_private_block(block).map_err(|error| {
+            if several {
+                SshKeyParseError::AtPosition(i + 1, Box::new(error))
+            } else {
+                error
+            }
         })
     };
     blocks.iter().enumerate().map(key).collect()
@@ -135,9 +138,10 @@ fn decode_pem_blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, SshKeyParseE
         }
         decoded.push(base64::decode(&body).ok_or(SshKeyParseError::Corrupt("invalid base64"))?);
     }
-    match decoded.is_empty() {
-        true => Err(SshKeyParseError::NoKey),
-        false => Ok(decoded),
+    if decoded.is_empty() {
+        Err(SshKeyParseError::NoKey)
+    } else {
+        Ok(decoded)
     }
 }
 
@@ -172,11 +176,12 @@ fn parse_private_block(bytes: &[u8]) -> Result<Ed25519PrivateKey, SshKeyParseErr
         .for_each(|(to, from)| *to = *from);
     let key = Ed25519PrivateKey::from_seed(&seed)
         .ok_or(SshKeyParseError::Corrupt("not a valid ed25519 curve point"))?;
-    match key.public().ed25519() == &public && key_pair.ends_with(&public) {
-        true => Ok(key),
-        false => Err(SshKeyParseError::Corrupt(
+    if key.public().ed25519() == &public && key_pair.ends_with(&public) {
+        Ok(key)
+    } else {
+        Err(SshKeyParseError::Corrupt(
             "the private and public parts do not match",
-        )),
+        ))
     }
 }
 
@@ -191,11 +196,12 @@ fn parse_public_blob(bytes: &[u8]) -> Result<Ed25519PublicKey, SshKeyParseError>
 }
 
 fn check_key_type(name: &[u8]) -> Result<(), SshKeyParseError> {
-    match name == KEY_TYPE.as_bytes() {
-        true => Ok(()),
-        false => Err(SshKeyParseError::UnsupportedType(
+    if name == KEY_TYPE.as_bytes() {
+        Ok(())
+    } else {
+        Err(SshKeyParseError::UnsupportedType(
             String::from_utf8_lossy(name).into_owned(),
-        )),
+        ))
     }
 }
 

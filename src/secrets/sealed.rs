@@ -174,9 +174,10 @@ impl<'a> EncryptedSecret<'a> {
 /// Converts `bytes` to a string that is valid in an environment variable: UTF-8 without NUL bytes.
 fn to_env_string(bytes: &[u8]) -> Result<String, SecretDecryptError> {
     let text = std::str::from_utf8(bytes).map_err(|_| SecretDecryptError::InvalidText)?;
-    match text.contains('\0') {
-        true => Err(SecretDecryptError::InvalidText),
-        false => Ok(text.to_string()),
+    if text.contains('\0') {
+        Err(SecretDecryptError::InvalidText)
+    } else {
+        Ok(text.to_string())
     }
 }
 

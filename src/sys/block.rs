@@ -29,9 +29,10 @@ pub fn disk(path: &Path) -> io::Result<BlockDeviceNumber> {
 /// path means `dir` itself.
 pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<BlockDeviceNumber> {
     let root = ConfinedRootDir::open(dir)?;
-    let stat = match path.as_os_str().is_empty() {
-        true => fstat(root.as_fd())?,
-        false => fstat(root.open_with(path, OFlag::O_PATH, 0)?.as_fd())?,
+    let stat = if path.as_os_str().is_empty() {
+        fstat(root.as_fd())?
+    } else {
+        fstat(root.open_with(path, OFlag::O_PATH, 0)?.as_fd())?
     };
     whole_disk(device_number(&stat)?, Path::new(SYS_DEV_BLOCK_DIR))
 }

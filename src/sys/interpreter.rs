@@ -47,9 +47,10 @@ pub fn script_problem(head: &[u8]) -> Option<&'static str> {
         .filter(|word| !word.is_empty());
     let name = words.next()?;
     // For a line such as `#!/usr/bin/env python`, the interpreter is the argument of env(1).
-    let program = match name.ends_with(b"/env") {
-        true => words.next_back().unwrap_or(name),
-        false => name,
+    let program = if name.ends_with(b"/env") {
+        words.next_back().unwrap_or(name)
+    } else {
+        name
     };
     program.ends_with(b"\r").then_some(
         "has Windows (CRLF) line endings, which break its #! line; convert them with sed -i 's/\\r$//'",
@@ -76,9 +77,10 @@ pub fn elf_loader(head: &[u8]) -> Option<Option<&[u8]>> {
     };
     // The values are, in order: the word size, the offsets of `e_phoff`, `e_phentsize` and `e_phnum` in the
     // ELF header, and the offsets of `p_offset` and `p_filesz` in a program header.
-    let (word, table, entry, count, name, length) = match is_64_bit {
-        true => (8, 32, 54, 56, 8, 32),
-        false => (4, 28, 42, 44, 4, 16),
+    let (word, table, entry, count, name, length) = if is_64_bit {
+        (8, 32, 54, 56, 8, 32)
+    } else {
+        (4, 28, 42, 44, 4, 16)
     };
     let (table, entry, count) = (
         read_uint(table, word)?,

@@ -24,9 +24,10 @@ pub fn set_nodelay(listener: &TcpListener) -> io::Result<()> {
 pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
     const AF11: i32 = 0x28;
     const MAX_UNSENT_BYTES: i32 = 64 << 10;
-    let class = match listener.local_addr()?.is_ipv6() {
-        true => (libc::IPPROTO_IPV6, libc::IPV6_TCLASS, AF11),
-        false => (libc::IPPROTO_IP, libc::IP_TOS, AF11),
+    let class = if listener.local_addr()?.is_ipv6() {
+        (libc::IPPROTO_IPV6, libc::IPV6_TCLASS, AF11)
+    } else {
+        (libc::IPPROTO_IP, libc::IP_TOS, AF11)
     };
     for (level, name, value) in [
         class,

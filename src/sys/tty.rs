@@ -108,9 +108,10 @@ pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<(
 /// setpgid(2)).
 pub fn suspend(signal: i32, whole_group: bool) -> io::Result<()> {
     super::process::set_default_action(signal)?;
-    match whole_group {
-        true => super::process::kill_own_group(signal)?,
-        false => super::process::kill(std::process::id() as i32, signal)?,
+    if whole_group {
+        super::process::kill_own_group(signal)?
+    } else {
+        super::process::kill(std::process::id() as i32, signal)?
     }
     let old = change_mask(libc::SIG_UNBLOCK, 1 << (signal - 1))?;
     set_mask(old).map(drop)

@@ -46,9 +46,10 @@ fn run(options: &RefuseSyscallsArgs) -> io::Error {
     let Some((program, args)) = options.command.split_first() else {
         return io::Error::from(io::ErrorKind::InvalidInput);
     };
-    let filtered = match options.no_netfilter {
-        true => deny_sockets(libc::AF_NETLINK, libc::NETLINK_NETFILTER),
-        false => deny_syscalls(&options.calls, options.errno),
+    let filtered = if options.no_netfilter {
+        deny_sockets(libc::AF_NETLINK, libc::NETLINK_NETFILTER)
+    } else {
+        deny_syscalls(&options.calls, options.errno)
     };
     match filtered {
         Ok(()) => Command::new(program).args(args).exec(),

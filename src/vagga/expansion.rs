@@ -19,13 +19,14 @@ impl InputExpansionByteBudget {
     /// Adds `bytes` to the total. Fails once the total exceeds the limit.
     pub fn spend(&self, bytes: usize) -> Result<(), String> {
         self.spent.set(self.spent.get().saturating_add(bytes));
-        match self.spent.get() > MAX_EXPANDED_BYTES {
-            true => Err(format!(
+        if self.spent.get() > MAX_EXPANDED_BYTES {
+            Err(format!(
                 "the file expands to more than {} MiB; check for definitions that include each other \
                  repeatedly",
                 MAX_EXPANDED_BYTES >> 20
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -33,11 +34,12 @@ impl InputExpansionByteBudget {
 /// Returns `depth + 1` for entering a nested `${…}` expression. Fails if that exceeds the maximum nesting
 /// depth.
 pub fn nest(depth: u32) -> Result<u32, String> {
-    match depth < MAX_NESTING {
-        true => Ok(depth + 1),
-        false => Err(format!(
+    if depth < MAX_NESTING {
+        Ok(depth + 1)
+    } else {
+        Err(format!(
             "variables are nested more than {MAX_NESTING} levels deep; simplify the nested \
                  substitutions"
-        )),
+        ))
     }
 }

@@ -55,9 +55,10 @@ pub fn variables(
     certificates: Option<&str>,
     get: &dyn Fn(&str) -> Option<String>,
 ) -> Vec<(&'static str, String)> {
-    let mut all = match with_proxies {
-        true => proxies::all(get),
-        false => Vec::new(),
+    let mut all = if with_proxies {
+        proxies::all(get)
+    } else {
+        Vec::new()
     };
     let path = certificates.into_iter();
     all.extend(path.flat_map(|path| CERTIFICATE_VARIABLES.map(|name| (name, path.to_string()))));

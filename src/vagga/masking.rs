@@ -90,19 +90,19 @@ impl MaskedProjectDirs {
             let Ok(relative) = dir.strip_prefix(source) else {
                 continue;
             };
-            let mount_point = match relative.as_os_str().is_empty() {
-                true => target.to_path_buf(),
-                false => target.join(relative),
+            let mount_point = if relative.as_os_str().is_empty() {
+                target.to_path_buf()
+            } else {
+                target.join(relative)
             };
-            match readable {
-                true => {
-                    ops.push(bind(dir, "".as_ref(), &mount_point, false));
-                    let volumes = Path::new(VOLUMES_DIR);
-                    if dir.join(volumes).is_dir() {
-                        ops.push(bind(dir, volumes, &mount_point.join(volumes), true));
-                    }
+            if readable {
+                ops.push(bind(dir, "".as_ref(), &mount_point, false));
+                let volumes = Path::new(VOLUMES_DIR);
+                if dir.join(volumes).is_dir() {
+                    ops.push(bind(dir, volumes, &mount_point.join(volumes), true));
                 }
-                false => ops.extend(placeholder_dir_ops(&mount_point, user_entries)),
+            } else {
+                ops.extend(placeholder_dir_ops(&mount_point, user_entries))
             }
             let mounted = user_entries.iter().filter(|entry| entry.link.is_none());
             ops.extend(mounted.map(|entry| bind(dir, &entry.name, &mount_point.join(&entry.name), true)));

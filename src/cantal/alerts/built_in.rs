@@ -310,9 +310,12 @@ fn check_instances(
     service: &str,
     instances: &[(InstanceStateMetric, Duration)],
 ) -> [Option<MonitoringAlert>; 2] {
-    let count_suffix = |count: usize| match count == instances.len() {
-        true => String::new(),
-        false => format!(" ({count} of {} instances)", instances.len()),
+    let count_suffix = |count: usize| {
+        if count == instances.len() {
+            String::new()
+        } else {
+            format!(" ({count} of {} instances)", instances.len())
+        }
     };
     let key = [("service", service)];
     let (crashing, others): (Vec<_>, Vec<_>) = instances

@@ -110,21 +110,23 @@ impl MonitoringAlert {
     /// Returns a self-contained description of the problem. The rule name is prepended unless the alert is
     /// built in.
     pub fn headline(&self) -> String {
-        match self.is_built_in {
-            true => self.text.clone(),
-            false => format!("{}: {}", self.rule, self.text),
+        if self.is_built_in {
+            self.text.clone()
+        } else {
+            format!("{}: {}", self.rule, self.text)
         }
     }
 
     /// Returns the "firing" or "resolved" message for the log and the notification command.
     fn status_message(&self) -> String {
-        match self.is_firing {
-            true => format!("alert {} is firing: {}", self.rule, self.text),
-            false => format!(
+        if self.is_firing {
+            format!("alert {} is firing: {}", self.rule, self.text)
+        } else {
+            format!(
                 "alert {} is resolved: {}",
                 self.rule,
                 rules::format_labels(&self.key)
-            ),
+            )
         }
     }
 }
@@ -336,9 +338,10 @@ impl AlertManager {
             self.warnings.extend(unmatched.into_iter().map(line));
         }
         self.next_evaluation = now.monotonic + RULE_EVALUATION_INTERVAL;
-        let evaluation = match config.rules.is_empty() {
-            true => AlertEvaluationResult::default(),
-            false => rules::evaluate(&config.rules, inputs.history, now),
+        let evaluation = if config.rules.is_empty() {
+            AlertEvaluationResult::default()
+        } else {
+            rules::evaluate(&config.rules, inputs.history, now)
         };
         changes.extend(self.rule_alerts.update(evaluation, is_enabled, now.monotonic));
         changes
@@ -348,8 +351,9 @@ impl AlertManager {
 /// Formats `value` with four significant digits, or as an integer if its magnitude is at least 1000.
 fn format_rounded(value: f64) -> String {
     let text = format!("{value:.3e}");
-    match value.abs() < 1000.0 {
-        true => text.parse().unwrap_or(value).to_string(),
-        false => format!("{value:.0}"),
+    if value.abs() < 1000.0 {
+        text.parse().unwrap_or(value).to_string()
+    } else {
+        format!("{value:.0}")
     }
 }

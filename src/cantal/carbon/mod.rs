@@ -129,11 +129,12 @@ impl CarbonExporter {
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        let deadline = |destination: &CarbonDestination| match destination.has_backlog
-            && destination.connection.is_ready_to_write()
-        {
-            true => Some(MonotonicTime::ZERO),
-            false => destination.connection.deadline(),
+        let deadline = |destination: &CarbonDestination| {
+            if destination.has_backlog && destination.connection.is_ready_to_write() {
+                Some(MonotonicTime::ZERO)
+            } else {
+                destination.connection.deadline()
+            }
         };
         self.destinations.iter().filter_map(deadline).min()
     }

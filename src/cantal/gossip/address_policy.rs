@@ -32,9 +32,10 @@ impl PeerAddressPolicy {
 
     /// Returns true if packets may be exchanged with `peer` at `address`.
     pub fn allows(&self, peer: &MachineId, address: &SocketAddr) -> bool {
-        match self.networks.is_empty() {
-            true => !(is_public(address.ip()) && self.pinned.contains(peer)),
-            false => self.is_in_networks(address),
+        if self.networks.is_empty() {
+            !(is_public(address.ip()) && self.pinned.contains(peer))
+        } else {
+            self.is_in_networks(address)
         }
     }
 
@@ -49,9 +50,13 @@ impl PeerAddressPolicy {
 
     /// Returns the reason for which `allows` rejects addresses, for use in messages.
     pub fn rejection_reason(&self) -> String {
-        match self.networks.is_empty() {
-            true => "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into(),
-            false => format!("the address is outside the cluster network {}", IpSubnet::list(&self.networks)),
+        if self.networks.is_empty() {
+            "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into()
+        } else {
+            format!(
+                "the address is outside the cluster network {}",
+                IpSubnet::list(&self.networks)
+            )
         }
     }
 }

@@ -21,9 +21,10 @@ impl GossipPacket {
     pub fn decode(bytes: &[u8]) -> Result<GossipPacket, String> {
         let mut d = Decoder::new(bytes);
         let packet = decode_packet(&mut d).map_err(|e| e.to_string())?;
-        match d.position() == bytes.len() {
-            true => Ok(packet),
-            false => Err("unexpected data after the end of the packet".into()),
+        if d.position() == bytes.len() {
+            Ok(packet)
+        } else {
+            Err("unexpected data after the end of the packet".into())
         }
     }
 
@@ -252,9 +253,10 @@ fn decode_list<T>(
     let mut remaining = d.array()?;
     let mut elements = Vec::new();
     while has_next(d, &mut remaining)? {
-        match elements.len() < max_len {
-            true => elements.push(element(d)?),
-            false => d.skip()?,
+        if elements.len() < max_len {
+            elements.push(element(d)?)
+        } else {
+            d.skip()?
         }
     }
     Ok(elements)

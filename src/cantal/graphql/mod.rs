@@ -67,9 +67,10 @@ fn resolve_status(state: &MonitoringAgentState, now: ClockReading, selection: &S
     let identity = state.gossip.as_ref().map(GossipProtocolState::identity);
     let states = state.history.states().count();
     let wants_usage = selection.selects("selfReport") || selection.selects("threadsReport");
-    let usage = match wants_usage {
-        true => state.usage.report(now.wall),
-        false => Default::default(),
+    let usage = if wants_usage {
+        state.usage.report(now.wall)
+    } else {
+        Default::default()
     };
     json!({
         "id": state.id(),

@@ -341,14 +341,13 @@ impl MetricHistory {
             return;
         };
         let before = series.samples.size();
-        match series.samples.kind() == kind {
-            true => series.samples.push(bits, missing),
-            false => {
-                (series.samples, series.day_aggregate) = (
-                    CompressedMetricSamples::new(kind, bits),
-                    GaugeBucketAccumulator::default(),
-                )
-            }
+        if series.samples.kind() == kind {
+            series.samples.push(bits, missing)
+        } else {
+            (series.samples, series.day_aggregate) = (
+                CompressedMetricSamples::new(kind, bits),
+                GaugeBucketAccumulator::default(),
+            )
         }
         series.last_scan = self.scan_number;
         series.day_aggregate.add(kind, bits);

@@ -304,9 +304,10 @@ fn map_to_family<'a>(
     kind: SampleNumericType,
 ) -> Option<PrometheusFamilyMapping<'a>> {
     if let Some(group) = group {
-        let name = match group == "cantal" && !has_pid {
-            true => format!("cantal_{}", sanitize_name(metric)),
-            false => format!("cantal_app_{}_{}", sanitize_name(group), sanitize_name(metric)),
+        let name = if group == "cantal" && !has_pid {
+            format!("cantal_{}", sanitize_name(metric))
+        } else {
+            format!("cantal_app_{}_{}", sanitize_name(group), sanitize_name(metric))
         };
         return Some(match kind {
             SampleNumericType::Counter => (name.into(), Counter, 1.0, None),

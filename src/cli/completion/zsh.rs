@@ -70,9 +70,10 @@ fn flag<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> S
 fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
     let help = help.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
     let description = quote(&format!("[{help}]{value}"));
-    let prefix = match repeat {
-        true => quote("*"),
-        false => quote(&format!("({})", names.join(" "))),
+    let prefix = if repeat {
+        quote("*")
+    } else {
+        quote(&format!("({})", names.join(" ")))
     };
     match names {
         [name] => format!("{prefix}{name}{description}"),

@@ -61,9 +61,10 @@ pub fn double(inner: &str) -> Result<String, String> {
             c => value.push(c),
         }
     }
-    match value.contains(super::placeholders::PLACEHOLDER_PREFIX) {
-        true => Err("this string contains U+FDD0, and this character is not allowed; remove it".into()),
-        false => Ok(value),
+    if value.contains(super::placeholders::PLACEHOLDER_PREFIX) {
+        Err("this string contains U+FDD0, and this character is not allowed; remove it".into())
+    } else {
+        Ok(value)
     }
 }
 

@@ -367,13 +367,12 @@ impl RootfsBuilder {
                 owner,
             } => {
                 let mount_point;
-                let (at, target) = match self.strict {
-                    true => {
-                        mount_point =
-                            ConfinedRootDir::from_fd(self.open_checked_mount_point(target)?, target.clone());
-                        (&mount_point, Path::new("."))
-                    }
-                    false => (root, target.as_path()),
+                let (at, target) = if self.strict {
+                    mount_point =
+                        ConfinedRootDir::from_fd(self.open_checked_mount_point(target)?, target.clone());
+                    (&mount_point, Path::new("."))
+                } else {
+                    (root, target.as_path())
                 };
                 mount::tmpfs(at, target, *size, *mode, owner.uid, owner.gid)
             }

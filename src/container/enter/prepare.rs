@@ -232,10 +232,11 @@ impl RootfsBuilder {
         let OpenedMountSource::DetachedMount(tree) = input else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
-        let mount_point = match is_trusted && target == Path::new(CGROUP_MOUNT_POINT) {
+        let mount_point = if is_trusted && target == Path::new(CGROUP_MOUNT_POINT) {
             // The target is in the sysfs that was mounted earlier, so no symlink can redirect it.
-            true => self.root.open_with(target, OFlag::O_PATH, 0)?,
-            false => self.open_checked_mount_point(target)?,
+            self.root.open_with(target, OFlag::O_PATH, 0)?
+        } else {
+            self.open_checked_mount_point(target)?
         };
         mount::attach(tree.as_fd(), mount_point.as_fd())
     }

@@ -149,9 +149,10 @@ impl<'a> SimulatedRootfs<'a> {
         let resolved = self.resolve_as_root(target)?;
         let is_directory = !matches!(contents, SimulatedMountContents::File(_));
         if resolved.stat.is_some() && resolved.is_directory() != is_directory {
-            let (source_kind, target_kind) = match is_directory {
-                true => ("a directory", "a file"),
-                false => ("a file", "a directory"),
+            let (source_kind, target_kind) = if is_directory {
+                ("a directory", "a file")
+            } else {
+                ("a file", "a directory")
             };
             let text = format!(
                 "volume {}: the source is {source_kind}, but the mount point in {} is {target_kind}",
@@ -327,15 +328,16 @@ impl<'a> SimulatedRootfs<'a> {
     pub fn permission_denied_message(&self, resolved: &ResolvedContainerPath<'_>) -> String {
         let mode = resolved.stat.as_ref().map_or(0, FileStatMetadata::permissions);
         let (path, uid) = (resolved.path.display(), self.ids.uid);
-        match resolved.is_directory() {
-            true => format!(
+        if resolved.is_directory() {
+            format!(
                 "user {uid} has no permission to enter {path} in {} (mode {mode:o})",
                 resolved.mount_name()
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{path} in {} is not executable for user {uid} (mode {mode:o})",
                 resolved.mount_name()
-            ),
+            )
         }
     }
 }

@@ -246,9 +246,10 @@ fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirUsage)
 }
 
 fn report_deleted(options: &ImageCleanupOptions, path: &Path) -> Result<(), String> {
-    match options.verbose {
-        true => print_line(&format!("{} Deleted {path:?}\n", UtcDateTime::now())),
-        false => Ok(()),
+    if options.verbose {
+        print_line(&format!("{} Deleted {path:?}\n", UtcDateTime::now()))
+    } else {
+        Ok(())
     }
 }
 

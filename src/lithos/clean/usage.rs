@@ -302,13 +302,14 @@ fn add_list(image_dir: &mut ImageDirUsage, list: &Path) {
         }
     };
     for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {
-        match normalize_name(Path::new(name)).components().count() == image_dir.levels {
-            true => image_dir.mark_used(name),
-            false => print_stderr(&format!(
+        if normalize_name(Path::new(name)).components().count() == image_dir.levels {
+            image_dir.mark_used(name)
+        } else {
+            print_stderr(&format!(
                 "{list:?}: ignoring {name:?}: image-dir-levels is {}, so an image name must have that many \
                  path components; correct the name in this file\n",
                 image_dir.levels
-            )),
+            ))
         }
     }
 }

@@ -362,9 +362,10 @@ fn or_defaults<'de, D: Deserializer<'de>, T: HasConfigSchema + DeserializeOwned>
     d: D,
 ) -> Result<T, D::Error> {
     let value = serde_json::Value::deserialize(d)?;
-    match value.as_object().is_some_and(serde_json::Map::is_empty) {
-        true => defaults().map_err(D::Error::custom),
-        false => serde_json::from_value(value).map_err(D::Error::custom),
+    if value.as_object().is_some_and(serde_json::Map::is_empty) {
+        defaults().map_err(D::Error::custom)
+    } else {
+        serde_json::from_value(value).map_err(D::Error::custom)
     }
 }
 

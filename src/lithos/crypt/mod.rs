@@ -89,9 +89,10 @@ fn verify(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
          with lithos crypt sign",
         )
     })?;
-    match image.digest().map_err(|e| fail(&e))? == signed {
-        true => Ok(0),
-        false => Err(fail(&trust::DIGEST_MISMATCH)),
+    if image.digest().map_err(|e| fail(&e))? == signed {
+        Ok(0)
+    } else {
+        Err(fail(&trust::DIGEST_MISMATCH))
     }
 }
 
@@ -140,11 +141,10 @@ fn check_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     let key = public_key(parsed)?;
     let value = read_input(parsed)?;
     let encrypted = EncryptedSecret::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
-    match encrypted.matches_key(&key) {
-        true => Ok(0),
-        false => Err(
-            "the secret was encrypted for a different key; encrypt it again with this public key".to_string(),
-        ),
+    if encrypted.matches_key(&key) {
+        Ok(0)
+    } else {
+        Err("the secret was encrypted for a different key; encrypt it again with this public key".to_string())
     }
 }
 

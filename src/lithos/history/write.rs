@@ -34,9 +34,10 @@ pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
         rotate(&dir, sandbox)?;
         file = open(&dir, &name)?;
     }
-    match ends_with_newline(&mut file)? {
-        true => file.write_all(line.as_bytes()),
-        false => file.write_all(["\n", line].concat().as_bytes()),
+    if ends_with_newline(&mut file)? {
+        file.write_all(line.as_bytes())
+    } else {
+        file.write_all(["\n", line].concat().as_bytes())
     }
 }
 

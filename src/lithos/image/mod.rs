@@ -87,9 +87,10 @@ pub struct OpenedImage {
 impl OpenedImage {
     /// Returns the image's root as a detached mount, including all submounts.
     pub fn detach(&self) -> io::Result<OwnedFd> {
-        match self.is_file {
-            true => self.root.as_fd().try_clone_to_owned(),
-            false => mount::detached_private_bind(self.root.as_fd(), MountFlags::empty()),
+        if self.is_file {
+            self.root.as_fd().try_clone_to_owned()
+        } else {
+            mount::detached_private_bind(self.root.as_fd(), MountFlags::empty())
         }
     }
 }
@@ -166,11 +167,12 @@ pub fn read(image: &ConfinedRootDir, path: &Path) -> Result<(String, Vec<u8>), S
         .open_read(path)
         .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
         .map_err(|e| format!("{display_path}: {e}"))?;
-    match bytes.len() as u64 > MAX_FILE_BYTES {
-        true => Err(format!(
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        Err(format!(
             "{display_path}: the file is larger than 1 MiB, which is the limit for configuration files in an \
              image; shorten it and rebuild the image"
-        )),
-        false => Ok((display_path, bytes)),
+        ))
+    } else {
+        Ok((display_path, bytes))
     }
 }

@@ -33,9 +33,10 @@ pub fn is_pid1() -> bool {
 
 /// Returns `true` if `signal` requests a shutdown of `lithos_tree` rather than a reload.
 pub fn is_shutdown_signal(signal: i32) -> bool {
-    match is_pid1() && detect_environment() == Pid1RuntimeEnvironment::Host {
-        true => HostShutdownAction::from_signal(signal).is_some(),
-        false => matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGPWR),
+    if is_pid1() && detect_environment() == Pid1RuntimeEnvironment::Host {
+        HostShutdownAction::from_signal(signal).is_some()
+    } else {
+        matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGPWR)
     }
 }
 

@@ -96,12 +96,11 @@ impl SubstitutedContainerConfig {
             ..SubstitutedContainerConfig::default()
         };
         for (name, value) in &container.environ {
-            match value == PID_PLACEHOLDER {
-                true => effective.pid_variables.push(name.clone()),
-                false => {
-                    let value = substituter.substitute(&format!("environ.{name}"), value);
-                    effective.environ.insert(name.clone(), value);
-                }
+            if value == PID_PLACEHOLDER {
+                effective.pid_variables.push(name.clone())
+            } else {
+                let value = substituter.substitute(&format!("environ.{name}"), value);
+                effective.environ.insert(name.clone(), value);
             }
         }
         for (key, socket) in &container.tcp_ports {
@@ -128,9 +127,10 @@ impl SubstitutedContainerConfig {
                 substituter.substitute_probe("health", health.http.as_deref(), health.command.as_deref());
         }
         add_socket_activation(&mut effective, container, &mut substituter);
-        match substituter.errors.is_empty() {
-            true => Ok(effective),
-            false => Err(substituter.errors),
+        if substituter.errors.is_empty() {
+            Ok(effective)
+        } else {
+            Err(substituter.errors)
         }
     }
 }

@@ -39,9 +39,10 @@ impl InstanceTemplateVariables<'_> {
             rest = tail;
         }
         out.push_str(rest);
-        match errors.is_empty() {
-            true => Ok(out),
-            false => Err(errors),
+        if errors.is_empty() {
+            Ok(out)
+        } else {
+            Err(errors)
         }
     }
 

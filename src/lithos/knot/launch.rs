@@ -177,9 +177,10 @@ impl ContainerLauncher {
         // sets.
         let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         spec.set_environment(secrets.environ);
-        let inherits_output = match channel.is_some() && !loaded.is_supervised_by_tree(channel) {
-            true => command_output::inherited_streams(&spec.process, &loaded.output_log()),
-            false => [spec.process.interactive; 2],
+        let inherits_output = if channel.is_some() && !loaded.is_supervised_by_tree(channel) {
+            command_output::inherited_streams(&spec.process, &loaded.output_log())
+        } else {
+            [spec.process.interactive; 2]
         };
         // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
         let log_receiver = loaded

@@ -301,9 +301,10 @@ fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
     }
     for number in (1..=last).rev() {
         let old = numbered(log, number);
-        match number >= keep {
-            true => fs::remove_file(old)?,
-            false => fs::rename(old, numbered(log, number + 1))?,
+        if number >= keep {
+            fs::remove_file(old)?
+        } else {
+            fs::rename(old, numbered(log, number + 1))?
         }
     }
     Ok(())

@@ -194,9 +194,10 @@ fn check_declared_port(
 
 /// Builds the violation for a TCP health check on a port that lithos itself listens on.
 fn lithos_owned_port_violation(key: &str, port: &str) -> SandboxPolicyViolation {
-    let (alternative, consequence) = match key.starts_with("ready") {
-        true => ("notify", ", which is the same as having no readiness check"),
-        false => ("watchdog", ""),
+    let (alternative, consequence) = if key.starts_with("ready") {
+        ("notify", ", which is the same as having no readiness check")
+    } else {
+        ("watchdog", "")
     };
     let text = format!(
         "lithos itself listens on port {port}, so this check passes even if the program is broken{consequence}; use \

@@ -21,9 +21,10 @@ pub fn id_maps<'a>(
     sandbox: &'a SandboxConfig,
     container: &'a LithosContainerConfig,
 ) -> (&'a [IdMappingConfig], &'a [IdMappingConfig]) {
-    match sandbox.uid_map.is_empty() && sandbox.gid_map.is_empty() {
-        true => (&container.uid_map, &container.gid_map),
-        false => (&sandbox.uid_map, &sandbox.gid_map),
+    if sandbox.uid_map.is_empty() && sandbox.gid_map.is_empty() {
+        (&container.uid_map, &container.gid_map)
+    } else {
+        (&sandbox.uid_map, &sandbox.gid_map)
     }
 }
 
@@ -42,9 +43,10 @@ pub fn effective_ids(
 /// Translates an ID inside the container to the host ID. An empty `map` is the identity mapping. Returns
 /// `None` if `id` is not mapped.
 pub fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
-    match map.is_empty() {
-        true => Some(id),
-        false => map.iter().find_map(|range| range.to_outside(id)),
+    if map.is_empty() {
+        Some(id)
+    } else {
+        map.iter().find_map(|range| range.to_outside(id))
     }
 }
 

@@ -138,9 +138,10 @@ pub fn join_violations(violations: &[SandboxPolicyViolation]) -> String {
 
 /// Fails with a one-line message if there are any `violations`.
 pub fn ensure_no_violations(violations: Vec<SandboxPolicyViolation>) -> Result<(), String> {
-    match violations.is_empty() {
-        true => Ok(()),
-        false => Err(join_violations(&violations)),
+    if violations.is_empty() {
+        Ok(())
+    } else {
+        Err(join_violations(&violations))
     }
 }
 

@@ -25,9 +25,10 @@ fn check_in_sandbox(
 ) -> Result<SubstitutedContainerConfig, Vec<String>> {
     let container: LithosContainerConfig =
         parse("c", format!("executable: /bin/x\n{container}").as_bytes()).unwrap();
-    let entry = match entry.contains("image:") {
-        true => format!("w: {{config: /c.yaml, {entry}}}"),
-        false => format!("w: {{image: img.v1, config: /c.yaml, {entry}}}"),
+    let entry = if entry.contains("image:") {
+        format!("w: {{config: /c.yaml, {entry}}}")
+    } else {
+        format!("w: {{image: img.v1, config: /c.yaml, {entry}}}")
     };
     let processes: ProcessesFileConfig = parse("p", entry.as_bytes()).unwrap();
     let instance = ContainerInstanceConfig::from_entry(&processes["w"], 0);

@@ -41,9 +41,10 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
     }
     let terminal = tty::is_terminal(io::stdout().as_fd());
     if parsed.has(LithosPsFlag::Monitor) {
-        return match terminal {
-            true => monitor::run(scan_processes),
-            false => Err("--monitor needs a terminal; use --json".to_string()),
+        return if terminal {
+            monitor::run(scan_processes)
+        } else {
+            Err("--monitor needs a terminal; use --json".to_string())
         };
     }
     let snapshot = scan_processes()?;
@@ -51,9 +52,10 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
     let statuses: Vec<status::LithosSupervisorStatus> =
         trees.iter().map(status::LithosSupervisorStatus::load).collect();
     let trees: Vec<_> = trees.iter().zip(&statuses).collect();
-    let text = match parsed.has(LithosPsFlag::Json) {
-        true => json::render(&trees, snapshot.boot_time),
-        false => text::render(&trees, snapshot.uptime, use_color(&parsed, terminal)),
+    let text = if parsed.has(LithosPsFlag::Json) {
+        json::render(&trees, snapshot.boot_time)
+    } else {
+        text::render(&trees, snapshot.uptime, use_color(&parsed, terminal))
     };
     print_colored(&text)
         .map(|()| 0)

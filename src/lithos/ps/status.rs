@@ -215,9 +215,10 @@ fn entry_name(knot: &RunningContainer) -> String {
 /// startup. Returns `None` if that directory cannot be read.
 fn master_file_path(process: &Path, tree: &RunningSupervisor) -> Option<PathBuf> {
     let path = PathBuf::from(&tree.master);
-    match path.is_absolute() {
-        true => Some(path),
-        false => Some(std::fs::read_link(process.join("cwd")).ok()?.join(path)),
+    if path.is_absolute() {
+        Some(path)
+    } else {
+        Some(std::fs::read_link(process.join("cwd")).ok()?.join(path))
     }
 }
 

@@ -19,9 +19,10 @@ struct TextColorizer(bool);
 
 impl TextColorizer {
     fn colorize(self, color: u8, text: &str) -> String {
-        match self.0 {
-            true => format!("\x1b[1;{color}m{text}\x1b[0m"),
-            false => text.to_string(),
+        if self.0 {
+            format!("\x1b[1;{color}m{text}\x1b[0m")
+        } else {
+            text.to_string()
         }
     }
 

@@ -234,11 +234,12 @@ fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), Str
         .arg(file)
         .status()
         .map_err(|e| format!("{}: {e}", program.display()))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "the configuration check failed ({status}); nothing was changed"
-        )),
+        ))
     }
 }
 
@@ -262,9 +263,10 @@ fn wait_for_reload(
 ) -> Result<MonotonicTime, String> {
     let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), RELOAD_TIMEOUT)?;
     let problems = report.problems_for(name);
-    match problems.is_empty() {
-        true => Ok(report.started_at),
-        false => Err(format!("the supervisor rejected it: {}", problems.join("; "))),
+    if problems.is_empty() {
+        Ok(report.started_at)
+    } else {
+        Err(format!("the supervisor rejected it: {}", problems.join("; ")))
     }
 }
 

@@ -216,9 +216,10 @@ impl SandboxSwitchWaiter {
             .filter(|(_, name)| self.is_in_sandbox(name));
         missing
             .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
-        match missing.is_empty() {
-            true => SandboxSwitchProgress::Done,
-            false => SandboxSwitchProgress::Pending(missing),
+        if missing.is_empty() {
+            SandboxSwitchProgress::Done
+        } else {
+            SandboxSwitchProgress::Pending(missing)
         }
     }
 
@@ -296,9 +297,10 @@ impl SandboxSwitchWaiter {
             .keys()
             .filter(|name| !is_running(name) && !completed.contains(*name));
         missing.extend(absent.map(|name| format!("{name} is not running")));
-        match missing.is_empty() {
-            true => SandboxSwitchProgress::Done,
-            false => SandboxSwitchProgress::Pending(missing),
+        if missing.is_empty() {
+            SandboxSwitchProgress::Done
+        } else {
+            SandboxSwitchProgress::Pending(missing)
         }
     }
 }

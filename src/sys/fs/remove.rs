@@ -63,24 +63,27 @@ struct DirTreeRemovalOptions {
 
 impl DirTreeRemovalOptions {
     fn take_ownership_if_enabled(&self, dir: &OwnedFd) -> io::Result<()> {
-        match self.take_ownership {
-            true => chown_and_make_private(dir),
-            false => Ok(()),
+        if self.take_ownership {
+            chown_and_make_private(dir)
+        } else {
+            Ok(())
         }
     }
 
     /// Fails with `TimedOut` if a deadline is set and `dir` is too large to list quickly.
     fn check_dir_size(&self, dir: BorrowedFd<'_>) -> io::Result<()> {
-        match self.deadline.is_some() && at::fstat(dir)?.size > MAX_DIR_BYTES_WITH_DEADLINE {
-            true => Err(io::ErrorKind::TimedOut.into()),
-            false => Ok(()),
+        if self.deadline.is_some() && at::fstat(dir)?.size > MAX_DIR_BYTES_WITH_DEADLINE {
+            Err(io::ErrorKind::TimedOut.into())
+        } else {
+            Ok(())
         }
     }
 
     fn check_deadline(&self) -> io::Result<()> {
-        match self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
-            true => Err(io::ErrorKind::TimedOut.into()),
-            false => Ok(()),
+        if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            Err(io::ErrorKind::TimedOut.into())
+        } else {
+            Ok(())
         }
     }
 }
@@ -112,9 +115,10 @@ pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
     let dot = OsStr::new(".");
     let original_mode = at::fstat(dir)?.permissions();
     empty_directory(open_for_removal(dir, dot)?, &DirTreeRemovalOptions::default())?;
-    match at::fstat(dir)?.permissions() == original_mode {
-        true => Ok(()),
-        false => at::chmod(dir, dot, original_mode),
+    if at::fstat(dir)?.permissions() == original_mode {
+        Ok(())
+    } else {
+        at::chmod(dir, dot, original_mode)
     }
 }
 

@@ -42,12 +42,13 @@ impl DirWalkEntry<'_> {
     pub fn open(&self) -> io::Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
         let fd = at::open(self.dir, self.name, flags, 0)?;
-        match at::fstat(fd.as_fd())?.same_file(&self.stat) {
-            true => Ok(fd),
-            false => Err(io::Error::other(
+        if at::fstat(fd.as_fd())?.same_file(&self.stat) {
+            Ok(fd)
+        } else {
+            Err(io::Error::other(
                 "the file or directory was replaced while it was being read; try again when nothing is \
                      writing to it",
-            )),
+            ))
         }
     }
 }
@@ -82,9 +83,10 @@ pub fn walk(
         }
         let Some(level) = levels.pop() else { break };
         stack.leave()?;
-        let dir = match levels.is_empty() {
-            true => root.as_fd(),
-            false => stack.current()?,
+        let dir = if levels.is_empty() {
+            root.as_fd()
+        } else {
+            stack.current()?
         };
         visit(&DirWalkEntry {
             event: DirWalkEvent::LeaveDir,

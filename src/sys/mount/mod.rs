@@ -116,9 +116,10 @@ pub fn bind(
         }
         tree => tree?,
     };
-    let restricted = match flags.is_empty() {
-        true => Ok(()),
-        false => syscalls::mount_setattr(tree.as_fd(), recursive, flags),
+    let restricted = if flags.is_empty() {
+        Ok(())
+    } else {
+        syscalls::mount_setattr(tree.as_fd(), recursive, flags)
     };
     match restricted {
         Err(e) if is_syscall_unavailable(&e) => {
@@ -198,13 +199,12 @@ pub fn filesystem(
     options: &OsStr,
 ) -> io::Result<()> {
     let opened;
-    let target = match path.as_ref() == Path::new(".") {
+    let target = if path.as_ref() == Path::new(".") {
         // The target directory is already open.
-        true => root.as_fd(),
-        false => {
-            opened = root.open_with(path, OFlag::O_PATH, 0)?;
-            opened.as_fd()
-        }
+        root.as_fd()
+    } else {
+        opened = root.open_with(path, OFlag::O_PATH, 0)?;
+        opened.as_fd()
     };
     let source = OsStr::new(fs_type);
     let result = syscalls::mount(
@@ -218,9 +218,10 @@ pub fn filesystem(
         // `/proc` is not mounted, so use the descriptor-based mount calls.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let tree = syscalls::new_filesystem(fs_type, source, flags, options).map_err(|new| {
-                match is_syscall_unavailable(&new) {
-                    true => e,
-                    false => new,
+                if is_syscall_unavailable(&new) {
+                    e
+                } else {
+                    new
                 }
             })?;
             syscalls::move_mount(tree.as_fd(), target)

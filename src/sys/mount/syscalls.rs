@@ -262,9 +262,10 @@ fn fsconfig(
 }
 
 fn recursive_flag(recursive: bool) -> libc::c_uint {
-    match recursive {
-        true => AT_RECURSIVE,
-        false => 0,
+    if recursive {
+        AT_RECURSIVE
+    } else {
+        0
     }
 }
 

@@ -328,9 +328,10 @@ impl ConfinedRootDir {
         if OPENAT2_UNSUPPORTED.load(Ordering::Relaxed) || path.as_os_str().len() >= PATH_MAX {
             return None;
         }
-        let mode = match flags.contains(OFlag::O_CREAT) {
-            true => Mode::from_bits_truncate(mode & 0o7777),
-            false => Mode::empty(),
+        let mode = if flags.contains(OFlag::O_CREAT) {
+            Mode::from_bits_truncate(mode & 0o7777)
+        } else {
+            Mode::empty()
         };
         let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
         let how = OpenHow::new().flags(flags).mode(mode).resolve(resolve);

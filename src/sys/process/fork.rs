@@ -180,11 +180,12 @@ fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     let mut args: libc::clone_args = unsafe { mem::zeroed() };
     args.flags = options.namespaces.bits() | libc::CLONE_PIDFD as u64;
     args.pidfd = ptr::from_mut(&mut pidfd) as u64;
-    match options.clone_parent {
+    if options.clone_parent {
         // With `CLONE_PARENT` the child inherits the caller's exit signal, and clone3 does not accept an
         // explicit one.
-        true => args.flags |= libc::CLONE_PARENT as u64,
-        false => args.exit_signal = libc::SIGCHLD as u64,
+        args.flags |= libc::CLONE_PARENT as u64;
+    } else {
+        args.exit_signal = libc::SIGCHLD as u64;
     }
     if let Some(cgroup_fd) = options.cgroup {
         args.flags |= CLONE_INTO_CGROUP;

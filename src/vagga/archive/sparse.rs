@@ -122,15 +122,14 @@ impl<R: Read> Read for SparseFileReader<R> {
         let Some(part) = buf.get_mut(..read_len).filter(|part| !part.is_empty()) else {
             return Ok(0);
         };
-        let n = match hole {
-            true => {
-                part.fill(0);
-                read_len
-            }
-            false => match self.inner.read(part)? {
+        let n = if hole {
+            part.fill(0);
+            read_len
+        } else {
+            match self.inner.read(part)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 n => n,
-            },
+            }
         };
         self.position += n as u64;
         Ok(n)

@@ -372,9 +372,10 @@ impl<'a> ArchiveEntryWriter<'a> {
     pub fn set_xattr(&mut self, path: &Path, name: &OsStr, value: &[u8]) -> Result<(), ArchiveError> {
         let mut set = || {
             if path.as_os_str().is_empty() {
-                return match self.options.apply_root_metadata {
-                    true => self.dest.set_xattr(".", name, value),
-                    false => Ok(()),
+                return if self.options.apply_root_metadata {
+                    self.dest.set_xattr(".", name, value)
+                } else {
+                    Ok(())
                 };
             }
             let (parent, last) = self.open_parent(path)?;
@@ -461,9 +462,10 @@ impl<'a> ArchiveEntryWriter<'a> {
                 }
                 dest.lstat(&target)?;
                 let (parent, name) = self.open_parent(&path)?;
-                let removed = match layer {
-                    true => parent.root.remove_all(name),
-                    false => parent.root.unlink(name),
+                let removed = if layer {
+                    parent.root.remove_all(name)
+                } else {
+                    parent.root.unlink(name)
                 };
                 match removed {
                     Err(e) if e.kind() != ErrorKind::NotFound => Err(e),

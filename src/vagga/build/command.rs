@@ -88,9 +88,10 @@ impl InContainerBuildCommand {
             if !text.is_empty() {
                 text.push(' ');
             }
-            match needs_no_quotes {
-                true => text.push_str(&word),
-                false => text.push_str(&format!("{word:?}")),
+            if needs_no_quotes {
+                text.push_str(&word)
+            } else {
+                text.push_str(&format!("{word:?}"))
             }
         }
         if let Some((cut, _)) = text.char_indices().nth(MAX_CHARS) {
@@ -198,9 +199,10 @@ impl ImageBuilder<'_> {
         let has_shell = || self.root.stat(SHELL).is_ok();
         outcome.map_err(|e| {
             let failure = VaggaError::new(format!("{}{}", e.message, self.environ_note(c)));
-            match program == Path::new(SHELL) && !has_shell() {
-                true => failure.with_hint(NO_BASE_SYSTEM_HINT),
-                false => failure,
+            if program == Path::new(SHELL) && !has_shell() {
+                failure.with_hint(NO_BASE_SYSTEM_HINT)
+            } else {
+                failure
             }
         })
     }

@@ -82,9 +82,12 @@ impl BuildCommandLauncher<'_> {
         progress: &mut BuildProgressReporter,
     ) -> Result<BuildCommandOutput, VaggaError> {
         let (errors, error_end) = process::pipe().with_action("create a pipe for the build command")?;
-        let pipe_if = |enabled: bool| match enabled {
-            true => process::pipe().map(|(r, w)| (Some(r), Some(w))),
-            false => Ok((None, None)),
+        let pipe_if = |enabled: bool| {
+            if enabled {
+                process::pipe().map(|(r, w)| (Some(r), Some(w)))
+            } else {
+                Ok((None, None))
+            }
         };
         let (output, output_end) = pipe_if(capture).with_action("create a pipe for the build command")?;
         let (log_pipe, log_pipe_end) =
@@ -151,15 +154,14 @@ impl BuildCommandLauncher<'_> {
         }
         let mut plan = self.plan.clone();
         // `repository` must stay alive until its file descriptors have been mounted.
-        let (ops, repository) = match self.command.without_project {
-            true => {
-                host_integration::add_certificates(&mut plan.ops);
-                (Vec::new(), None)
-            }
-            false => (
+        let (ops, repository) = if self.command.without_project {
+            host_integration::add_certificates(&mut plan.ops);
+            (Vec::new(), None)
+        } else {
+            (
                 self.masking_ops(),
                 GitRepositoryMounts::detect(&self.project.root),
-            ),
+            )
         };
         plan.ops.extend(ops);
         plan.ops

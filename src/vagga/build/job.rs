@@ -73,12 +73,13 @@ impl ContainerBuildJob<'_> {
         };
         let failure =
             VaggaError::new(format!("cannot build container {:?}: {reason}", self.name)).with_exit(code);
-        match self.dir.join("root").exists() {
-            true => Err(failure.with_hint(format!(
+        if self.dir.join("root").exists() {
+            Err(failure.with_hint(format!(
                 "you can inspect the files of the unfinished build in {:?}",
                 self.dir.join("root")
-            ))),
-            false => Err(failure),
+            )))
+        } else {
+            Err(failure)
         }
     }
 
@@ -116,9 +117,10 @@ impl ContainerBuildJob<'_> {
         timings.mark("Prepare");
         let built = self.run_steps(&mut b, &mut timings, &with_context);
         if built.is_err() {
-            match sandbox::is_interrupted() {
-                true => b.progress.clear(),
-                false => b.progress.fail_step(),
+            if sandbox::is_interrupted() {
+                b.progress.clear()
+            } else {
+                b.progress.fail_step()
             }
             b.save_failed_root(self.dir);
         }
@@ -144,11 +146,14 @@ impl ContainerBuildJob<'_> {
             b.update_step_digest(n, s);
             b.later_steps_run_programs = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
             s.execute(b)
-                .and_then(|()| match sandbox::is_interrupted() {
-                    // The step's program may have exited successfully only because it received the interrupt
-                    // signal.
-                    true => Err(VaggaError::new("interrupted")),
-                    false => b.commit_step_layer(n, s, &title),
+                .and_then(|()| {
+                    if sandbox::is_interrupted() {
+                        // The step's program may have exited successfully only because it received the interrupt
+                        // signal.
+                        Err(VaggaError::new("interrupted"))
+                    } else {
+                        b.commit_step_layer(n, s, &title)
+                    }
                 })
                 .map_err(|e| with_context(&format!("step {} of {total} failed: {title}", n + 1), e))?;
             b.progress.finish_step();

@@ -270,9 +270,10 @@ impl ImageBuilder<'_> {
             .and_then(|root| {
                 stack.apply(&root)?;
                 // The timestamps of committed layers are already clamped.
-                match stack.cacheable {
-                    true => Ok(()),
-                    false => reproducibility::clamp_after(&root, epoch, preserved),
+                if stack.cacheable {
+                    Ok(())
+                } else {
+                    reproducibility::clamp_after(&root, epoch, preserved)
                 }
             })
             .map_err(|e| VaggaError::io("create the image", &root, &e))?;

@@ -44,9 +44,10 @@ impl BuildStepOutputTail {
     /// Returns the last line that is not blank.
     pub fn last_line(&self) -> String {
         let partial = plain_text(&self.partial_line);
-        match partial.trim().is_empty() {
-            true => self.lines.last().cloned().unwrap_or_default(),
-            false => partial,
+        if partial.trim().is_empty() {
+            self.lines.last().cloned().unwrap_or_default()
+        } else {
+            partial
         }
     }
 
@@ -67,9 +68,10 @@ impl BuildStepOutputTail {
         self.pending_prompt_since()?;
         self.prompt_shown = true;
         let mut lines = std::mem::take(&mut self.lines);
-        let prompt = match self.partial_line.is_empty() {
-            true => lines.pop().unwrap_or_default(),
-            false => plain_text(&self.partial_line),
+        let prompt = if self.partial_line.is_empty() {
+            lines.pop().unwrap_or_default()
+        } else {
+            plain_text(&self.partial_line)
         };
         let end = prompt.find(SHELL_READ_TRACE).unwrap_or(prompt.len());
         Some((lines, prompt.get(..end).unwrap_or_default().to_string()))

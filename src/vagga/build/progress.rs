@@ -174,12 +174,12 @@ impl BuildProgressReporter {
 
     /// Returns the time at which `on_idle` should be called if there is no further output.
     pub fn idle_deadline(&self) -> Option<Instant> {
-        match self.terminal {
-            true => self
-                .recent_output
+        if self.terminal {
+            self.recent_output
                 .pending_prompt_since()
-                .map(|since| since + PROMPT_DETECTION_DELAY),
-            false => Some(self.last_heartbeat + HEARTBEAT_INTERVAL),
+                .map(|since| since + PROMPT_DETECTION_DELAY)
+        } else {
+            Some(self.last_heartbeat + HEARTBEAT_INTERVAL)
         }
     }
 

@@ -59,12 +59,15 @@ impl PrebuiltImageVerification {
         if let Some(path) = &config.image_cache_keyring {
             let keyring = ConfinedRootDir::open(project)
                 .and_then(|project_root| project_root.canonicalize_inside(path));
-            return keyring.map(PrebuiltImageVerification::SignedManifest).map_err(
-                |e| match is_escape_error(&e) {
-                    true => symlink_escape_message(path, project),
-                    false => format!("cannot read the keyring {path:?} (image-cache-keyring): {e}"),
-                },
-            );
+            return keyring
+                .map(PrebuiltImageVerification::SignedManifest)
+                .map_err(|e| {
+                    if is_escape_error(&e) {
+                        symlink_escape_message(path, project)
+                    } else {
+                        format!("cannot read the keyring {path:?} (image-cache-keyring): {e}")
+                    }
+                });
         }
         if let Some(keyring) = &settings.image_cache_keyring {
             return Ok(PrebuiltImageVerification::SignedManifest(keyring.clone()));
@@ -72,9 +75,10 @@ impl PrebuiltImageVerification {
         if let Some(digest) = &config.image_cache_sha256 {
             let digest = digest.to_ascii_lowercase();
             let is_valid = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
-            return match is_valid {
-                true => Ok(PrebuiltImageVerification::Digest(digest)),
-                false => Err("image-cache-sha256 must be 64 hex digits".into()),
+            return if is_valid {
+                Ok(PrebuiltImageVerification::Digest(digest))
+            } else {
+                Err("image-cache-sha256 must be 64 hex digits".into())
             };
         }
         match settings.image_cache_unsigned {
@@ -184,9 +188,10 @@ impl ContainerBuildJob<'_> {
         let path = self.dir.join("root");
         let root = ConfinedRootDir::open(&path).with_path("open", &path)?;
         let options = ArchiveUnpackOptions {
-            owners: match self.ids.is_single_id() {
-                true => UnpackedFileOwnership::KeepWherePossible,
-                false => UnpackedFileOwnership::Keep,
+            owners: if self.ids.is_single_id() {
+                UnpackedFileOwnership::KeepWherePossible
+            } else {
+                UnpackedFileOwnership::Keep
             },
             apply_root_metadata: true,
             max_bytes: self.project.settings.max_unpacked_size,
@@ -227,11 +232,12 @@ impl PrebuiltImageFetcher<'_> {
         let to_failure = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
         if let Some(path) = fetch::local_path(url, &project.root, &project.settings.external_volumes) {
             let path = path.map_err(to_failure)?;
-            return match path.is_file() {
-                true => Ok(path),
-                false => Err(VaggaError::new(format!(
+            return if path.is_file() {
+                Ok(path)
+            } else {
+                Err(VaggaError::new(format!(
                     "{url}: not a regular file; check that the image archive exists at this path"
-                ))),
+                )))
             };
         }
         if !url.starts_with("http://") && !url.starts_with("https://") {

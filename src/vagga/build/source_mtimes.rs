@@ -39,9 +39,10 @@ const PACKAGE_CACHE_NAMES: [&str; 6] = [
 /// Runs a build command that the project specifies. If a cache that may hold build outputs is mounted, source
 /// files get the current modification time while the command runs.
 pub fn run(b: &mut ImageBuilder, command: &InContainerBuildCommand) -> Result<(), VaggaError> {
-    match b.mounted.iter().any(is_build_output_cache) {
-        true => with_fresh_source_mtimes(b, |b| b.run(command)),
-        false => b.run(command),
+    if b.mounted.iter().any(is_build_output_cache) {
+        with_fresh_source_mtimes(b, |b| b.run(command))
+    } else {
+        b.run(command)
     }
 }
 

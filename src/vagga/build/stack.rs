@@ -110,9 +110,10 @@ impl BuildOverlayLayerStack {
             epoch: job.project.settings.source_date_epoch,
             cacheable: true,
         };
-        let state = match replace_existing {
-            true => None,
-            false => stack.resume_from_cache(steps_to_skip(job)),
+        let state = if replace_existing {
+            None
+        } else {
+            stack.resume_from_cache(steps_to_skip(job))
         };
         if state.is_none() {
             stack
@@ -334,9 +335,10 @@ impl BuildOverlayLayerStack {
         state: Option<serde_json::Value>,
     ) -> io::Result<()> {
         self.store_layer(key, title, state, self.replace_existing)?;
-        match self.lower_layers.len() > MAX_LAYERS {
-            true => self.merge(),
-            false => Ok(()),
+        if self.lower_layers.len() > MAX_LAYERS {
+            self.merge()
+        } else {
+            Ok(())
         }
     }
 
@@ -360,15 +362,14 @@ impl BuildOverlayLayerStack {
         )?;
         self.upper = None;
         let ids = stored.stack();
-        match stored == marker {
-            true => {
-                let root = self.store.open_unverified(&stored.key)?;
-                self.lower_layers
-                    .extend(ids.into_iter().next_back().map(|id| (id, root)));
-            }
+        if stored == marker {
+            let root = self.store.open_unverified(&stored.key)?;
+            self.lower_layers
+                .extend(ids.into_iter().next_back().map(|id| (id, root)));
+        } else {
             // A concurrent build committed a layer with the same key first. Use that build's layer, because
             // later builds will find it in the cache.
-            false => self.switch_to_layers(&ids)?,
+            self.switch_to_layers(&ids)?
         }
         Ok(())
     }
@@ -496,12 +497,13 @@ impl BuildOverlayLayerStack {
 /// before the first step that can write to the project.
 fn steps_to_skip(job: &ContainerBuildJob) -> usize {
     let setup = &job.config.setup;
-    match job.step_digests.len() > setup.len() {
-        true => setup.len(),
-        false => setup
+    if job.step_digests.len() > setup.len() {
+        setup.len()
+    } else {
+        setup
             .iter()
             .take_while(|step| step.never_writes_to_project())
-            .count(),
+            .count()
     }
 }
 

@@ -63,9 +63,10 @@ pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> 
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
     }
-    match b.later_steps_run_programs {
-        true => provide_announced(b),
-        false => Ok(()),
+    if b.later_steps_run_programs {
+        provide_announced(b)
+    } else {
+        Ok(())
     }
 }
 

@@ -58,9 +58,10 @@ pub fn remove(cache: &Path, age: Duration, remover: &StorageCleaner) -> Result<(
 fn remove_downloads(files: Vec<PathBuf>, remover: &StorageCleaner) -> Result<(), VaggaError> {
     let (locks, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|f| has_extension(f, "lock"));
     for file in files {
-        let target = match has_extension(&file, "part") {
-            true => file.with_extension(""),
-            false => file.clone(),
+        let target = if has_extension(&file, "part") {
+            file.with_extension("")
+        } else {
+            file.clone()
         };
         let mut name = target.into_os_string();
         name.push(".lock");

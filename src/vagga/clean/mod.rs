@@ -272,9 +272,10 @@ fn remove_unused(
         .filter_map(|image| Some(image.path.file_name()?.to_string_lossy().into_owned()));
     // A dry run does not delete the images, so treat them as deleted in order to list the layers that would
     // be freed. A real run must not do that, because it keeps the images that are in use.
-    let excluded_images = match remover.dry_run {
-        true => names.collect(),
-        false => BTreeSet::new(),
+    let excluded_images = if remover.dry_run {
+        names.collect()
+    } else {
+        BTreeSet::new()
     };
     remover.remove(storage, images)?;
     let rule = LayerCachePrunePolicy {

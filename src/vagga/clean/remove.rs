@@ -84,9 +84,10 @@ impl StorageCleaner {
     /// Removes individual files that the current user owns.
     pub fn remove_files(&self, files: &[PathBuf]) -> Result<(), VaggaError> {
         for file in files {
-            match self.dry_run {
-                true => would_remove(file),
-                false => unlink(file).map_err(|e| io_failure(file, &e))?,
+            if self.dry_run {
+                would_remove(file)
+            } else {
+                unlink(file).map_err(|e| io_failure(file, &e))?
             }
         }
         if let (false, false, Some(first)) = (self.dry_run, self.quiet, files.first()) {

@@ -78,13 +78,16 @@ pub fn temporary(entries: &[StorageDirEntry]) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
         .filter(|e| e.name().starts_with(".tmp") && !(is_lock(e) && has_directory(e)))
-        .map(|e| match is_lock(e) {
-            true => PathRemovalCandidate {
-                path: e.path.clone(),
-                locks: vec![e.path.clone()],
-                has_usage_lock: false,
-            },
-            false => with_lock_files(e, e.name()),
+        .map(|e| {
+            if is_lock(e) {
+                PathRemovalCandidate {
+                    path: e.path.clone(),
+                    locks: vec![e.path.clone()],
+                    has_usage_lock: false,
+                }
+            } else {
+                with_lock_files(e, e.name())
+            }
         })
         .collect()
 }

@@ -47,9 +47,10 @@ pub fn parse_arguments(
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::Supervise(_) => {
             parse_with_flags(name, command, SUPERVISE, args).map_err(|failure| {
-                match args.iter().any(|arg| arg == "-d" || arg == "--detach") {
-                    true => failure.with_hint(compose_hints::DETACH),
-                    false => failure,
+                if args.iter().any(|arg| arg == "-d" || arg == "--detach") {
+                    failure.with_hint(compose_hints::DETACH)
+                } else {
+                    failure
                 }
             })
         }

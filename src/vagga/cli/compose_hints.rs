@@ -26,8 +26,13 @@ fn for_up(config: &ProjectConfig) -> String {
         .iter()
         .filter(|(_, command)| matches!(command, ProjectCommandConfig::Supervise(_)));
     let commands: Vec<String> = groups.map(|(name, _)| format!("`vagga {name}`")).collect();
-    match commands.is_empty() {
-        true => "to start services together, define a !Supervise command in vagga.yaml; `vagga` lists the commands".into(),
-        false => format!("to start a service group, run it by name: {}", commands.join(", ")),
+    if commands.is_empty() {
+        "to start services together, define a !Supervise command in vagga.yaml; `vagga` lists the commands"
+            .into()
+    } else {
+        format!(
+            "to start a service group, run it by name: {}",
+            commands.join(", ")
+        )
     }
 }

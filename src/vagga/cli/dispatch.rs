@@ -126,9 +126,10 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let multi_commands = parsed.values(RUN_MULTI.key);
     let Some((command_name, args)) = parsed.positionals.split_first() else {
         let project = checked_project(&globals)?;
-        return match multi_commands.is_empty() {
-            true => overview(&project),
-            false => run_multi(&project, globals, multi_commands),
+        return if multi_commands.is_empty() {
+            overview(&project)
+        } else {
+            run_multi(&project, globals, multi_commands)
         };
     };
     if !multi_commands.is_empty() {

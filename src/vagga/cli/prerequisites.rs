@@ -131,9 +131,12 @@ pub fn selected_services<'a>(
     };
     let children = group.children.iter().map(|(n, c)| (n.as_str(), c.info()));
     children
-        .filter(|(name, info)| match arguments.only.is_empty() {
-            false => matches(name, info, &arguments.only),
-            true => !matches(name, info, &arguments.exclude),
+        .filter(|(name, info)| {
+            if arguments.only.is_empty() {
+                !matches(name, info, &arguments.exclude)
+            } else {
+                matches(name, info, &arguments.only)
+            }
         })
         .collect()
 }

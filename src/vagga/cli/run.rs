@@ -56,19 +56,18 @@ pub fn run_commands(
     let storage = ProjectStorage::open(project)?;
     let requested_names: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
     let missing = RefCell::new(BTreeSet::new());
-    let tasks = match globals.no_prerequisites {
-        true => requested,
-        false => {
-            let volumes = storage.base.join(".volumes");
-            let is_missing = |name: &str| {
-                let exists = volumes.join(name).symlink_metadata().is_ok();
-                if !exists {
-                    missing.borrow_mut().insert(name.to_string());
-                }
-                !exists
-            };
-            prerequisites::expand(&project.config, requested, &is_missing)?
-        }
+    let tasks = if globals.no_prerequisites {
+        requested
+    } else {
+        let volumes = storage.base.join(".volumes");
+        let is_missing = |name: &str| {
+            let exists = volumes.join(name).symlink_metadata().is_ok();
+            if !exists {
+                missing.borrow_mut().insert(name.to_string());
+            }
+            !exists
+        };
+        prerequisites::expand(&project.config, requested, &is_missing)?
     };
     let mut containers: Vec<String> = Vec::new();
     for task in &tasks {

@@ -114,9 +114,12 @@ fn expand_dockerfile(
 ) -> Result<ExpandedDockerfile, String> {
     let path = &step.path;
     let project = ConfinedRootDir::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
-    let text = context::read(&project, path).map_err(|e| match is_escape_error(&e) {
-        true => format!("{path:?} is a symlink that points outside the project; replace it with a copy"),
-        false => format!("cannot read {path:?}: {e}"),
+    let text = context::read(&project, path).map_err(|e| {
+        if is_escape_error(&e) {
+            format!("{path:?} is a symlink that points outside the project; replace it with a copy")
+        } else {
+            format!("cannot read {path:?}: {e}")
+        }
     })?;
     let dockerfile_dir = || path.parent().map(Path::to_path_buf).unwrap_or_default();
     let dir: PathBuf = step.context.clone().unwrap_or_else(dockerfile_dir);

@@ -42,16 +42,17 @@ impl VaggaProject {
     pub fn read(&self, path: &Path) -> Result<Vec<u8>, VaggaError> {
         let file = self.open_inside(path, |root_dir, relative| root_dir.read_inside(relative))?;
         let mut bytes = Vec::new();
-        match file
+        if file
             .take(MAX_FILE_BYTES + 1)
             .read_to_end(&mut bytes)
             .with_path("read", path)? as u64
             > MAX_FILE_BYTES
         {
-            true => Err(VaggaError::new(format!(
+            Err(VaggaError::new(format!(
                 "{path:?} is too large; the limit is 256 MiB"
-            ))),
-            false => Ok(bytes),
+            )))
+        } else {
+            Ok(bytes)
         }
     }
 
@@ -63,9 +64,12 @@ impl VaggaProject {
         let relative = path.strip_prefix("/").unwrap_or(path);
         let result = ConfinedRootDir::open(&self.root)
             .and_then(|root_dir| open(&root_dir, Path::new(".").join(relative)));
-        result.map_err(|e| match is_escape_error(&e) {
-            true => VaggaError::new(symlink_escape_message(path, &self.root)),
-            false => VaggaError::io("read", self.root.join(relative), &e),
+        result.map_err(|e| {
+            if is_escape_error(&e) {
+                VaggaError::new(symlink_escape_message(path, &self.root))
+            } else {
+                VaggaError::io("read", self.root.join(relative), &e)
+            }
         })
     }
 }

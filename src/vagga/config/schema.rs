@@ -27,10 +27,13 @@ mod tests {
     fn sample(kind: &ConfigValueSchema, full: bool) -> String {
         match kind {
             ConfigValueSchema::Text | ConfigValueSchema::ShellOrCommand => "text".into(),
-            ConfigValueSchema::Or(kind, variants) => match full {
-                true => variants.first().map(|v| tagged(v, full)).unwrap_or_default(),
-                false => sample(kind, full),
-            },
+            ConfigValueSchema::Or(kind, variants) => {
+                if full {
+                    variants.first().map(|v| tagged(v, full)).unwrap_or_default()
+                } else {
+                    sample(kind, full)
+                }
+            }
             ConfigValueSchema::Bool => "true".into(),
             ConfigValueSchema::Number { max, .. }
             | ConfigValueSchema::Integer { max, .. }

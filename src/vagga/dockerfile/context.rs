@@ -51,12 +51,15 @@ impl DockerBuildContext {
         dir: &Path,
         dockerfile: &Path,
     ) -> Result<DockerBuildContext, String> {
-        let unreadable = |path: &Path, e: &io::Error| match is_escape_error(e) {
-            true => format!(
-                "{path:?} points outside the project; copy the files that the build needs into the \
+        let unreadable = |path: &Path, e: &io::Error| {
+            if is_escape_error(e) {
+                format!(
+                    "{path:?} points outside the project; copy the files that the build needs into the \
                  build context"
-            ),
-            false => format!("cannot read {path:?}: {e}"),
+                )
+            } else {
+                format!("cannot read {path:?}: {e}")
+            }
         };
         let dir: PathBuf = dir
             .components()
@@ -159,9 +162,10 @@ impl DockerBuildContext {
     }
 
     fn display_dir(&self) -> &Path {
-        match self.dir.as_os_str().is_empty() {
-            true => Path::new("."),
-            false => &self.dir,
+        if self.dir.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            &self.dir
         }
     }
 
@@ -249,12 +253,13 @@ pub fn find_in_image(
         .into_iter()
         .filter_map(|name| follow_symlinks(image, name))
         .collect();
-    match found.is_empty() {
-        true => Err(format!(
+    if found.is_empty() {
+        Err(format!(
             "{source_pattern:?} not found in the source stage or image; check the path, which is relative to the root \
              of the `--from` source"
-        )),
-        false => Ok(found),
+        ))
+    } else {
+        Ok(found)
     }
 }
 

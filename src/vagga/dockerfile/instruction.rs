@@ -393,12 +393,13 @@ fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
         }
     }
     if matches!(kind, "secret" | "ssh") {
-        return match required {
-            true => Err(format!(
+        return if required {
+            Err(format!(
                 "--mount=type={kind},required is not supported: vagga does not pass secrets or SSH agents \
                  to builds; remove `required` if the command can run without the mount"
-            )),
-            false => Ok(None),
+            ))
+        } else {
+            Ok(None)
         };
     }
     let target = target

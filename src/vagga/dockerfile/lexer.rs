@@ -89,9 +89,10 @@ pub fn read(text: &str) -> Result<LexedDockerfile, DockerfileSyntaxError> {
         let joined = joined.trim_end();
         let (keyword, rest) = joined.split_once(char::is_whitespace).unwrap_or((joined, ""));
         let keyword = keyword.to_ascii_uppercase();
-        let documents = match HEREDOC_INSTRUCTIONS.contains(&keyword.as_str()) {
-            true => read_heredocs(rest, &mut lines, &mut number, start_line)?,
-            false => Vec::new(),
+        let documents = if HEREDOC_INSTRUCTIONS.contains(&keyword.as_str()) {
+            read_heredocs(rest, &mut lines, &mut number, start_line)?
+        } else {
+            Vec::new()
         };
         all.push(DockerfileLogicalLine {
             number: start_line,

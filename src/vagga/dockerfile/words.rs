@@ -162,9 +162,10 @@ impl DockerWordExpander<'_, '_> {
     fn expand_variable(&mut self) -> Result<String, String> {
         if !self.consume_if('{') {
             let name = self.read_name();
-            return Ok(match name.is_empty() {
-                true => "$".into(),
-                false => self.value(&name)?.unwrap_or_default(),
+            return Ok(if name.is_empty() {
+                "$".into()
+            } else {
+                self.value(&name)?.unwrap_or_default()
             });
         }
         let name = self.read_name();
@@ -175,12 +176,13 @@ impl DockerWordExpander<'_, '_> {
         self.depth = nest(self.depth)?;
         let value = self.apply_modifier(&name, value)?;
         self.depth -= 1;
-        match self.consume_if('}') {
-            true => Ok(value),
-            false => Err(format!(
+        if self.consume_if('}') {
+            Ok(value)
+        } else {
+            Err(format!(
                 "`${{{name}` has no closing brace or uses an unsupported modifier; expected a form such as \
                  `${{NAME}}` or `${{NAME:-default}}`"
-            )),
+            ))
         }
     }
 
@@ -211,12 +213,13 @@ impl DockerWordExpander<'_, '_> {
         let is_set = value.as_ref().is_some_and(|value| !colon || !value.is_empty());
         let value = value.unwrap_or_default();
         let Some(operator) = self.peek().filter(|c| *c != '}') else {
-            return match colon {
-                true => Err(format!(
+            return if colon {
+                Err(format!(
                     "`${{{name}:}}` has no modifier after the colon; remove the colon, or write \
                      `${{{name}:-default}}`"
-                )),
-                false => Ok(value),
+                ))
+            } else {
+                Ok(value)
             };
         };
         self.position += 1;
@@ -225,12 +228,13 @@ impl DockerWordExpander<'_, '_> {
                 let word = self.expand_until(Some('}'))?;
                 match (operator, is_set) {
                     ('-', false) | ('+', true) => Ok(word),
-                    ('?', false) => Err(match word.is_empty() {
-                        true => format!(
+                    ('?', false) => Err(if word.is_empty() {
+                        format!(
                             "the variable {name} is not set; set it with ARG or ENV, or in `args` of \
                              !Dockerfile"
-                        ),
-                        false => format!("the variable {name} is not set: {word}"),
+                        )
+                    } else {
+                        format!("the variable {name} is not set: {word}")
                     }),
                     ('+', false) => Ok(String::new()),
                     _ => Ok(value),

@@ -83,9 +83,10 @@ impl DownloadRetryBudget {
                 .next_delay(error)
                 .map_err(|reason| FileFetchError::Other(format!("cannot download {url}: {reason}")))?,
         };
-        match delay >= WARN_DELAY {
-            true => log::warn!("{url}: {reason}; retrying in {}", units::duration(delay)),
-            false => log::info!("{url}: {reason}; retrying"),
+        if delay >= WARN_DELAY {
+            log::warn!("{url}: {reason}; retrying in {}", units::duration(delay))
+        } else {
+            log::info!("{url}: {reason}; retrying")
         }
         thread::sleep(delay);
         Ok(())
@@ -118,9 +119,10 @@ impl DownloadRetryBudget {
             DownloadAttemptError::Transient(reason) => (reason, Duration::from_millis(200)),
         };
         self.failed_attempts += 1;
-        match self.failed_attempts < MAX_ATTEMPTS {
-            true => Ok((unit * (1 << self.failed_attempts), reason)),
-            false => Err(reason),
+        if self.failed_attempts < MAX_ATTEMPTS {
+            Ok((unit * (1 << self.failed_attempts), reason))
+        } else {
+            Err(reason)
         }
     }
 }

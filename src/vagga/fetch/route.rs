@@ -37,9 +37,10 @@ pub struct FallbackProxies {
 impl ProxySettingsSource {
     /// Returns the mode for the value of the `proxy-env-vars` setting.
     pub fn from_setting(enabled: bool) -> ProxySettingsSource {
-        match enabled {
-            true => ProxySettingsSource::Environment,
-            false => ProxySettingsSource::None,
+        if enabled {
+            ProxySettingsSource::Environment
+        } else {
+            ProxySettingsSource::None
         }
     }
 }
@@ -93,10 +94,7 @@ impl HttpAgentPools {
 
     /// Returns the agent that should send requests for `url`.
     pub fn agent_for(&self, url: &str) -> &Agent {
-        let proxied = match is_https(url) {
-            true => &self.https,
-            false => &self.http,
-        };
+        let proxied = if is_https(url) { &self.https } else { &self.http };
         match proxied {
             Some(agent) if !bypasses_proxy(url, &self.no_proxy) => agent,
             _ => &self.direct,

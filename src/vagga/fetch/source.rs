@@ -270,9 +270,12 @@ fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FileF
         )));
     }
     let resolved = ConfinedRootDir::open(base).and_then(|base| base.canonicalize_inside(path));
-    resolved.map_err(|e| match is_escape_error(&e) {
-        true => FileFetchError::Other(symlink_escape_message(url, base)),
-        false => FileFetchError::Other(format!("cannot read {url:?}: {e} (in {})", base.display())),
+    resolved.map_err(|e| {
+        if is_escape_error(&e) {
+            FileFetchError::Other(symlink_escape_message(url, base))
+        } else {
+            FileFetchError::Other(format!("cannot read {url:?}: {e} (in {})", base.display()))
+        }
     })
 }
 

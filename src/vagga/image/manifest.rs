@@ -98,13 +98,14 @@ impl PackedImageManifest {
 
     /// Checks that the manifest is for the requested container and version.
     pub fn check(&self, container: &str, short_hash: &str) -> Result<(), String> {
-        match self.container == container && self.short_hash == short_hash {
-            true => Ok(()),
-            false => Err(format!(
+        if self.container == container && self.short_hash == short_hash {
+            Ok(())
+        } else {
+            Err(format!(
                 "the signed manifest is for {}.{}, not for {container}.{short_hash}; check \
                  `image-cache-url` and the files published there",
                 self.container, self.short_hash
-            )),
+            ))
         }
     }
 }

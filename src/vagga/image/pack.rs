@@ -204,9 +204,10 @@ impl<W: Write> ImageTarWriter<W> {
                 let dir = visit.open()?;
                 self.append_xattrs(&xattr::portable(dir.as_fd())?)?;
                 self.append(&mut header, &name, b"", &mut io::empty())?;
-                match self.whiteouts && is_opaque(&dir)? {
-                    true => self.append_whiteout(visit.path, OPAQUE_WHITEOUT),
-                    false => Ok(()),
+                if self.whiteouts && is_opaque(&dir)? {
+                    self.append_whiteout(visit.path, OPAQUE_WHITEOUT)
+                } else {
+                    Ok(())
                 }
             }
             FileKind::File => {
@@ -330,9 +331,10 @@ impl<W: Write> ImageTarWriter<W> {
             text.extend(length.to_string().bytes());
             text.extend(rest);
         }
-        match text.is_empty() {
-            true => Ok(()),
-            false => self.append_extension_entry(EntryType::XHeader, b"././@PaxHeader", &text),
+        if text.is_empty() {
+            Ok(())
+        } else {
+            self.append_extension_entry(EntryType::XHeader, b"././@PaxHeader", &text)
         }
     }
 

@@ -96,12 +96,13 @@ fn run(
         .stdin(Stdio::null())
         .status()
         .map_err(|e| fail(format!("_push_image: cannot run /bin/sh: {e}")))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(fail(format!(
+    if status.success() {
+        Ok(())
+    } else {
+        Err(fail(format!(
             "_push_image: push-image-script failed: {status}; see its output above, and check the script in \
              your settings"
-        ))),
+        )))
     }
 }
 

@@ -193,9 +193,10 @@ fn report(
             0
         }
         Ok(difference) => {
-            text.extend(match is_external_index {
-                true => "Container differs from the index\n".bytes(),
-                false => "Container is corrupted\n".bytes(),
+            text.extend(if is_external_index {
+                "Container differs from the index\n".bytes()
+            } else {
+                "Container is corrupted\n".bytes()
             });
             text.extend(difference.to_report());
             EXIT_DIFFERS

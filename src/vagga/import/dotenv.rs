@@ -117,17 +117,19 @@ fn parse_quoted(text: &str, scope: &DotenvVariableScope<'_>) -> Result<(Interpol
 }
 
 fn strip_comment(value: &str) -> &str {
-    match value.starts_with('#') {
-        true => "",
-        false => value.split(" #").next().unwrap_or_default().trim_end(),
+    if value.starts_with('#') {
+        ""
+    } else {
+        value.split(" #").next().unwrap_or_default().trim_end()
     }
 }
 
 fn validate_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    match !name.is_empty() && name.chars().all(is_allowed) {
-        true => Ok(name.into()),
-        false => Err(format!("expected NAME=VALUE, found {name:?}")),
+    if !name.is_empty() && name.chars().all(is_allowed) {
+        Ok(name.into())
+    } else {
+        Err(format!("expected NAME=VALUE, found {name:?}"))
     }
 }
 

@@ -112,12 +112,11 @@ impl<'a> InterpolationParser<'a> {
         let braces = self.consume("{");
         let name = self.parse_name();
         if name.is_empty() {
-            return match braces {
-                true => Err("expected a variable name after `${`".into()),
-                false => {
-                    self.out.has_stray_dollar = true;
-                    Ok("$".into())
-                }
+            return if braces {
+                Err("expected a variable name after `${`".into())
+            } else {
+                self.out.has_stray_dollar = true;
+                Ok("$".into())
             };
         }
         let variables = self.variables;
@@ -163,9 +162,10 @@ impl<'a> InterpolationParser<'a> {
                 ))
             }
         };
-        match self.consume("}") {
-            true => Ok(result),
-            false => Err(format!("`${{{name}` has no closing brace")),
+        if self.consume("}") {
+            Ok(result)
+        } else {
+            Err(format!("`${{{name}` has no closing brace"))
         }
     }
 

@@ -154,12 +154,13 @@ fn parse(text: &str) -> Result<NameValuePairs, (usize, String)> {
         }
         processes.push((name.into(), command.into()));
     }
-    match processes.is_empty() {
-        true => Err((
+    if processes.is_empty() {
+        Err((
             1,
             "the file defines no processes; expected lines of the form NAME: COMMAND".into(),
-        )),
-        false => Ok(processes),
+        ))
+    } else {
+        Ok(processes)
     }
 }
 

@@ -19,9 +19,10 @@ const OPAQUE_XATTR: &str = "user.overlay.opaque";
 /// Chooses how to copy files from a layer to an image: by reflink if the file system supports it, otherwise
 /// by hard link.
 pub fn copy_method(dir: &ConfinedRootDir) -> FileCopyMethod {
-    match supports_reflink(dir) {
-        true => FileCopyMethod::Copy,
-        false => FileCopyMethod::HardLink,
+    if supports_reflink(dir) {
+        FileCopyMethod::Copy
+    } else {
+        FileCopyMethod::HardLink
     }
 }
 
@@ -75,9 +76,10 @@ fn remove_replaced_entry(
         (FileKind::Dir, _) | (_, FileKind::Dir) => false,
         _ => true,
     };
-    match stays {
-        true => Ok(()),
-        false => target.remove_all(path),
+    if stays {
+        Ok(())
+    } else {
+        target.remove_all(path)
     }
 }
 

@@ -24,9 +24,10 @@ pub fn listing(layers: &[CachedBuildLayerSummary]) -> String {
         ]);
         rows.push([String::new(), String::new(), format!("last used {used}; {usage}")]);
     }
-    let mut text = match layers.is_empty() {
-        true => String::new(),
-        false => aligned_table([Left, Right, Left], &rows),
+    let mut text = if layers.is_empty() {
+        String::new()
+    } else {
+        aligned_table([Left, Right, Left], &rows)
     };
     let sum = layers
         .iter()

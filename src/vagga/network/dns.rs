@@ -72,9 +72,10 @@ fn choose_strategy(
         (Some(_), false) => ServiceDnsStrategy::Servers(routable),
         (Some(IpAddr::V4(RESOLVED_STUB)), true) if !has_proxy() => {
             let upstream: Vec<IpAddr> = servers(&upstream_conf()).filter(|ip| !ip.is_loopback()).collect();
-            match upstream.is_empty() {
-                true => ServiceDnsStrategy::Redirect(RESOLVED_PROXY),
-                false => ServiceDnsStrategy::Servers(upstream),
+            if upstream.is_empty() {
+                ServiceDnsStrategy::Redirect(RESOLVED_PROXY)
+            } else {
+                ServiceDnsStrategy::Servers(upstream)
             }
         }
         (Some(IpAddr::V4(RESOLVED_STUB)), true) => ServiceDnsStrategy::Redirect(RESOLVED_PROXY),

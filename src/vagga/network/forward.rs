@@ -211,12 +211,13 @@ impl RelayedConnection {
     }
 
     fn interests(&self) -> [EpollInterest; 2] {
-        match self.connected {
-            false => [EpollInterest::Nothing, EpollInterest::Write],
-            true => [
+        if self.connected {
+            [
                 EpollInterest::from_flags(self.to_service.wants_to_read(), !self.to_client.is_empty()),
                 EpollInterest::from_flags(self.to_client.wants_to_read(), !self.to_service.is_empty()),
-            ],
+            ]
+        } else {
+            [EpollInterest::Nothing, EpollInterest::Write]
         }
     }
 

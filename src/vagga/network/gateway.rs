@@ -145,11 +145,12 @@ pub fn check_owner(dir: &Path) -> io::Result<()> {
     let meta = fs::symlink_metadata(dir)?;
     let is_trusted =
         meta.is_dir() && meta.uid() == nix::unistd::geteuid().as_raw() && meta.mode() & 0o022 == 0;
-    match is_trusted {
-        true => Ok(()),
-        false => Err(io::Error::other(
+    if is_trusted {
+        Ok(())
+    } else {
+        Err(io::Error::other(
             "the directory must be owned by you and not writable by other users",
-        )),
+        ))
     }
 }
 

@@ -146,9 +146,10 @@ fn run(program: &Path, script: &str) -> io::Result<()> {
         None => Ok(()),
     };
     let output = child.wait_with_output()?;
-    match output.status.success() {
-        true => written,
-        false => Err(io::Error::other(one_line(&output.stderr))),
+    if output.status.success() {
+        written
+    } else {
+        Err(io::Error::other(one_line(&output.stderr)))
     }
 }
 

@@ -49,9 +49,10 @@ fn uses_ip_tables() -> bool {
 
 /// Formats `table` in the syntax of the packet filter that `install_rules` would use.
 fn format_rules(table: &NftablesTable) -> String {
-    match uses_ip_tables() {
-        true => legacy::script(table),
-        false => table.to_string(),
+    if uses_ip_tables() {
+        legacy::script(table)
+    } else {
+        table.to_string()
     }
 }
 
@@ -66,12 +67,13 @@ fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
         NftablesFamily::Ip => "nf_tables with NAT support",
         NftablesFamily::Bridge => "nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
     };
-    match is_unsupported(&e) {
-        true => io::Error::new(
+    if is_unsupported(&e) {
+        io::Error::new(
             e.kind(),
             format!("{e}: this kernel lacks {missing}; run `vagga _doctor` for details"),
-        ),
-        false => e,
+        )
+    } else {
+        e
     }
 }
 

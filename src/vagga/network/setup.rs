@@ -179,9 +179,10 @@ fn helper_exited() -> VaggaError {
 fn helper_failure(reason: &str) -> VaggaError {
     let failure = VaggaError::new(format!("cannot create the network for the services: {reason}"));
     // The error for a missing kernel feature already includes this advice.
-    match reason.contains("vagga _doctor") {
-        true => failure,
-        false => failure.with_hint("run `vagga _doctor` to check this host's network support"),
+    if reason.contains("vagga _doctor") {
+        failure
+    } else {
+        failure.with_hint("run `vagga _doctor` to check this host's network support")
     }
 }
 

@@ -66,21 +66,25 @@ impl fmt::Display for GatewaySetupStep {
                 write!(f, "mount --bind /proc/{pid}/ns/{kind} {}", path.display())
             }
             GatewaySetupStep::InstallRules(table) => {
-                let program = match uses_ip_tables() {
-                    true => "iptables-legacy-restore --noflush",
-                    false => "nft -f -",
+                let program = if uses_ip_tables() {
+                    "iptables-legacy-restore --noflush"
+                } else {
+                    "nft -f -"
                 };
                 write!(f, "{program} <<'END'\n{}END", format_rules(table))
             }
             GatewaySetupStep::UnmountNamespace(path) => write!(f, "umount {}", path.display()),
             GatewaySetupStep::RemoveVeth => write!(f, "ip link delete {HOST_DEVICE}"),
-            GatewaySetupStep::RemoveRules => match uses_ip_tables() {
-                true => write!(
-                    f,
-                    "iptables-legacy-restore --noflush  # -X {FILTER_TABLE}-post and the other chains"
-                ),
-                false => write!(f, "nft delete table ip {FILTER_TABLE}"),
-            },
+            GatewaySetupStep::RemoveRules => {
+                if uses_ip_tables() {
+                    write!(
+                        f,
+                        "iptables-legacy-restore --noflush  # -X {FILTER_TABLE}-post and the other chains"
+                    )
+                } else {
+                    write!(f, "nft delete table ip {FILTER_TABLE}")
+                }
+            }
         }
     }
 }

@@ -24,11 +24,12 @@ impl OciDigest {
         })?;
         let is_valid =
             digits.len() == HEX_LENGTH && digits.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
-        match is_valid {
-            true => Ok(OciDigest(digits.to_owned())),
-            false => Err(VaggaError::new(format!(
+        if is_valid {
+            Ok(OciDigest(digits.to_owned()))
+        } else {
+            Err(VaggaError::new(format!(
                 "digest {text:?} must have 64 lower-case hexadecimal digits"
-            ))),
+            )))
         }
     }
 
@@ -55,12 +56,13 @@ impl OciDigest {
     /// Checks that `actual` equals this expected digest. `subject` names the checked data in the error
     /// message.
     pub fn check(&self, actual: &OciDigest, subject: &str) -> Result<(), VaggaError> {
-        match self == actual {
-            true => Ok(()),
-            false => Err(VaggaError::new(format!(
+        if self == actual {
+            Ok(())
+        } else {
+            Err(VaggaError::new(format!(
                 "{subject}: digest mismatch: expected {self} but got {actual}; the data is corrupt or was \
                  modified, so get the image from another source or export it again"
-            ))),
+            )))
         }
     }
 }

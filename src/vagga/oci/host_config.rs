@@ -165,11 +165,12 @@ impl HostRegistryConfig {
         for host in &self.search {
             candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
         }
-        match candidates.is_empty() {
-            false => Ok(candidates),
+        if candidates.is_empty() {
             // No registry is known for this name. Parse it without one, because that produces an error with a
             // hint for the user.
-            true => RegistryImageRef::parse(text, None).map(|name| vec![name]),
+            RegistryImageRef::parse(text, None).map(|name| vec![name])
+        } else {
+            Ok(candidates)
         }
     }
 
@@ -214,9 +215,10 @@ impl HostRegistryConfig {
 /// `HOST[/PATH]`. `rest` is the repository path below that location. Mirrors keep official images in
 /// `library/`, which users omit, so a one-component `rest` is tried with and without that prefix.
 fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<RegistryImageRef> {
-    let folders = match rest.is_empty() || rest.contains('/') {
-        true => &[""][..],
-        false => &["", OFFICIAL_IMAGE_PREFIX],
+    let folders = if rest.is_empty() || rest.contains('/') {
+        &[""][..]
+    } else {
+        &["", OFFICIAL_IMAGE_PREFIX]
     };
     let in_folder = |folder: &&str| {
         let full_name = format!("{location}/{folder}{rest}");

@@ -168,13 +168,14 @@ impl OciLayoutDir {
         file.take(MAX_DOCUMENT_BYTES + 1)
             .read_to_end(&mut bytes)
             .map_err(fail)?;
-        match bytes.len() as u64 > MAX_DOCUMENT_BYTES {
-            true => Err(VaggaError::new(format!(
+        if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
+            Err(VaggaError::new(format!(
                 "{} is larger than {MAX_DOCUMENT_BYTES} bytes, the limit for image metadata; check that the \
                  archive contains a valid OCI or Docker image",
                 path.display()
-            ))),
-            false => Ok(bytes),
+            )))
+        } else {
+            Ok(bytes)
         }
     }
 
@@ -211,8 +212,9 @@ fn ambiguous_image_error(available: impl Iterator<Item = String>) -> VaggaError 
 
 fn format_tags(tags: impl Iterator<Item = String>) -> String {
     let tags: Vec<String> = tags.map(|t| format!("{t:?}")).collect();
-    match tags.is_empty() {
-        true => "images without a tag".into(),
-        false => tags.join(", "),
+    if tags.is_empty() {
+        "images without a tag".into()
+    } else {
+        tags.join(", ")
     }
 }

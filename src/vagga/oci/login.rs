@@ -106,12 +106,13 @@ impl RegistryAuthenticator {
     fn check_realm(&self, realm: &str) -> Result<(), FileFetchError> {
         let plain = realm.strip_prefix("http://").map(|rest| rest.split('/').next());
         let local = plain.flatten().is_some_and(is_loopback) && is_loopback(&self.name.registry);
-        match realm.starts_with("https://") || local {
-            true => Ok(()),
-            false => Err(FileFetchError::Other(format!(
+        if realm.starts_with("https://") || local {
+            Ok(())
+        } else {
+            Err(FileFetchError::Other(format!(
                 "the registry's token endpoint {realm:?} is not an https URL, so vagga will not \
                      log in there; configure the registry to use https"
-            ))),
+            )))
         }
     }
 }

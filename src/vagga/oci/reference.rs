@@ -95,9 +95,10 @@ impl RegistryImageRef {
 
     /// Returns the registry's scheme and host. Only registries on the loopback interface use plain HTTP.
     pub fn base_url(&self) -> String {
-        match is_loopback(&self.registry) {
-            true => format!("http://{}", self.registry),
-            false => format!("https://{}", self.registry),
+        if is_loopback(&self.registry) {
+            format!("http://{}", self.registry)
+        } else {
+            format!("https://{}", self.registry)
         }
     }
 

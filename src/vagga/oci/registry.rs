@@ -184,12 +184,13 @@ impl<'a> OciRegistryClient<'a> {
 /// and uses the registry's certificates from containers-certs.d(5).
 fn client(proxies: bool, name: &RegistryImageRef) -> DownloadClient {
     let local = is_loopback(&name.registry).then(|| name.registry.clone());
-    let proxies = match proxies {
-        true => ProxySettingsSource::EnvironmentWithFallback(FallbackProxies {
+    let proxies = if proxies {
+        ProxySettingsSource::EnvironmentWithFallback(FallbackProxies {
             direct: local.into_iter().collect(),
             ..FallbackProxies::default()
-        }),
-        false => ProxySettingsSource::None,
+        })
+    } else {
+        ProxySettingsSource::None
     };
     let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config/containers/certs.d"));
     let cert_roots = home.into_iter().chain(CERTIFICATE_DIRS.map(PathBuf::from));

@@ -124,10 +124,11 @@ impl ExternalGitDir {
     /// Returns the mount point of the Git directory inside the container.
     fn container_path(&self) -> PathBuf {
         let mount_root = Path::new(GENERATED_FILES_DIR).join("git");
-        match self.relative_path.as_os_str().is_empty() {
+        if self.relative_path.as_os_str().is_empty() {
             // The project is inside the Git directory.
-            true => mount_root.join("repository"),
-            false => mount_root.join(&self.relative_path),
+            mount_root.join("repository")
+        } else {
+            mount_root.join(&self.relative_path)
         }
     }
 
@@ -173,17 +174,14 @@ impl ExternalGitDir {
 fn is_worktree_of(root: &ConfinedRootDir, git_dir: &Path, worktree_subdir: &Path, project: &Path) -> bool {
     let tree = |text: &[u8]| fs::canonicalize(git_dir.join(path(text))).ok();
     let text = |name: &Path| root.open_read(name).and_then(read).ok();
-    match worktree_subdir.as_os_str().is_empty() {
-        true => {
-            let config = text("config".as_ref()).unwrap_or_default();
-            work_tree(&config)
-                .and_then(tree)
-                .is_some_and(|tree| tree == project)
-        }
-        false => {
-            let back_link = text(&worktree_subdir.join("gitdir")).and_then(|text| tree(&text));
-            back_link.is_some_and(|link| link == project.join(".git"))
-        }
+    if worktree_subdir.as_os_str().is_empty() {
+        let config = text("config".as_ref()).unwrap_or_default();
+        work_tree(&config)
+            .and_then(tree)
+            .is_some_and(|tree| tree == project)
+    } else {
+        let back_link = text(&worktree_subdir.join("gitdir")).and_then(|text| tree(&text));
+        back_link.is_some_and(|link| link == project.join(".git"))
     }
 }
 

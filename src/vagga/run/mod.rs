@@ -207,9 +207,10 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         accepts_arguments: None,
         environ: BTreeMap::new(),
         volumes: BTreeMap::new(),
-        write_mode: match writable {
-            true => RootfsWriteMode::transient_hard_link_copy,
-            false => RootfsWriteMode::read_only,
+        write_mode: if writable {
+            RootfsWriteMode::transient_hard_link_copy
+        } else {
+            RootfsWriteMode::read_only
         },
         user_id: 0,
         external_user_id: None,

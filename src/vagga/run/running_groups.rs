@@ -77,12 +77,13 @@ impl RunningServiceGroups {
                 Some((group_name, child)) if group_name == group.name() => child,
                 _ => name,
             };
-            match group.record.children.contains_key(child) {
-                true => Some(ServiceControlTarget {
+            if group.record.children.contains_key(child) {
+                Some(ServiceControlTarget {
                     group,
                     child: Some(child),
-                }),
-                false => (name == group.name()).then_some(ServiceControlTarget { group, child: None }),
+                })
+            } else {
+                (name == group.name()).then_some(ServiceControlTarget { group, child: None })
             }
         };
         let candidates: Vec<ServiceControlTarget<'a>> = self.iter().filter_map(match_group).collect();

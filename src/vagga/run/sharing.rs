@@ -161,9 +161,10 @@ fn check_registry(
         Ok(listed) => listed,
         // The registry cannot be opened, for example on a read-only file system.
         Err(failure) => {
-            match requested.uses_exclusive_resources() {
-                true => log::warn!("{failure}"),
-                false => log::info!("{failure}"),
+            if requested.uses_exclusive_resources() {
+                log::warn!("{failure}")
+            } else {
+                log::info!("{failure}")
             }
             return Ok(ServiceGroupLookupResult::Unavailable);
         }

@@ -115,11 +115,12 @@ impl GlobRule {
     }
 
     fn effect(&self) -> GlobRuleMatch {
-        match self.include {
-            true => GlobRuleMatch::Include {
+        if self.include {
+            GlobRuleMatch::Include {
                 directory: self.directory,
-            },
-            false => GlobRuleMatch::Exclude,
+            }
+        } else {
+            GlobRuleMatch::Exclude
         }
     }
 }
@@ -147,9 +148,10 @@ fn translate(glob: &str, match_slashes: bool) -> Result<String, String> {
             '*' if chars.peek() == Some(&'*') => {
                 while chars.next_if_eq(&'*').is_some() {}
                 let starts = out.is_empty() || out.ends_with('/');
-                match starts && chars.next_if_eq(&'/').is_some() {
-                    true => out.push_str("(?:.*/)?"),
-                    false => out.push_str(".*"),
+                if starts && chars.next_if_eq(&'/').is_some() {
+                    out.push_str("(?:.*/)?")
+                } else {
+                    out.push_str(".*")
                 }
             }
             '*' => out.push_str(any),

@@ -197,9 +197,10 @@ fn sqv(
     let mut args = keyring_options(keys);
     args.extend(write_detached(text, signature, dir)?);
     let finished = run(program, &args)?;
-    match finished.status.success() {
-        true => Ok(()),
-        false => Err(parse_sqv_error(&String::from_utf8_lossy(&finished.stderr))),
+    if finished.status.success() {
+        Ok(())
+    } else {
+        Err(parse_sqv_error(&String::from_utf8_lossy(&finished.stderr)))
     }
 }
 

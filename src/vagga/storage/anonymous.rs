@@ -64,9 +64,12 @@ impl<'a> AnonymousVolumeOwner<'a> {
 }
 
 fn readable(text: &str) -> String {
-    let safe = |c: char| match c.is_ascii_alphanumeric() || c == '_' {
-        true => c,
-        false => '-',
+    let safe = |c: char| {
+        if c.is_ascii_alphanumeric() || c == '_' {
+            c
+        } else {
+            '-'
+        }
     };
     text.chars().take(MAX_PART_CHARS).map(safe).collect()
 }

@@ -73,9 +73,10 @@ fn ownership(dir: PathBuf, root: &Path) -> Result<StorageDirOwnership, VaggaErro
     {
         return Ok(StorageDirOwnership::Owned(dir));
     }
-    Ok(match is_used_by(&dir, &owner) {
-        true => StorageDirOwnership::Foreign { dir, owner },
-        false => StorageDirOwnership::Moved(dir),
+    Ok(if is_used_by(&dir, &owner) {
+        StorageDirOwnership::Foreign { dir, owner }
+    } else {
+        StorageDirOwnership::Moved(dir)
     })
 }
 

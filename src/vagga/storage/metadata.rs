@@ -91,12 +91,13 @@ const MAX_ENVIRON_BYTES: u64 = 8 << 20;
 
 /// Writes `environ.json` into the image directory `dir`, unless `environ` is empty.
 pub fn write_environ(dir: &Path, environ: &BTreeMap<String, String>) -> io::Result<()> {
-    match environ.is_empty() {
-        true => Ok(()),
-        false => fs::write(
+    if environ.is_empty() {
+        Ok(())
+    } else {
+        fs::write(
             dir.join(ENVIRON_FILE),
             serde_json::to_vec(environ).map_err(io::Error::other)?,
-        ),
+        )
     }
 }
 

@@ -140,11 +140,12 @@ pub fn is_project_dir(dir: &Path) -> bool {
 /// Rejects a container name that is not a single path component. Such names can come from sources other than
 /// `vagga.yaml`: the command line, or the stages of a Dockerfile.
 pub fn check_container_name(name: &str) -> Result<(), VaggaError> {
-    match matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
-        true => Err(fail(format!(
+    if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
+        Err(fail(format!(
             "invalid container name {name:?}: it must not contain `/` or NUL, or be empty, `.` or `..`"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -59,11 +59,12 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
         }
         result => result,
     };
-    match usable? {
-        true => Ok(()),
-        false => Err(io::Error::other(
+    if usable? {
+        Ok(())
+    } else {
+        Err(io::Error::other(
             "the directory is writable by other users or belongs to another user",
-        )),
+        ))
     }
 }
 

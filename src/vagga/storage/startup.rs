@@ -73,12 +73,13 @@ impl ImageStartupConfig {
 
     /// Writes `startup.json` into the image directory `dir`, unless the configuration is empty.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        match self.is_empty() {
-            true => Ok(()),
-            false => fs::write(
+        if self.is_empty() {
+            Ok(())
+        } else {
+            fs::write(
                 dir.join(STARTUP_FILE),
                 serde_json::to_vec(self).map_err(io::Error::other)?,
-            ),
+            )
         }
     }
 

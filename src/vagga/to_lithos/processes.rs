@@ -54,18 +54,17 @@ pub fn select<'a>(
         ))
         .with_hint(format!("choose from: {}", names.join(", "))));
     }
-    match selected.is_empty() {
-        false => {
-            candidates.retain(|candidate| selected.contains(&candidate.name));
-            notes.clear();
-        }
-        true => candidates.retain(|candidate| {
+    if selected.is_empty() {
+        candidates.retain(|candidate| {
             let skip_reason = candidate.skip_reason.as_ref();
             notes.extend(
                 skip_reason.map(|reason| format!("{}: not exported, because {reason}", candidate.name)),
             );
             skip_reason.is_none()
-        }),
+        })
+    } else {
+        candidates.retain(|candidate| selected.contains(&candidate.name));
+        notes.clear();
     }
     check_names(&candidates)?;
     if candidates.is_empty() {
@@ -74,9 +73,10 @@ pub fn select<'a>(
             "{}. To export a skipped command, name it after the container",
             notes.join("; ")
         );
-        return Err(match notes.is_empty() {
-            true => fail(message),
-            false => fail(message).with_hint(hint),
+        return Err(if notes.is_empty() {
+            fail(message)
+        } else {
+            fail(message).with_hint(hint)
         });
     }
     if selected.is_empty() {
@@ -177,9 +177,10 @@ fn find_candidates<'a>(
 /// that runs to completion must be a command.
 fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ExportedProcessKind {
     let is_batch = group.mode == ServiceGroupStopMode::wait_all_successful && !is_long_running(info);
-    match info.job || is_batch {
-        true => ExportedProcessKind::Command,
-        false => ExportedProcessKind::Daemon,
+    if info.job || is_batch {
+        ExportedProcessKind::Command
+    } else {
+        ExportedProcessKind::Daemon
     }
 }
 

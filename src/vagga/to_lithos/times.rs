@@ -22,9 +22,10 @@ pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {
         let is_file = visit.event == DirWalkEvent::NonDir && visit.stat.kind() == FileKind::File;
-        match is_file && (time == FIXED_TIME || time == build_time) {
-            true => content_based_time(visit, epoch).map(Some),
-            false => Ok(None),
+        if is_file && (time == FIXED_TIME || time == build_time) {
+            content_based_time(visit, epoch).map(Some)
+        } else {
+            Ok(None)
         }
     })
 }

@@ -149,9 +149,10 @@ fn container_file(
     let ready = readiness_check(info, &mut note);
     let work_dir = work_dir(info, &mut note);
     let volumes = volumes(input, process, requirements, &mut out.mount_points, &mut note);
-    let argv = match input.can_populate_tmpfs {
-        true => tmpfs::populate_first(input.container, info, &process.argv),
-        false => process.argv.clone(),
+    let argv = if input.can_populate_tmpfs {
+        tmpfs::populate_first(input.container, info, &process.argv)
+    } else {
+        process.argv.clone()
     };
     let (program, arguments) = match argv.split_first() {
         Some((program, rest)) => (program.clone(), rest.to_vec()),

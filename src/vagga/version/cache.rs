@@ -151,9 +151,10 @@ impl VersionHashCache {
             .get(name)
             .into_iter()
             .flat_map(|c| &c.setup);
-        let limit = match steps.any(|step| matches!(step, SetupStep::Instruction(_))) {
-            true => MAX_STAGE_USES,
-            false => MAX_CONTAINER_USES,
+        let limit = if steps.any(|step| matches!(step, SetupStep::Instruction(_))) {
+            MAX_STAGE_USES
+        } else {
+            MAX_CONTAINER_USES
         };
         self.count_uses(project, name, 0) > limit
     }

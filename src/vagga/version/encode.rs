@@ -414,9 +414,12 @@ impl<'a> VersionHashInputEncoder<'a> {
     /// Opens a project file in the same way as a build. Symlinks may point anywhere inside the project.
     fn open(&self, path: &Path) -> io::Result<File> {
         let file = self.work.read_inside(path.strip_prefix("/").unwrap_or(path));
-        file.map_err(|e| match is_escape_error(&e) {
-            true => io::Error::other(symlink_escape_message(path, &self.project.root)),
-            false => e,
+        file.map_err(|e| {
+            if is_escape_error(&e) {
+                io::Error::other(symlink_escape_message(path, &self.project.root))
+            } else {
+                e
+            }
         })
     }
 

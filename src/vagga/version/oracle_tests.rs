@@ -51,9 +51,10 @@ fn hashes_match_the_original_vagga() {
                 Value::String(_) => ours == *expected,
                 _ => ours["exit"] == expected["exit"],
             };
-            match same {
-                true => equal += 1,
-                false => different.push(format!("{key} {container}: expected {expected}, got {ours}")),
+            if same {
+                equal += 1;
+            } else {
+                different.push(format!("{key} {container}: expected {expected}, got {ours}"))
             }
         }
     }

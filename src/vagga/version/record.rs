@@ -48,9 +48,10 @@ impl ContainerVersionRecords {
     pub fn read(vagga_dir: &Path) -> ContainerVersionRecords {
         let path = vagga_dir.join(VERSIONS_FILE);
         let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_FILE_BYTES);
-        let text = match small {
-            true => fs::read(&path).unwrap_or_default(),
-            false => Vec::new(),
+        let text = if small {
+            fs::read(&path).unwrap_or_default()
+        } else {
+            Vec::new()
         };
         let text = String::from_utf8_lossy(&text);
         let valid = text.lines().filter(|line| {

@@ -78,9 +78,10 @@ fn hash_entry(
     relative: &Path,
     stat: &FileStatMetadata,
 ) -> Result<(), VersionHashError> {
-    let (path, hashed_path) = match relative.as_os_str().is_empty() {
-        true => (tree.source.to_path_buf(), tree.hashed_path.clone()),
-        false => (tree.source.join(relative), tree.hashed_path.join(relative)),
+    let (path, hashed_path) = if relative.as_os_str().is_empty() {
+        (tree.source.to_path_buf(), tree.hashed_path.clone())
+    } else {
+        (tree.source.join(relative), tree.hashed_path.join(relative))
     };
     let kind = stat.kind();
     e.path("filename", &hashed_path);

@@ -48,9 +48,10 @@ fn key_text(key: &str) -> String {
         && key
             .bytes()
             .all(|c| c.is_ascii_alphanumeric() || b"/_-.".contains(&c));
-    match plain {
-        true => key.to_owned(),
-        false => quoted(key),
+    if plain {
+        key.to_owned()
+    } else {
+        quoted(key)
     }
 }
 

@@ -255,9 +255,10 @@ fn format_scalar(text: &str, in_flow: bool) -> String {
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
         && !["null", "Null", "NULL"].contains(&text);
-    match plain {
-        true => text.into(),
-        false => quoted(text),
+    if plain {
+        text.into()
+    } else {
+        quoted(text)
     }
 }
 

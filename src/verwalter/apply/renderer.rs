@@ -197,9 +197,10 @@ impl RendererProcess {
             (None, signal) => format!("killed by {}", name_of_signal(signal.unwrap_or_default())),
         };
         let stderr = self.read_stderr();
-        let message = match stderr.is_empty() {
-            true => exit_description,
-            false => format!("{exit_description}: {stderr}"),
+        let message = if stderr.is_empty() {
+            exit_description
+        } else {
+            format!("{exit_description}: {stderr}")
         };
         Err(RoleRenderFailure {
             message,

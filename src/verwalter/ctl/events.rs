@@ -33,12 +33,13 @@ pub fn recent_for_role(client: &mut VerwalterClient, role: &str) -> String {
     let last = events
         .get(events.len().saturating_sub(RECENT_EVENT_COUNT)..)
         .unwrap_or_default();
-    match last.is_empty() {
-        true => String::new(),
-        false => format!(
+    if last.is_empty() {
+        String::new()
+    } else {
+        format!(
             "Recent events:\n{}",
             format_events(&last.iter().copied().cloned().collect())
-        ),
+        )
     }
 }
 

@@ -24,9 +24,10 @@ pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, Strin
             .iter()
             .map(move |line| sanitize_for_terminal(&format!("{host}: {line}")) + "\n")
     });
-    let text = match differing.is_empty() {
-        true => "All nodes have the same files as the leader.\n".into(),
-        false => lines.collect::<String>(),
+    let text = if differing.is_empty() {
+        "All nodes have the same files as the leader.\n".into()
+    } else {
+        lines.collect::<String>()
     };
     print_value(is_json, &json!(differing), |_| text.clone())?;
     Ok(if differing.is_empty() {

@@ -33,9 +33,10 @@ pub fn ready_count_text(role: &Value) -> String {
             .flatten()
     };
     let ready = all().filter(|instance| instance.is_ready()).count();
-    match reported.is_empty() {
-        true => String::new(),
-        false => format!("{ready} of {}", all().count()),
+    if reported.is_empty() {
+        String::new()
+    } else {
+        format!("{ready} of {}", all().count())
     }
 }
 

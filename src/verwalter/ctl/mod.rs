@@ -231,17 +231,19 @@ fn resolve_node_name(
     if let Some(address) = address.and_then(remote::parse_address) {
         return Ok(address);
     }
-    match remote.get(local, "/v1/status").map_err(explain_error)?["hostname"] == name {
-        true => Ok(local),
-        false => Err(format!("unknown node {name}; `verwalter nodes` lists the nodes")),
+    if remote.get(local, "/v1/status").map_err(explain_error)?["hostname"] == name {
+        Ok(local)
+    } else {
+        Err(format!("unknown node {name}; `verwalter nodes` lists the nodes"))
     }
 }
 
 /// Prints `value` as JSON, or as the human-readable text that `text` produces.
 fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<i32, String> {
-    let shown = match is_json {
-        true => format!("{value:#}\n"),
-        false => text(value),
+    let shown = if is_json {
+        format!("{value:#}\n")
+    } else {
+        text(value)
     };
     print(&shown).map_err(stdout_error)?;
     Ok(0)
@@ -403,9 +405,10 @@ fn run_role_command(
             failed.push(format!("{name}: {e}"));
         }
     }
-    match failed.is_empty() {
-        true => Ok(0),
-        false => Err(failed.join("; ")),
+    if failed.is_empty() {
+        Ok(0)
+    } else {
+        Err(failed.join("; "))
     }
 }
 

@@ -132,16 +132,15 @@ impl NodeDrainProgress {
         let member = nodes.iter().find(|member| member["hostname"] == host);
         let member = member.cloned().unwrap_or_default();
         let mut has_errors = member["errors"].as_u64() > Some(0);
-        let is_settled = match member["leads"] == true {
-            true => {
-                let status = client.get_from(leader, "/v1/status")?;
-                let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
-                has_errors = roles.iter().any(|role| !role["error"].is_null());
-                roles.iter().all(|role| {
-                    RenderState::from_status(role) == Some(RenderState::Applied) && role["is_leaving"] != true
-                })
-            }
-            false => member["applied"] == true && member["schedule"]["hash"] == schedule["hash"],
+        let is_settled = if member["leads"] == true {
+            let status = client.get_from(leader, "/v1/status")?;
+            let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
+            has_errors = roles.iter().any(|role| !role["error"].is_null());
+            roles.iter().all(|role| {
+                RenderState::from_status(role) == Some(RenderState::Applied) && role["is_leaving"] != true
+            })
+        } else {
+            member["applied"] == true && member["schedule"]["hash"] == schedule["hash"]
         };
         // There are no instances to wait for on a node that is down.
         let progress =
@@ -178,9 +177,10 @@ impl NodeDrainProgress {
 
     /// Returns the exit code once the drain has finished or is stuck.
     fn exit_code(&self) -> Option<i32> {
-        match self.remaining.is_empty() {
-            true => self.is_settled.then_some(0),
-            false => self.is_stuck.then_some(EXIT_PROBLEMS_FOUND),
+        if self.remaining.is_empty() {
+            self.is_settled.then_some(0)
+        } else {
+            self.is_stuck.then_some(EXIT_PROBLEMS_FOUND)
         }
     }
 

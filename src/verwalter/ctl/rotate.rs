@@ -85,11 +85,12 @@ fn partition_peers(
 fn shell_safe_node(status: &Value) -> Result<ShellSafeNodeIdentity, String> {
     let text = |key: &str| status[key].as_str().unwrap_or_default().to_string();
     let (host, id) = (text("hostname"), text("id"));
-    match is_shell_safe(&host, "-_.") && !host.starts_with('-') && is_shell_safe(&id, "") {
-        true => Ok(ShellSafeNodeIdentity { host, id }),
-        false => Err(format!(
+    if is_shell_safe(&host, "-_.") && !host.starts_with('-') && is_shell_safe(&id, "") {
+        Ok(ShellSafeNodeIdentity { host, id })
+    } else {
+        Err(format!(
             "node name {host:?} is not a valid host name for ssh; change it with verwalter's --hostname option"
-        )),
+        ))
     }
 }
 
@@ -137,9 +138,10 @@ fn rotation_script(
             "sleep 45\n# Remove the lost nodes, so that they no longer count towards the quorum.\n",
         );
     }
-    let option = match file.to_string() == KEY_FILE {
-        true => String::new(),
-        false => format!(" --cluster-key {file}"),
+    let option = if file.to_string() == KEY_FILE {
+        String::new()
+    } else {
+        format!(" --cluster-key {file}")
     };
     for ShellSafeNodeIdentity { host, id } in lost {
         let _ = writeln!(text, "ssh root@{local} cantal remove-host{option} {id} # {host}");

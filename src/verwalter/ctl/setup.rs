@@ -253,12 +253,15 @@ fn contact(
     requested: &[IpSubnet],
 ) -> Result<ClusterJoinContactNode, String> {
     let ip = distribution_address.ip();
-    let require_within = |networks: &[IpSubnet]| match IpSubnet::allow(networks, ip) {
-        true => Ok(()),
-        false => Err(format!(
+    let require_within = |networks: &[IpSubnet]| {
+        if IpSubnet::allow(networks, ip) {
+            Ok(())
+        } else {
+            Err(format!(
             "cannot join {ip}: it is outside the cluster network {}; use that node's address in the network",
             IpSubnet::list(networks)
-        )),
+        ))
+        }
     };
     require_within(requested)?;
     let welcome = fetch_welcome(remote, key, distribution_address)?;
@@ -318,15 +321,16 @@ fn fetch_welcome(
 
 /// Checks that `text` has no shell metacharacters, because init scripts read the option files with a shell.
 fn shell_safe_word<'a>(description: &str, text: &'a str) -> Result<&'a str, String> {
-    match !text.is_empty()
+    if !text.is_empty()
         && text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
     {
-        true => Ok(text),
-        false => Err(format!(
+        Ok(text)
+    } else {
+        Err(format!(
             "{description} {text:?} may contain only letters, digits and ._-"
-        )),
+        ))
     }
 }
 

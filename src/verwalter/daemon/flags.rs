@@ -262,11 +262,12 @@ impl VerwalterDaemonOptions {
 }
 
 fn validate_zone(text: String) -> Result<String, String> {
-    match text.len() > MAX_ZONE_BYTES || text.chars().any(char::is_control) {
-        true => Err(format!(
+    if text.len() > MAX_ZONE_BYTES || text.chars().any(char::is_control) {
+        Err(format!(
             "--zone: expected one line of at most {MAX_ZONE_BYTES} bytes"
-        )),
-        false => Ok(text),
+        ))
+    } else {
+        Ok(text)
     }
 }
 

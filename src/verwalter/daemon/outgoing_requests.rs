@@ -35,9 +35,10 @@ impl VerwalterDaemon {
         if now.monotonic + TIMER_SLACK < self.next_peer_poll_at {
             return;
         }
-        let interval = match self.cantal.is_ok() && self.network.status().is_stable {
-            true => PEER_POLL_INTERVAL,
-            false => FAST_PEER_POLL_INTERVAL,
+        let interval = if self.cantal.is_ok() && self.network.status().is_stable {
+            PEER_POLL_INTERVAL
+        } else {
+            FAST_PEER_POLL_INTERVAL
         };
         self.next_peer_poll_at = now.monotonic + interval;
         self.reload_keys();
@@ -179,11 +180,12 @@ fn decompressed_body(response: ReceivedHttpResponse) -> Result<Vec<u8>, String> 
     let mut body = Vec::new();
     let mut decoder = GzDecoder::new(&*response.body).take(MAX_SCHEDULE_BYTES as u64 + 1);
     let size = decoder.read_to_end(&mut body).map_err(|e| e.to_string())?;
-    match size > MAX_SCHEDULE_BYTES {
-        true => Err(format!(
+    if size > MAX_SCHEDULE_BYTES {
+        Err(format!(
             "the decompressed response exceeds the limit of {} MiB",
             MAX_SCHEDULE_BYTES >> 20
-        )),
-        false => Ok(body),
+        ))
+    } else {
+        Ok(body)
     }
 }

@@ -319,12 +319,13 @@ impl DeployAcceptanceRules {
                 allowed.join(", ")
             ));
         }
-        match listed.is_none_or(|keys| keys.contains(&signer.name)) {
-            true => Ok(()),
-            false => Err(format!(
+        if listed.is_none_or(|keys| keys.contains(&signer.name)) {
+            Ok(())
+        } else {
+            Err(format!(
                 "key {} is not listed under `keys` of {application} in {ACCEPT_FILE}; add it there or use another key",
                 signer.name
-            )),
+            ))
         }
     }
 }
@@ -413,12 +414,13 @@ fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> 
 fn check_file_permissions(path: &Path) -> Result<(), String> {
     let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
     let has_trusted_owner = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
-    match has_trusted_owner && stat.mode() & 0o022 == 0 {
-        true => Ok(()),
-        false => Err(format!(
+    if has_trusted_owner && stat.mode() & 0o022 == 0 {
+        Ok(())
+    } else {
+        Err(format!(
             "{0} is writable by users other than root; run: chown root {0}; chmod go-w {0}",
             path.display()
-        )),
+        ))
     }
 }
 

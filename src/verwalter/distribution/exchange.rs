@@ -75,9 +75,10 @@ impl ImageBlockShard {
     pub fn select_blocks(self, missing: Vec<usize>) -> Vec<usize> {
         let is_in_shard = |number: &usize| number / BLOCKS_PER_STRIPE % self.count == self.index;
         let selected: Vec<usize> = missing.iter().copied().filter(is_in_shard).collect();
-        match selected.is_empty() && !self.is_cross_zone {
-            true => missing,
-            false => selected,
+        if selected.is_empty() && !self.is_cross_zone {
+            missing
+        } else {
+            selected
         }
     }
 }

@@ -65,14 +65,18 @@ pub fn describe_changes(before: Option<&ConfigDirListing>, after: &ConfigDirList
     ];
     let parts = kinds.into_iter().filter(|(_, paths)| !paths.is_empty());
     let parts: Vec<String> = parts
-        .map(|(kind, paths)| match paths.len() > MAX_LISTED_PATHS {
-            true => format!("{} {kind}", paths.len()),
-            false => format!("{} {kind}", paths.join(", ")),
+        .map(|(kind, paths)| {
+            if paths.len() > MAX_LISTED_PATHS {
+                format!("{} {kind}", paths.len())
+            } else {
+                format!("{} {kind}", paths.join(", "))
+            }
         })
         .collect();
-    match parts.is_empty() {
-        true => "unchanged".into(),
-        false => parts.join("; "),
+    if parts.is_empty() {
+        "unchanged".into()
+    } else {
+        parts.join("; ")
     }
 }
 

@@ -21,9 +21,10 @@ impl<'a> ImageBlockReader<'a> {
     /// Opens the image at `path`. For a single-file image, `path` is the file or a directory that contains
     /// it.
     pub fn new(path: &Path, layout: &'a ImageBlockLayout) -> io::Result<ImageBlockReader<'a>> {
-        let (dir, open) = match path.is_dir() {
-            true => (Some(ConfinedRootDir::open(path)?), None),
-            false => (None, Some((Path::new(SINGLE_FILE_ENTRY_NAME), File::open(path)?))),
+        let (dir, open) = if path.is_dir() {
+            (Some(ConfinedRootDir::open(path)?), None)
+        } else {
+            (None, Some((Path::new(SINGLE_FILE_ENTRY_NAME), File::open(path)?)))
         };
         Ok(ImageBlockReader {
             layout,

@@ -307,9 +307,10 @@ fn backs_off_from_peer_that_serves_invalid_schedules() {
 
 /// Returns a schedule in which the node under test has one role or no roles.
 fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<ClusterSchedule> {
-    let roles = match has_role {
-        true => serde_json::json!({"one": {"roles": {"web": {}}}}),
-        false => serde_json::json!({"two": {"roles": {"web": {}}}}),
+    let roles = if has_role {
+        serde_json::json!({"one": {"roles": {"web": {}}}})
+    } else {
+        serde_json::json!({"two": {"roles": {"web": {}}}})
     };
     let data = Map::from_iter([("nodes".to_string(), roles), ("n".to_string(), timestamp.into())]);
     Rc::new(ClusterSchedule::new(

@@ -47,12 +47,13 @@ pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<Stri
         return Vec::new();
     };
     let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
-    let lines = match instance.crashes {
-        true => crash_output(
+    let lines = if instance.crashes {
+        crash_output(
             runs,
             instance.cause == Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup)),
-        ),
-        false => runs.pop().unwrap_or_default().output,
+        )
+    } else {
+        runs.pop().unwrap_or_default().output
     };
     let last = lines.iter().skip(lines.len().saturating_sub(MAX_LINES));
     last.map(|line| line.chars().take(MAX_LINE_CHARS).collect())

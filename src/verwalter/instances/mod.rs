@@ -202,9 +202,10 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
         .iter()
         .max_by_key(|instance| (instance.crashes, instance.since))?;
     let restarts: u64 = failing.iter().map(|instance| u64::from(instance.restarts)).sum();
-    let count_suffix = match failing.len() == instances.len() {
-        true => String::new(),
-        false => format!(" ({} of {} instances)", failing.len(), instances.len()),
+    let count_suffix = if failing.len() == instances.len() {
+        String::new()
+    } else {
+        format!(" ({} of {} instances)", failing.len(), instances.len())
     };
     let text = match (worst.crashes, &worst.cause) {
         (false, _) => "did not become ready in time".into(),

@@ -43,8 +43,9 @@ pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::R
     };
     let path = format!("{stream}/{file}");
     let is_file = |stat: crate::sys::fs::FileStatMetadata| stat.kind() == crate::sys::fs::FileKind::File;
-    match segment::parse_timestamp(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
-        true => root.open_read(path),
-        false => Err(missing()),
+    if segment::parse_timestamp(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
+        root.open_read(path)
+    } else {
+        Err(missing())
     }
 }

@@ -79,8 +79,9 @@ fn create_segment(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<F
 fn open_for_append(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<File> {
     let flags = OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = File::from(root.open_with(format!("{dir}/{name}"), flags, 0o640)?);
-    match file.metadata()?.is_file() {
-        true => Ok(file),
-        false => Err(io::Error::other("not a regular file")),
+    if file.metadata()?.is_file() {
+        Ok(file)
+    } else {
+        Err(io::Error::other("not a regular file"))
     }
 }

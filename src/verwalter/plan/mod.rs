@@ -49,12 +49,13 @@ pub fn main() -> i32 {
             ));
         }
         let role_changes = diff_schedules(&active_schedule(&state), &new_schedule);
-        let output = match parsed.has(VerwalterPlanFlag::Json) {
-            true => format!(
+        let output = if parsed.has(VerwalterPlanFlag::Json) {
+            format!(
                 "{:#}\n",
                 json!({ "changes": role_changes, "schedule": new_schedule })
-            ),
-            false => format_changes(&role_changes) + &summary(&role_changes),
+            )
+        } else {
+            format_changes(&role_changes) + &summary(&role_changes)
         };
         print(&output).map_err(stdout_error)?;
         Ok(if role_changes.is_empty() { 0 } else { EXIT_CHANGES })

@@ -70,21 +70,21 @@ pub fn main() -> i32 {
 
 fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderError> {
     let input = RoleRenderInput::read(parsed)?;
-    let external_log_dirs = match input.is_check {
-        true => ExternalLogDirs::default(),
-        false => {
-            ExternalLogDirs::load(&input.config_dir).or_else(|e| render_error(exit::INVALID_ARGUMENTS, e))?
-        }
+    let external_log_dirs = if input.is_check {
+        ExternalLogDirs::default()
+    } else {
+        ExternalLogDirs::load(&input.config_dir).or_else(|e| render_error(exit::INVALID_ARGUMENTS, e))?
     };
     let runner = RenderCommandRunner::new(input.timeout)
         .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("signals: {e}")))?;
     let temp_dir = env::temp_dir();
-    let scratch = match input.dry_run {
-        true => None,
-        false => Some(
+    let scratch = if input.dry_run {
+        None
+    } else {
+        Some(
             LockedTempDir::new(&temp_dir, "verwalter")
                 .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("{}: {e}", temp_dir.display())))?,
-        ),
+        )
     };
     let scratch_dir = scratch
         .as_ref()
@@ -120,9 +120,10 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         DeploymentLogWriter::discard().open_latest(&stream)
     });
     let role_log = role_log.map_err(fail)?;
-    let _lock = match input.dry_run {
-        true => None,
-        false => Some(lock_role(&logs, &input)?),
+    let _lock = if input.dry_run {
+        None
+    } else {
+        Some(lock_role(&logs, &input)?)
     };
     let mut session = RoleRenderSession {
         input: &input,

@@ -83,9 +83,10 @@ pub fn prepare(
             None => {}
         }
     }
-    match errors.is_empty() {
-        true => Ok(jobs),
-        false => Err(errors.trim_end().to_string()),
+    if errors.is_empty() {
+        Ok(jobs)
+    } else {
+        Err(errors.trim_end().to_string())
     }
 }
 

@@ -55,9 +55,10 @@ impl RoleRenderSession<'_> {
                 text.text
             );
             self.log(&log);
-            let written = match self.input.dry_run {
-                true => Ok(()),
-                false => write_text(Path::new(&text.path), &text.text),
+            let written = if self.input.dry_run {
+                Ok(())
+            } else {
+                write_text(Path::new(&text.path), &text.text)
             };
             written.or_else(|e| render_error(exit::DIRECTORY_UNAVAILABLE, format!("{}: {e}", text.path)))?;
         }

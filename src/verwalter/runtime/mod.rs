@@ -133,9 +133,10 @@ pub fn read(
 impl RuntimeMetadataScan {
     /// Reports `path` as unreadable and keeps its previous value, if there is one.
     fn report_unreadable(&mut self, previous: &RuntimeMetadataCache, path: &Path, reason: &str) {
-        let suffix = match self.keep_previous(previous, &path_to_keys(path)) {
-            true => "; the previous content stays active",
-            false => "",
+        let suffix = if self.keep_previous(previous, &path_to_keys(path)) {
+            "; the previous content stays active"
+        } else {
+            ""
         };
         let (slash, path) = (if path.as_os_str().is_empty() { "" } else { "/" }, path.display());
         self.problems

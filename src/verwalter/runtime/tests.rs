@@ -21,9 +21,10 @@ fn read_tree(t: &TestTempDir) -> (Value, Vec<String>) {
 }
 
 fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now_millis: u64) -> RuntimeMetadataScan {
-    let root = match t.0.exists() {
-        true => ConfinedRootDir::open(&t.0).map(Some),
-        false => Ok(None),
+    let root = if t.0.exists() {
+        ConfinedRootDir::open(&t.0).map(Some)
+    } else {
+        Ok(None)
     };
     read(&root, previous, UnixTime::from_millis(now_millis))
 }

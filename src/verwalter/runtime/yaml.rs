@@ -88,9 +88,10 @@ impl YamlToJsonBuilder {
                 let weight = 1 + text.len() / BYTES_PER_NODE;
                 // Keys always become strings, so keep the spelling of keywords such as `TRUE` and `Null`.
                 let is_keyword = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
-                let value = match is_keyword && self.expects_key() {
-                    true => Value::String(text),
-                    false => parse_scalar(text, style, tag.as_ref())?,
+                let value = if is_keyword && self.expects_key() {
+                    Value::String(text)
+                } else {
+                    parse_scalar(text, style, tag.as_ref())?
                 };
                 self.add_scalar(value, weight, anchor)
             }
@@ -161,12 +162,13 @@ impl YamlToJsonBuilder {
 
     fn add_weight(&mut self, weight: usize) -> Result<(), String> {
         self.total_weight += weight;
-        match self.total_weight > MAX_NODES {
-            true => Err(format!(
+        if self.total_weight > MAX_NODES {
+            Err(format!(
                 "more than {MAX_NODES} values after expanding aliases; use fewer aliases or split the \
                  file"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

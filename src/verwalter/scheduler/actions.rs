@@ -186,13 +186,12 @@ mod tests {
         for _ in 0..100 {
             let batch = actions.next_batch();
             let ids: Vec<u64> = batch.keys().copied().collect();
-            let run_again = match succeeds(&ids) {
-                true => actions.record_success(&batch),
-                false => {
-                    let (rejected_action, run_again) = actions.record_failure(&batch, "boom");
-                    rejected.extend(rejected_action.map(|rejected| rejected.id));
-                    run_again
-                }
+            let run_again = if succeeds(&ids) {
+                actions.record_success(&batch)
+            } else {
+                let (rejected_action, run_again) = actions.record_failure(&batch, "boom");
+                rejected.extend(rejected_action.map(|rejected| rejected.id));
+                run_again
             };
             runs.push(ids);
             if !run_again {

@@ -26,9 +26,10 @@ const LIMITS: SchedulerResourceLimits = SchedulerResourceLimits {
 fn process() {
     let config = std::env::var_os(CONFIG_DIR_ENV_VAR).expect("other tests start this one");
     let config = PathBuf::from(config);
-    let code = match std::env::args().any(|argument| argument == worker::query::QUERY_MODULE_FILE) {
-        true => worker::query::serve(&config, LIMITS),
-        false => worker::serve(&config, LIMITS),
+    let code = if std::env::args().any(|argument| argument == worker::query::QUERY_MODULE_FILE) {
+        worker::query::serve(&config, LIMITS)
+    } else {
+        worker::serve(&config, LIMITS)
     };
     std::process::exit(code.unwrap_or(99));
 }

@@ -64,9 +64,10 @@ impl SchedulerTimers {
 
     /// Schedules the next run after a successful run.
     pub fn record_success(&mut self, now: MonotonicTime, changed: bool) {
-        self.interval = match changed {
-            true => MIN_IDLE_INTERVAL,
-            false => (self.interval * 2).clamp(MIN_IDLE_INTERVAL, MAX_INTERVAL),
+        self.interval = if changed {
+            MIN_IDLE_INTERVAL
+        } else {
+            (self.interval * 2).clamp(MIN_IDLE_INTERVAL, MAX_INTERVAL)
         };
         self.schedule_next_run(now);
     }

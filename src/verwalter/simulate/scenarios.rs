@@ -128,9 +128,10 @@ impl RandomScenarioRules<'_> {
         let event = event.filter(is_possible).unwrap_or(wait);
         // Sometimes do not wait for the schedule to converge, so that the next event interrupts a change in
         // progress.
-        match world.checks_transient_states() && random.between(0, 2) == 0 {
-            true => SimulatorStatement::Quick(event.into()),
-            false => event,
+        if world.checks_transient_states() && random.between(0, 2) == 0 {
+            SimulatorStatement::Quick(event.into())
+        } else {
+            event
         }
     }
 }

@@ -440,9 +440,10 @@ impl SimulatedCluster {
             name: node.name.clone(),
             hostname: node.name.clone(),
             known_since: START_TIME,
-            last_report_direct: Some(match is_reachable(leader_node, node) {
-                true => self.now,
-                false => reachability_changed_at(leader_node, node),
+            last_report_direct: Some(if is_reachable(leader_node, node) {
+                self.now
+            } else {
+                reachability_changed_at(leader_node, node)
             }),
             alive: is_reachable(leader_node, node),
             since: reachability_changed_at(leader_node, node),
@@ -499,12 +500,12 @@ fn is_reachable(leader: &SimulatedNode, node: &SimulatedNode) -> bool {
 
 /// Returns the time at which `node` last became reachable or unreachable for `leader`.
 fn reachability_changed_at(leader: &SimulatedNode, node: &SimulatedNode) -> UnixTime {
-    match (leader.partition, leader.partition_changed_at) == (node.partition, node.partition_changed_at) {
-        true => node.power_changed_at,
-        false => node
-            .power_changed_at
+    if (leader.partition, leader.partition_changed_at) == (node.partition, node.partition_changed_at) {
+        node.power_changed_at
+    } else {
+        node.power_changed_at
             .max(node.partition_changed_at)
-            .max(leader.partition_changed_at),
+            .max(leader.partition_changed_at)
     }
 }
 

@@ -196,9 +196,10 @@ fn parse_operator_chain(
         };
         links.push((*operator, offset, operand(cursor)?));
     }
-    Ok(match links.is_empty() {
-        true => first,
-        false => join(Box::new(first), links),
+    Ok(if links.is_empty() {
+        first
+    } else {
+        join(Box::new(first), links)
     })
 }
 
@@ -206,9 +207,10 @@ fn parse_unary(
     cursor: &mut TemplateCursor<'_>,
     depth: usize,
 ) -> Result<TrimmerExpression, TrimmerTemplateError> {
-    match cursor.consume_word(NOT) {
-        true => Ok(TrimmerExpression::Not(Box::new(parse_postfix(cursor, depth)?))),
-        false => parse_postfix(cursor, depth),
+    if cursor.consume_word(NOT) {
+        Ok(TrimmerExpression::Not(Box::new(parse_postfix(cursor, depth)?)))
+    } else {
+        parse_postfix(cursor, depth)
     }
 }
 
@@ -232,9 +234,10 @@ fn parse_postfix(
             break;
         }
     }
-    Ok(match steps.is_empty() {
-        true => value,
-        false => TrimmerExpression::Path(Box::new(value), steps),
+    Ok(if steps.is_empty() {
+        value
+    } else {
+        TrimmerExpression::Path(Box::new(value), steps)
     })
 }
 
@@ -346,9 +349,10 @@ fn parse_number(cursor: &mut TemplateCursor<'_>) -> Result<TemplateValue, Trimme
     };
     let text = rest.get(..length).unwrap_or_default();
     let is_plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-    let value = match text.contains('.') {
-        true => text.parse().ok().map(TemplateValue::Float),
-        false => text.parse().ok().map(TemplateValue::Integer),
+    let value = if text.contains('.') {
+        text.parse().ok().map(TemplateValue::Float)
+    } else {
+        text.parse().ok().map(TemplateValue::Integer)
     };
     match value.filter(|_| is_plain) {
         Some(value) => {

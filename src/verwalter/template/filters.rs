@@ -91,9 +91,10 @@ fn resolve_keyword_args(
 }
 
 fn require_defined(value: &Value) -> Result<&Value, Error> {
-    match value.is_undefined() {
-        true => Err(ErrorKind::UndefinedError.into()),
-        false => Ok(value),
+    if value.is_undefined() {
+        Err(ErrorKind::UndefinedError.into())
+    } else {
+        Ok(value)
     }
 }
 

@@ -207,18 +207,16 @@ impl TemplateParser<'_> {
         let before = self.parse_whitespace_control();
         self.cursor.spans_lines = true;
         let value = parse_expression(&mut self.cursor)?;
-        let filter_index = match self.cursor.consume_symbol("|") {
-            true => {
-                self.cursor.skip_whitespace();
-                let offset = self.cursor.offset;
-                let name = parse_name(&mut self.cursor)?;
-                Some(self.resolve_filter(&name, offset)?)
-            }
-            false => self
-                .header
+        let filter_index = if self.cursor.consume_symbol("|") {
+            self.cursor.skip_whitespace();
+            let offset = self.cursor.offset;
+            let name = parse_name(&mut self.cursor)?;
+            Some(self.resolve_filter(&name, offset)?)
+        } else {
+            self.header
                 .filters
                 .iter()
-                .position(|(name, _)| name == DEFAULT_FILTER_NAME),
+                .position(|(name, _)| name == DEFAULT_FILTER_NAME)
         };
         self.cursor.skip_whitespace();
         let after = self.parse_whitespace_control();
@@ -415,12 +413,13 @@ impl TemplateParser<'_> {
     }
 
     fn expect(&mut self, token: &str) -> Result<(), TrimmerTemplateError> {
-        match self.cursor.consume_symbol(token) {
-            true => Ok(()),
-            false => error_at(
+        if self.cursor.consume_symbol(token) {
+            Ok(())
+        } else {
+            error_at(
                 self.cursor.offset,
                 format!("expected {token:?}, found {}", self.cursor.describe_next()),
-            ),
+            )
         }
     }
 

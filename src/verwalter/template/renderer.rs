@@ -83,12 +83,13 @@ impl<'a> TemplateRenderer<'a> {
     }
 
     fn check_limits(&self, offset: usize) -> Result<(), TrimmerTemplateError> {
-        match self.writer.len() > MAX_OUTPUT_BYTES || self.node_count > MAX_NODES {
-            true => error_at(
+        if self.writer.len() > MAX_OUTPUT_BYTES || self.node_count > MAX_NODES {
+            error_at(
                 offset,
                 "the output exceeds the limit of 16 MiB or one million fragments",
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 

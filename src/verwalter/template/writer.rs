@@ -44,11 +44,11 @@ impl TemplateOutputBuffer {
         self.pending_whitespace
             .push_str(text.get(..start).unwrap_or_default());
         self.flush();
-        match self.is_oneline {
-            true => self
-                .text
-                .push_str(&content.split_whitespace().collect::<Vec<_>>().join(" ")),
-            false => self.text.push_str(content),
+        if self.is_oneline {
+            self.text
+                .push_str(&content.split_whitespace().collect::<Vec<_>>().join(" "))
+        } else {
+            self.text.push_str(content)
         }
         self.pending_whitespace
             .push_str(text.get(end..).unwrap_or_default());

@@ -48,13 +48,13 @@ pub fn serve(socket: &FdPassingSocket) -> io::Result<()> {
             Some((b'm', paths)) => handle_read_request(paths),
             _ => Err(io::ErrorKind::InvalidInput.into()),
         };
-        let message =
-            result.and_then(
-                |ScanHelperResponse { text, files }| match text.len() < MAX_PAYLOAD_BYTES {
-                    true => Ok(([b"=", &text[..]].concat(), files)),
-                    false => Ok((b">".to_vec(), vec![handover::data(c"answer", &text)?.into()])),
-                },
-            );
+        let message = result.and_then(|ScanHelperResponse { text, files }| {
+            if text.len() < MAX_PAYLOAD_BYTES {
+                Ok(([b"=", &text[..]].concat(), files))
+            } else {
+                Ok((b">".to_vec(), vec![handover::data(c"answer", &text)?.into()]))
+            }
+        });
         let (text, files) = message.unwrap_or_else(|e| match e.kind() {
             io::ErrorKind::NotFound => (b"?".to_vec(), Vec::new()),
             _ => (format!("!{e}").into_bytes(), Vec::new()),

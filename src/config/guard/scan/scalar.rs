@@ -138,9 +138,10 @@ impl<'a> YamlScanner<'a> {
         if self.reader.peek() == Some(':') {
             let colon = self.reader.position;
             self.reader.bump();
-            return match self.open_brackets.is_empty() {
-                true => self.block_colon(colon),
-                false => self.push(YamlTokenKind::Colon, colon),
+            return if self.open_brackets.is_empty() {
+                self.block_colon(colon)
+            } else {
+                self.push(YamlTokenKind::Colon, colon)
             };
         }
         Ok(())

@@ -128,9 +128,10 @@ impl ContainerCredentials {
 }
 
 fn to_host_id(mapped: bool, map: &UserNamespaceIdMap, id: u32) -> Option<u32> {
-    match mapped {
-        true => map.to_outside(id),
-        false => Some(id),
+    if mapped {
+        map.to_outside(id)
+    } else {
+        Some(id)
     }
 }
 
@@ -408,9 +409,10 @@ impl fmt::Display for ContainerProcessSpec {
         writeln!(f, "no-new-privileges yes")?;
         writeln!(f, "seccomp {}", if self.seccomp { "default" } else { "off" })?;
         write!(f, "open-files {}", self.open_files)?;
-        match self.open_files_hard_limit > self.open_files {
-            true => writeln!(f, " hard={}", self.open_files_hard_limit)?,
-            false => writeln!(f)?,
+        if self.open_files_hard_limit > self.open_files {
+            writeln!(f, " hard={}", self.open_files_hard_limit)?
+        } else {
+            writeln!(f)?
         }
         if let Some(bytes) = self.core {
             writeln!(f, "core-dump bytes={bytes}")?;
@@ -494,8 +496,9 @@ fn format_limits(format_limits: &CgroupLimits) -> String {
         .iter()
         .filter_map(|(name, value)| Some(format!("{name}={}", (*value)?)))
         .collect();
-    match set.is_empty() {
-        true => "none".into(),
-        false => set.join(" "),
+    if set.is_empty() {
+        "none".into()
+    } else {
+        set.join(" ")
     }
 }

@@ -99,13 +99,14 @@ fn read_zone_file(timezone: &str) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     let file = ConfinedRootDir::open(dir)?.open_read(path)?;
     file.take(MAX_ZONE_FILE_BYTES + 1).read_to_end(&mut content)?;
-    match content.starts_with(b"TZif") && content.len() as u64 <= MAX_ZONE_FILE_BYTES {
-        true => Ok(content),
-        false => Err(io::Error::new(
+    if content.starts_with(b"TZif") && content.len() as u64 <= MAX_ZONE_FILE_BYTES {
+        Ok(content)
+    } else {
+        Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "is not a time zone file; use a zone name such as Europe/Berlin, or reinstall tzdata on the \
              host",
-        )),
+        ))
     }
 }
 

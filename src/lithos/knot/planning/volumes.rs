@@ -53,9 +53,10 @@ pub fn plan_volume(
     volume: &LithosVolumeConfig,
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<MountOperation, String> {
-    let exec = match s.sandbox.allow_exec_volumes {
-        true => MountFlags::empty(),
-        false => MountFlags::NOEXEC,
+    let exec = if s.sandbox.allow_exec_volumes {
+        MountFlags::empty()
+    } else {
+        MountFlags::NOEXEC
     };
     let writable = MountFlags::NOSUID | MountFlags::NODEV | exec;
     let (location, flags) = match volume {

@@ -40,9 +40,10 @@ pub fn create(
     let by_tree = has_tree && loaded.instance.kind != ProcessEntryKind::Command;
     // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
     // this process's own cgroup.
-    let detected = match by_tree {
-        true => detect(&loaded.master, None),
-        false => find_tree_cgroups(&loaded.master),
+    let detected = if by_tree {
+        detect(&loaded.master, None)
+    } else {
+        find_tree_cgroups(&loaded.master)
     };
     let Some(cgroups) = detected.map_err(fail)? else {
         return Ok(None);

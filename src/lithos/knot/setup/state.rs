@@ -140,11 +140,12 @@ pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
     at::chown(fd.as_fd(), here, Some(directory.uid), Some(directory.gid))?;
     at::chmod(fd.as_fd(), here, directory.mode)?;
     let writers = &directory.writers;
-    match writers.is_empty() || acl::grant_full_access(fd.as_fd(), directory.mode, writers).is_ok() {
-        true => Ok(()),
+    if writers.is_empty() || acl::grant_full_access(fd.as_fd(), directory.mode, writers).is_ok() {
+        Ok(())
+    } else {
         // The file system does not support ACLs. Grant write access through the mode, so that the container
         // still works.
-        false => at::chmod(fd.as_fd(), here, directory.mode | 0o022),
+        at::chmod(fd.as_fd(), here, directory.mode | 0o022)
     }
 }
 

@@ -48,12 +48,13 @@ pub fn merge_rotation_rules(
     rules.extend(previous.into_iter().filter(|(name, _)| is_broken(name)));
     let written = serde_json::to_vec(&rules)
         .map_err(io::Error::from)
-        .and_then(
-            |new_text| match new_text == text || rules.is_empty() && text.is_empty() {
-                true => Ok(()),
-                false => replace(&path, &new_text, 0o600),
-            },
-        );
+        .and_then(|new_text| {
+            if new_text == text || rules.is_empty() && text.is_empty() {
+                Ok(())
+            } else {
+                replace(&path, &new_text, 0o600)
+            }
+        });
     let failed = |e: io::Error| {
         format!(
             "cannot save the last good log rotation settings: {e}; check free space and permissions in \

@@ -167,12 +167,11 @@ impl BackgroundConfigLoader {
         let (name, started_at) = (failed_job.last_sandbox_name(), failed_job.started_at);
         let mut hung_sandboxes = failed_job.hung_sandboxes;
         failed_job.process.kill();
-        match name.is_some_and(|name| hung_sandboxes.insert(name)) {
-            true => self.start_excluding(source, hung_sandboxes),
-            false => {
-                let reason = format!("the sandboxes directory {READ_STALLED_MESSAGE}");
-                Some((LoadedNodeConfig::broken(reason), started_at))
-            }
+        if name.is_some_and(|name| hung_sandboxes.insert(name)) {
+            self.start_excluding(source, hung_sandboxes)
+        } else {
+            let reason = format!("the sandboxes directory {READ_STALLED_MESSAGE}");
+            Some((LoadedNodeConfig::broken(reason), started_at))
         }
     }
 

@@ -47,14 +47,15 @@ impl ContainerCleaner {
                  temporary files remain under state-dir"
             )
         });
-        let group = match permanently {
-            true => self.remove_cgroup_when_empty(name).map_err(|e| {
+        let group = if permanently {
+            self.remove_cgroup_when_empty(name).map_err(|e| {
                 format!(
                     "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for \
                      processes that are still running"
                 )
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         };
         state.and(group)
     }

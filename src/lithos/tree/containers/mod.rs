@@ -262,9 +262,10 @@ impl ContainerManager {
             "Container {name:?} (pid: {}) {description}",
             live.init_pid.unwrap_or_default()
         );
-        match normal {
-            true => journal.info(&line),
-            false => journal.error(&line),
+        if normal {
+            journal.info(&line)
+        } else {
+            journal.error(&line)
         }
         Some(ContainerStateEvent::Exited(container_exit(
             normal,
@@ -294,9 +295,10 @@ impl ContainerManager {
         let mut handles = self.handles.iter();
         let (name, live) = handles.find(|(_, live)| is_setup_process(live) || live.init_pid == Some(pid))?;
         let (name, is_knot) = (name.clone(), is_setup_process(live));
-        let events = match is_knot {
-            true => self.handle_setup_exit(&name, status, journal),
-            false => self.handle_exit(&name, Some(status), journal),
+        let events = if is_knot {
+            self.handle_setup_exit(&name, status, journal)
+        } else {
+            self.handle_exit(&name, Some(status), journal)
         };
         Some((name, events))
     }

@@ -90,9 +90,10 @@ impl DesiredContainerInstance {
     /// Returns how long the instance must run before a rolling update counts it as available.
     /// `rapid_exits` is the number of consecutive times that it exited soon after starting.
     pub fn probation(&self, rapid_exits: u32) -> Duration {
-        match self.lacks_readiness_check || rapid_exits > 0 {
-            true => self.restart_timeout.max(MIN_PROBATION),
-            false => Duration::ZERO,
+        if self.lacks_readiness_check || rapid_exits > 0 {
+            self.restart_timeout.max(MIN_PROBATION)
+        } else {
+            Duration::ZERO
         }
     }
 }

@@ -283,12 +283,12 @@ impl ContainerSupervisionStateMachine {
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
     /// stop request to the remaining containers.
     pub fn terminate(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
-        let mut actions = match std::mem::replace(&mut self.stopping, true) {
-            true => self
-                .alive()
+        let mut actions = if std::mem::replace(&mut self.stopping, true) {
+            self.alive()
                 .map(|(name, _)| ContainerSupervisorAction::Stop(name))
-                .collect(),
-            false => self.repeat_stop_requests(),
+                .collect()
+        } else {
+            self.repeat_stop_requests()
         };
         actions.extend(self.reconcile_all(now));
         self.finish_if_shut_down(actions)

@@ -375,9 +375,10 @@ impl ContainerSupervisorSimulation {
         let Some(knot) = self.containers.remove(&pid) else {
             return;
         };
-        match knot.stopped_by_current_supervisor {
-            false => self.crashed.insert(knot.name.clone(), knot.json.clone()),
-            true => self.crashed.remove(&knot.name),
+        if knot.stopped_by_current_supervisor {
+            self.crashed.remove(&knot.name)
+        } else {
+            self.crashed.insert(knot.name.clone(), knot.json.clone())
         };
         match knot.setup {
             Some(_) => self.send_event(&knot.name, ContainerStateEvent::Failed { counted: true }),

@@ -193,21 +193,20 @@ mod tests {
                 at(10_001),
             );
             lifecycle.handle("app/web.1", ContainerStateEvent::Started(9), at(10_100));
-            match in_place {
-                true => drop(lifecycle.handle(
+            if in_place {
+                drop(lifecycle.handle(
                     "app/web.1",
                     ContainerStateEvent::Restarted(ContainerExitDetails::FAILURE),
                     at(10_200),
-                )),
-                false => {
-                    lifecycle.handle(
-                        "app/web.1",
-                        ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
-                        at(10_200),
-                    );
-                    lifecycle.tick(at(11_100));
-                    lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), at(11_100));
-                }
+                ))
+            } else {
+                lifecycle.handle(
+                    "app/web.1",
+                    ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+                    at(10_200),
+                );
+                lifecycle.tick(at(11_100));
+                lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), at(11_100));
             }
             assert_eq!(
                 lifecycle.handle("app/web.1", ContainerStateEvent::Ready(true), at(11_200)),

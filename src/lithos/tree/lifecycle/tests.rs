@@ -454,9 +454,10 @@ fn cleans_up_waiting_instance_on_removal_or_shutdown() {
             )),
             ["clean app/web.0"]
         );
-        let (actions, rest) = match removed {
-            true => (lifecycle.configure(&config_with(None), at(6)), vec![]),
-            false => (lifecycle.terminate(at(6)), vec!["finish"]),
+        let (actions, rest) = if removed {
+            (lifecycle.configure(&config_with(None), at(6)), vec![])
+        } else {
+            (lifecycle.terminate(at(6)), vec!["finish"])
         };
         assert_eq!(
             action_strings(&actions),

@@ -235,11 +235,11 @@ impl NodeContainerSupervisor {
         let reload = [libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
         let requests_reload = |signal: &i32| reload.contains(signal) && !init::is_shutdown_signal(*signal);
         if signals.iter().any(requests_reload) {
-            match self.lifecycle.is_stopping() {
-                true => self
-                    .journal
-                    .info("Ignoring the reload request: the supervisor is shutting down"),
-                false => self.reload(),
+            if self.lifecycle.is_stopping() {
+                self.journal
+                    .info("Ignoring the reload request: the supervisor is shutting down")
+            } else {
+                self.reload()
             }
         }
     }
@@ -323,9 +323,10 @@ impl NodeContainerSupervisor {
             match action {
                 ContainerSupervisorAction::Start(instance) => {
                     let refused = self.record_job_start(&instance);
-                    let others = match instance.ports.is_empty() {
-                        true => Vec::new(),
-                        false => self.lifecycle.socket_users().collect(),
+                    let others = if instance.ports.is_empty() {
+                        Vec::new()
+                    } else {
+                        self.lifecycle.socket_users().collect()
                     };
                     if let Some(failed) =
                         refused.or_else(|| self.containers.start(&instance, &others, &self.journal))

@@ -323,9 +323,10 @@ impl NodeContainerSupervisor {
         self.reap();
         let alive: BTreeSet<String> = self.lifecycle.alive().map(|(name, _)| name).collect();
         self.containers.remove_orphans(&alive, &self.journal);
-        match std::env::var_os(AFTER_FAULT_ENV_VAR).is_some() && !reloaded {
-            true => self.resume_after_crash(),
-            false => self.start_config_load(),
+        if std::env::var_os(AFTER_FAULT_ENV_VAR).is_some() && !reloaded {
+            self.resume_after_crash()
+        } else {
+            self.start_config_load()
         }
         self.publish_metrics();
     }

@@ -255,9 +255,10 @@ fn scan_until_stable(
             return previous;
         }
         let current = scan();
-        matching_scans = match busy.is_none() && current == previous {
-            true => matching_scans + 1,
-            false => 1,
+        matching_scans = if busy.is_none() && current == previous {
+            matching_scans + 1
+        } else {
+            1
         };
         if matching_scans == REQUIRED_MATCHING_SCANS || Instant::now() >= deadline {
             return current;

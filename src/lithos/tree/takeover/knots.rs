@@ -36,9 +36,10 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKn
     // During execve(2), a process briefly has the new executable but no command line. A later scan shows
     // which master config it belongs to.
     let is_new = line.is_empty() || legacy::is_fork_server(&line, master);
-    let (name, json) = match is_new {
-        true => (String::new(), String::new()),
-        false => parse_command_line(&line, master)?,
+    let (name, json) = if is_new {
+        (String::new(), String::new())
+    } else {
+        parse_command_line(&line, master)?
     };
     if proc::executable_path(pid)? != program {
         return None;

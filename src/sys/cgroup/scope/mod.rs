@@ -280,9 +280,10 @@ impl ContainerCgroupDirectory {
                 result => return result,
             }
         }
-        match setting.is_optional {
-            true => Ok(()),
-            false => Err(io::Error::from_raw_os_error(libc::ENOENT)),
+        if setting.is_optional {
+            Ok(())
+        } else {
+            Err(io::Error::from_raw_os_error(libc::ENOENT))
         }
     }
 }

@@ -166,9 +166,10 @@ impl<'a> DirTreeCopier<'a> {
     fn create_directories(&mut self, target: &ParentDirAndName<'_>) -> io::Result<()> {
         while let Some(level) = self.levels.get_mut(self.destination.depth()) {
             let is_top_level = self.destination.depth() == 0;
-            let (dir, name) = match is_top_level {
-                true => (target.dir(), target.name),
-                false => (self.destination.current()?, level.name.as_os_str()),
+            let (dir, name) = if is_top_level {
+                (target.dir(), target.name)
+            } else {
+                (self.destination.current()?, level.name.as_os_str())
             };
             let outcome = create_directory(dir, name)
                 .map_err(|e| with_path_context(e, "create directory", &self.path))?;
@@ -212,18 +213,20 @@ impl<'a> DirTreeCopier<'a> {
             return Ok(());
         };
         let has_destination = self.destination.depth() > self.levels.len();
-        let xattrs = match has_destination && level.apply_attributes {
-            true => attributes::read_xattrs(self.source.current()?, self.entry_copier.options)?,
-            false => Vec::new(),
+        let xattrs = if has_destination && level.apply_attributes {
+            attributes::read_xattrs(self.source.current()?, self.entry_copier.options)?
+        } else {
+            Vec::new()
         };
         self.source.leave()?;
         if has_destination {
             self.destination.leave()?;
         }
         if has_destination && level.apply_attributes {
-            let (dir, name): (BorrowedFd<'_>, _) = match self.levels.is_empty() {
-                true => (target.dir(), target.name),
-                false => (self.destination.current()?, level.name.as_os_str()),
+            let (dir, name): (BorrowedFd<'_>, _) = if self.levels.is_empty() {
+                (target.dir(), target.name)
+            } else {
+                (self.destination.current()?, level.name.as_os_str())
             };
             let DirEntryCopier { options, stats, .. } = &mut self.entry_copier;
             attributes::apply(dir, name, &level.stat, &xattrs, options, stats)

@@ -115,9 +115,10 @@ impl ApkPackageFile {
 
     /// Returns the decompressed tar stream that contains the package's files.
     pub fn data(&self) -> io::Result<Box<dyn Read>> {
-        match self.data_offset == self.file_size {
-            true => Ok(Box::new(io::empty())),
-            false => decompress(self.raw_data()?),
+        if self.data_offset == self.file_size {
+            Ok(Box::new(io::empty()))
+        } else {
+            decompress(self.raw_data()?)
         }
     }
 }

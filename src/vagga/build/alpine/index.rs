@@ -30,13 +30,12 @@ impl From<io::Error> for ApkIndexError {
 /// Parses an index file. If `keys` is given, the index must be signed by one of those keys.
 pub fn read(file: &[u8], keys: Option<&ApkKeyring>) -> Result<Vec<ApkIndexPackage>, ApkIndexError> {
     let mut input = PositionTrackingReader::new(file);
-    let (signatures, signed) = match segment::first_segment_starts_with(file, b".SIGN.")? {
-        true => {
-            let first = segment::read_segment(&mut input, MAX_CONTROL_BYTES)?;
-            let rest = file.get(input.position as usize..);
-            (signatures(&first)?, rest.unwrap_or_default())
-        }
-        false => (Vec::new(), file),
+    let (signatures, signed) = if segment::first_segment_starts_with(file, b".SIGN.")? {
+        let first = segment::read_segment(&mut input, MAX_CONTROL_BYTES)?;
+        let rest = file.get(input.position as usize..);
+        (signatures(&first)?, rest.unwrap_or_default())
+    } else {
+        (Vec::new(), file)
     };
     // Verify the signature first, so that unauthenticated data is not decompressed any further.
     if let Some(keys) = keys {
@@ -50,9 +49,10 @@ pub fn read(file: &[u8], keys: Option<&ApkKeyring>) -> Result<Vec<ApkIndexPackag
 /// Returns the signatures in the first segment of an apk file, or an empty list if it is not a signature
 /// segment.
 pub fn signatures(first_segment: &[u8]) -> io::Result<Vec<ApkSignatureFile>> {
-    Ok(match first_segment.starts_with(b".SIGN.") {
-        true => segment::read_tar_files(first_segment)?,
-        false => Vec::new(),
+    Ok(if first_segment.starts_with(b".SIGN.") {
+        segment::read_tar_files(first_segment)?
+    } else {
+        Vec::new()
     })
 }
 

@@ -72,11 +72,12 @@ pub fn first_segment_starts_with(file: &[u8], prefix: &[u8]) -> io::Result<bool>
 }
 
 fn check_format(start: &[u8]) -> io::Result<()> {
-    match start.starts_with(b"ADB") {
-        true => Err(invalid_data(
+    if start.starts_with(b"ADB") {
+        Err(invalid_data(
             "the file is in the apk v3 (ADB) format, but vagga supports only v2",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

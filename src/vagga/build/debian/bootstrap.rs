@@ -88,9 +88,10 @@ impl DebianBootstrapSpec {
 
     /// Returns the path in the image of the sources file that lists the distribution's own archives.
     pub fn sources_path(&self) -> PathBuf {
-        let extension = match self.quirks().reads_deb822() {
-            true => "sources",
-            false => "list",
+        let extension = if self.quirks().reads_deb822() {
+            "sources"
+        } else {
+            "list"
         };
         format!("/etc/apt/sources.list.d/{}.{extension}", self.family.id()).into()
     }
@@ -186,11 +187,10 @@ fn install_base_system(
     b: &mut ImageBuilder,
     release: &DebianBootstrapSpec,
 ) -> Result<Vec<VerifiedDebianSuite>, VaggaError> {
-    let proxies = match b.project.settings.proxy_env_vars {
-        true => {
-            ProxySettingsSource::EnvironmentWithFallback(apt_conf::proxies(Path::new(host::APT_CONFIG_DIR)))
-        }
-        false => ProxySettingsSource::None,
+    let proxies = if b.project.settings.proxy_env_vars {
+        ProxySettingsSource::EnvironmentWithFallback(apt_conf::proxies(Path::new(host::APT_CONFIG_DIR)))
+    } else {
+        ProxySettingsSource::None
     };
     let keyring = release
         .keyring
@@ -336,9 +336,10 @@ fn configure_apt(
         ..distribution_source(release, archive)
     };
     let distribution_sources: Vec<AptSourceEntry> = archives.iter().map(source).collect();
-    let text = match release.quirks().reads_deb822() {
-        true => sources::format_deb822(&distribution_sources),
-        false => sources::format_lines(&distribution_sources),
+    let text = if release.quirks().reads_deb822() {
+        sources::format_deb822(&distribution_sources)
+    } else {
+        sources::format_lines(&distribution_sources)
     };
     write(b, release.sources_path(), &text)?;
     write(b, "/etc/apt/apt.conf.d/01norecommend", apt_files::NO_RECOMMENDS)
@@ -372,9 +373,10 @@ fn keyring_in_image(
     let supports_signed_by = release.quirks().reads_deb822();
     if let Some(keyring) = &release.keyring {
         let bytes = b.project.read(keyring)?;
-        let dir = match supports_signed_by {
-            true => "/etc/apt/keyrings",
-            false => TRUSTED_KEYS_DIR,
+        let dir = if supports_signed_by {
+            "/etc/apt/keyrings"
+        } else {
+            TRUSTED_KEYS_DIR
         };
         let target = write_key(b, release, dir, release.family.id(), &bytes)?;
         return Ok(if supports_signed_by { Some(target) } else { None });

@@ -66,9 +66,10 @@ pub fn is_official_keyring(family: AptDistroFamily, signed_by: &str) -> bool {
     let official = fingerprints(bundled(family));
     files.any(|file| {
         let bytes = fs::read(file).unwrap_or_default();
-        let binary = match armor::is_armored(&bytes) {
-            true => armor::dearmor(&bytes).unwrap_or_default(),
-            false => bytes,
+        let binary = if armor::is_armored(&bytes) {
+            armor::dearmor(&bytes).unwrap_or_default()
+        } else {
+            bytes
         };
         fingerprints(&binary).iter().any(|key| official.contains(key))
     })

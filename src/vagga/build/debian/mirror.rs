@@ -163,11 +163,11 @@ fn is_snapshot(url: &str) -> bool {
 /// Derives the URL of the security repository from `url`. Debian serves security updates from
 /// `…/debian-security`, next to `…/debian`.
 fn security_url(family: AptDistroFamily, url: &str) -> String {
-    let parts = match is_snapshot(url) {
-        true => url
-            .rsplit_once('/')
-            .map(|(base, time)| (base, format!("/{time}"))),
-        false => Some((url, String::new())),
+    let parts = if is_snapshot(url) {
+        url.rsplit_once('/')
+            .map(|(base, time)| (base, format!("/{time}")))
+    } else {
+        Some((url, String::new()))
     };
     match parts.and_then(|(base, time)| Some((base.strip_suffix("/debian")?, time))) {
         Some((base, time)) if family == AptDistroFamily::Debian => format!("{base}/debian-security{time}"),

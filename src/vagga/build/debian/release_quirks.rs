@@ -157,9 +157,10 @@ impl DebianReleaseQuirks {
 
     /// Returns the extra packages that apt needs for HTTPS repositories.
     pub fn packages_for_https(&self) -> &'static [&'static str] {
-        match self.apt_version >= (1, 5) {
-            true => &[],
-            false => &["apt-transport-https"],
+        if self.apt_version >= (1, 5) {
+            &[]
+        } else {
+            &["apt-transport-https"]
         }
     }
 

@@ -137,9 +137,10 @@ pub fn format_line(source: &AptSourceEntry) -> String {
     if source.frozen {
         options.push("check-valid-until=no".to_string());
     }
-    let options = match options.is_empty() {
-        true => String::new(),
-        false => format!(" [{}]", options.join(" ")),
+    let options = if options.is_empty() {
+        String::new()
+    } else {
+        format!(" [{}]", options.join(" "))
     };
     let components = source.components.join(" ");
     format!("deb{options} {} {} {components}", source.url, source.suite)

@@ -285,12 +285,13 @@ impl AptPackageManager {
             .unwrap_or_default();
         let url = url.unwrap_or(&main_source.url);
         // apt requires all entries for the same archive to have the same verification options.
-        let template = match url.trim_end_matches('/') == main_source.url {
-            true => main_source.clone(),
-            false => AptSourceEntry {
+        let template = if url.trim_end_matches('/') == main_source.url {
+            main_source.clone()
+        } else {
+            AptSourceEntry {
                 trusted,
                 ..AptSourceEntry::default()
-            },
+            }
         };
         let source = AptSourceEntry {
             url: url.to_string(),

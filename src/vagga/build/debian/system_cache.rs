@@ -65,9 +65,10 @@ pub(super) fn restore(b: &mut ImageBuilder, path: &Path) -> bool {
     };
     b.set_checkpoint();
     let options = ArchiveUnpackOptions {
-        owners: match b.ids.is_single_id() {
-            true => UnpackedFileOwnership::Root,
-            false => UnpackedFileOwnership::Keep,
+        owners: if b.ids.is_single_id() {
+            UnpackedFileOwnership::Root
+        } else {
+            UnpackedFileOwnership::Keep
         },
         is_layer: true,
         apply_root_metadata: true,

@@ -95,9 +95,10 @@ impl DockerfileCopyDestination {
             root.stat(&self.path)
                 .is_ok_and(|stat| stat.kind() == FileKind::Dir)
         };
-        match self.is_dir || is_dir() {
-            true => self.path.join(name),
-            false => self.path.clone(),
+        if self.is_dir || is_dir() {
+            self.path.join(name)
+        } else {
+            self.path.clone()
         }
     }
 
@@ -178,9 +179,10 @@ pub fn copy(
     };
     for inline in &copy.documents {
         let path = target.path_for(&b.root, &inline.name.clone().into());
-        let content = match inline.expands {
-            true => expand_heredoc(b, &inline.content)?,
-            false => inline.content.clone(),
+        let content = if inline.expands {
+            expand_heredoc(b, &inline.content)?
+        } else {
+            inline.content.clone()
         };
         write(b, &target, &path, content.as_bytes(), copy.mode.unwrap_or(0o644))?;
     }
@@ -326,9 +328,10 @@ fn copy_source(
         (false, true) => target.path.clone(),
         (false, false) => target.path_for(&b.root, &source.name.file_name().unwrap_or_default().into()),
     };
-    match is_dir {
-        true => target.make_dir(&b.root, &path)?,
-        false => target.make_dir(&b.root, path.parent().unwrap_or(Path::new("/")))?,
+    if is_dir {
+        target.make_dir(&b.root, &path)?
+    } else {
+        target.make_dir(&b.root, path.parent().unwrap_or(Path::new("/")))?
     }
     let mut select = |path: &Path, stat: &FileStatMetadata| {
         if options.reject_special_files && is_transient(path, stat) {

@@ -86,9 +86,12 @@ pub fn run(
         mounted.add(b, mount, context, &target)
     });
     let is_cache = |mount: &DockerfileRunMount| matches!(mount.kind, DockerfileMountKind::Cache(_));
-    let run_result = mount_result.and_then(|()| match run.mounts.iter().any(is_cache) {
-        true => source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command)),
-        false => b.run(&command),
+    let run_result = mount_result.and_then(|()| {
+        if run.mounts.iter().any(is_cache) {
+            source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command))
+        } else {
+            b.run(&command)
+        }
     });
     run_result.and(mounted.remove(b))
 }
@@ -161,19 +164,19 @@ impl ActiveDockerfileRunMounts {
         write: bool,
     ) -> Result<(), VaggaError> {
         let is_dir = from.stat(source).with_path("read", source)?.kind() == FileKind::Dir;
-        let source = match is_dir {
-            true => File::from(from.open_dir(source).with_path("open", source)?),
-            false => from.open_read(source).with_path("open", source)?,
+        let source = if is_dir {
+            File::from(from.open_dir(source).with_path("open", source)?)
+        } else {
+            from.open_read(source).with_path("open", source)?
         };
-        match is_dir {
-            true => self.make_dir(b, target)?,
-            false => {
-                self.make_dir(b, target.parent().unwrap_or(Path::new("/")))?;
-                match b.root.create_new(target, 0o644) {
-                    Ok(_) => self.created_mount_points.push(target.to_path_buf()),
-                    Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-                    Err(e) => return Err(VaggaError::io("create", target, &e)),
-                }
+        if is_dir {
+            self.make_dir(b, target)?
+        } else {
+            self.make_dir(b, target.parent().unwrap_or(Path::new("/")))?;
+            match b.root.create_new(target, 0o644) {
+                Ok(_) => self.created_mount_points.push(target.to_path_buf()),
+                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(e) => return Err(VaggaError::io("create", target, &e)),
             }
         }
         let flags = if write {

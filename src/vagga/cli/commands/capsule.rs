@@ -123,12 +123,13 @@ fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError
         ContainerBuildMode::Normal,
         options.force,
     )?;
-    match options.print_version {
-        true => output::out(&format!(
+    if options.print_version {
+        output::out(&format!(
             "{}\n",
             image.dir.file_name().unwrap_or_default().to_string_lossy()
-        )),
-        false => Ok(0),
+        ))
+    } else {
+        Ok(0)
     }
 }
 
@@ -182,9 +183,10 @@ fn fetch_cached(
     };
     let proxies = ProxySettingsSource::from_setting(project.settings.proxy_env_vars);
     let client = || DownloadClient::new(&proxies);
-    let fetched = match options.refresh {
-        true => fetch::refresh(&mut None, &request, client, &mut |_, _| ()),
-        false => fetch::fetch(&mut None, &request, client, &mut |_, _| ()),
+    let fetched = if options.refresh {
+        fetch::refresh(&mut None, &request, client, &mut |_, _| ())
+    } else {
+        fetch::fetch(&mut None, &request, client, &mut |_, _| ())
     };
     fetched.map_err(fail)
 }

@@ -6,9 +6,12 @@ use crate::vagga::doctor;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_check_overlayfs_support",
     "Check whether this host supports rootless overlayfs",
-    BuiltinCommandHandler::Project(|_, _, _| match doctor::overlay_support()? {
-        true => output::out("supported\n"),
-        false => output::out("unsupported\n").map(|_| 1),
+    BuiltinCommandHandler::Project(|_, _, _| {
+        if doctor::overlay_support()? {
+            output::out("supported\n")
+        } else {
+            output::out("unsupported\n").map(|_| 1)
+        }
     }),
 )
 .examples(&["vagga _check_overlayfs_support"])

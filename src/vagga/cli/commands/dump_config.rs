@@ -17,9 +17,10 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon();
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let text = match parsed.has(PRETTY.key) {
-        true => serde_json::to_string_pretty(&project.config),
-        false => serde_json::to_string(&project.config),
+    let text = if parsed.has(PRETTY.key) {
+        serde_json::to_string_pretty(&project.config)
+    } else {
+        serde_json::to_string(&project.config)
     };
     let text = text.map_err(|e| {
         VaggaError::new(format!(

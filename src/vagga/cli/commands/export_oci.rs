@@ -63,9 +63,10 @@ fn run(
         tag: parsed.last(TAG.key).unwrap_or(&version),
         environ,
         epoch: image.max_mtime(project.settings.source_date_epoch),
-        compression: match parsed.has(ZSTD.key) {
-            true => OciLayerCompression::Zstd,
-            false => OciLayerCompression::Gzip,
+        compression: if parsed.has(ZSTD.key) {
+            OciLayerCompression::Zstd
+        } else {
+            OciLayerCompression::Gzip
         },
     };
     let target = target.unwrap_or_else(|| PathBuf::from(format!("{container}.oci")));

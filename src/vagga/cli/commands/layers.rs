@@ -43,11 +43,10 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             layer.container == *name || layer.images.iter().any(belongs_to_container)
         })
     });
-    match parsed.has(JSON.key) {
-        true => {
-            let text = serde_json::to_string_pretty(&all).map_err(|e| fail(e.into()))?;
-            output::out(&(text + "\n"))
-        }
-        false => output::out(&layers::listing(&all)),
+    if parsed.has(JSON.key) {
+        let text = serde_json::to_string_pretty(&all).map_err(|e| fail(e.into()))?;
+        output::out(&(text + "\n"))
+    } else {
+        output::out(&layers::listing(&all))
     }
 }

@@ -181,8 +181,9 @@ impl ServiceLogPrinter {
 }
 
 fn label(group: &RegisteredServiceGroup, child: &str, has_multiple_groups: bool) -> String {
-    match has_multiple_groups {
-        true => format!("{}/{child}", group.name()),
-        false => child.to_string(),
+    if has_multiple_groups {
+        format!("{}/{child}", group.name())
+    } else {
+        child.to_string()
     }
 }

@@ -56,13 +56,14 @@ fn check_is_current(
     let ids = ids::maps_for(&config.uids, &config.gids)?;
     let storage = ProjectStorage::open(project)?;
     let current_version = version::version(project, &storage, &ids, container);
-    match current_version
+    if current_version
         .is_ok_and(|current_version| storage.image_dir(container, &current_version.short()) != image.dir)
     {
-        true => Err(VaggaError::new(format!(
+        Err(VaggaError::new(format!(
             "_push_image: files that container {container:?} depends on changed during the build"
         ))
-        .with_hint("run the command again")),
-        false => Ok(()),
+        .with_hint("run the command again"))
+    } else {
+        Ok(())
     }
 }

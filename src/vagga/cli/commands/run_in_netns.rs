@@ -101,9 +101,10 @@ fn process_namespaces(pid: &str) -> io::Result<NetworkToJoin> {
             count: u32::MAX,
         }])
     };
-    let (user, outer) = match is_current_user_ns {
-        true => (None, Some((identity_map(), identity_map()))),
-        false => (Some(owner.into()), None),
+    let (user, outer) = if is_current_user_ns {
+        (None, Some((identity_map(), identity_map())))
+    } else {
+        (Some(owner.into()), None)
     };
     let namespaces = NetworkNamespaces {
         user,

@@ -206,12 +206,11 @@ impl<'a> ComposeContainerSet<'a> {
             ));
         }
         let path = GeneratedYamlValue::text(path.to_string_lossy());
-        let value = match keys.is_empty() {
-            true => path,
-            false => {
-                keys.insert(0, GeneratedYamlMappingEntry::new("path", path));
-                GeneratedYamlValue::Map(keys)
-            }
+        let value = if keys.is_empty() {
+            path
+        } else {
+            keys.insert(0, GeneratedYamlMappingEntry::new("path", path));
+            GeneratedYamlValue::Map(keys)
         };
         Some((GeneratedYamlValue::tagged("Dockerfile", value), unqualified_image))
     }
@@ -305,9 +304,10 @@ impl<'a> ComposeContainerSet<'a> {
 fn referenced_images(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        match words.clone().next()?.eq_ignore_ascii_case("from") {
-            true => words.skip(1).find(|word| !word.starts_with("--")),
-            false => words.find_map(|word| word.strip_prefix("--from=")),
+        if words.clone().next()?.eq_ignore_ascii_case("from") {
+            words.skip(1).find(|word| !word.starts_with("--"))
+        } else {
+            words.find_map(|word| word.strip_prefix("--from="))
         }
     })
 }

@@ -92,12 +92,13 @@ fn read_env_file(
     let relative = relative.to_string_lossy().into_owned();
     let Some(text) = read_project_file(project, &relative)? else {
         let is_optional = file.get_text("required") == Some("false");
-        return match is_optional {
-            true => Ok(None),
-            false => Err(format!(
+        return if is_optional {
+            Ok(None)
+        } else {
+            Err(format!(
                 "{relative} does not exist; {}",
                 missing_file_hint(project, &relative)
-            )),
+            ))
         };
     };
     let all =

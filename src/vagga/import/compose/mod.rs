@@ -55,9 +55,10 @@ pub fn default_files(project: &ConfinedRootDir, dir: &Path, name: &str) -> Resul
     let environment = DotenvVariables::open(project, "", &mut Vec::new())?;
     let separator = environment.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
     let listed = environment.list("COMPOSE_FILE", separator);
-    Ok(match listed.is_empty() {
-        true => with_override(dir, name),
-        false => listed,
+    Ok(if listed.is_empty() {
+        with_override(dir, name)
+    } else {
+        listed
     })
 }
 

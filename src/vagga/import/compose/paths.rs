@@ -7,9 +7,10 @@ use super::volumes::project_relative;
 /// Resolves `path` against `dir` and returns the project-relative result, or `None` if it is outside the
 /// project.
 pub fn join(dir: &str, path: &str) -> Option<String> {
-    let path = match path.starts_with('/') {
-        true => path.to_string(),
-        false => format!("./{dir}/{path}"),
+    let path = if path.starts_with('/') {
+        path.to_string()
+    } else {
+        format!("./{dir}/{path}")
     };
     Some(project_relative(&path)?.to_string_lossy().into_owned())
 }

@@ -118,9 +118,10 @@ impl ComposeServiceTranslator<'_> {
                     .iter()
                     .any(|active| active == name || active == "*")
         };
-        match profiles.iter().any(is_active) {
-            true => Vec::new(),
-            false => profiles,
+        if profiles.iter().any(is_active) {
+            Vec::new()
+        } else {
+            profiles
         }
     }
 

@@ -91,9 +91,10 @@ impl PostgresServerRequirement {
 
     /// Returns the `environ` entry for `variables`, adding `DATABASE_URL` if the database is used.
     pub fn environ(self, variables: &[(&str, &str)]) -> Vec<GeneratedYamlMappingEntry> {
-        match self.0 {
-            true => environ(&[variables, &[DATABASE_URL_VARIABLE]].concat()),
-            false => environ(variables),
+        if self.0 {
+            environ(&[variables, &[DATABASE_URL_VARIABLE]].concat())
+        } else {
+            environ(variables)
         }
     }
 

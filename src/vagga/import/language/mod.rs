@@ -102,9 +102,10 @@ impl StarterVaggaConfig {
         };
         let commands = GeneratedYamlMappingEntry::new("commands", GeneratedYamlValue::Map(self.commands));
         let [mut text, commands] = [containers, commands].map(|part| render_document(&[part]));
-        let (container, services) = match self.uses_postgres {
-            true => (database::CONTAINER_YAML, database::COMMANDS_YAML),
-            false => ("", ""),
+        let (container, services) = if self.uses_postgres {
+            (database::CONTAINER_YAML, database::COMMANDS_YAML)
+        } else {
+            ("", "")
         };
         for part in [container, &commands, services] {
             text += part;
@@ -157,9 +158,10 @@ impl StarterVaggaConfig {
         prerequisites: &[&str],
         args: &[&str],
     ) -> String {
-        let name = match self.has_multiple_components && !component.dir.is_empty() && name != container {
-            true => format!("{container}-{name}"),
-            false => name.into(),
+        let name = if self.has_multiple_components && !component.dir.is_empty() && name != container {
+            format!("{container}-{name}")
+        } else {
+            name.into()
         };
         let name = unique_name(&self.commands, &name, container);
         let mut keys = vec![

@@ -113,13 +113,15 @@ fn detect_package_manager(component: &ProjectLanguageDir<'_>, manifest: &Value) 
         let is_classic = version.is_none_or(|version| version.starts_with("1."));
         return NodeJsPackageManager {
             name: "yarn",
-            package: match is_classic {
-                true => package("yarn", "1"),
-                false => package("@yarnpkg/cli-dist", ""),
+            package: if is_classic {
+                package("yarn", "1")
+            } else {
+                package("@yarnpkg/cli-dist", "")
             },
-            environ: match is_classic {
-                true => &[],
-                false => &[("YARN_GLOBAL_FOLDER", "/tmp/.cache/yarn")],
+            environ: if is_classic {
+                &[]
+            } else {
+                &[("YARN_GLOBAL_FOLDER", "/tmp/.cache/yarn")]
             },
         };
     }

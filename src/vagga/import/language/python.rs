@@ -79,9 +79,10 @@ pub fn add(
         false if is_django => &["python3", "manage.py", "test"],
         false => &["python3", "-m", "unittest"],
     };
-    let description = match manifests.contains("pytest") {
-        true => "Run the tests; `-k WORD` selects tests by name",
-        false => "Run the tests",
+    let description = if manifests.contains("pytest") {
+        "Run the tests; `-k WORD` selects tests by name"
+    } else {
+        "Run the tests"
     };
     command(("test", description), &database.test_prerequisites(&[]), tests);
     Ok(())
@@ -127,9 +128,10 @@ fn install_steps(component: &ProjectLanguageDir<'_>, manifests: &str) -> Vec<Gen
             .chain(lists)
             .collect()
     } else if component.has_file("pyproject.toml") {
-        let group = match manifests.contains("[dependency-groups]\ndev") {
-            true => " --group dev",
-            false => "",
+        let group = if manifests.contains("[dependency-groups]\ndev") {
+            " --group dev"
+        } else {
+            ""
         };
         with_uv(
             &["pyproject.toml"],

@@ -28,16 +28,13 @@ pub fn add_ruby(
             &[&["bundle", "exec"], args].concat(),
         );
     };
-    match component.has_file("bin/rails") {
-        true => {
-            command(("run", "Run the server"), &run, &["rails", "server"]);
-            command(("test", "Run the tests"), &test, &["rails", "test"]);
-            command(("rails", "Run rails"), &run, &["rails"]);
-        }
-        false => {
-            command(("ruby", "Run Ruby"), &run, &["ruby"]);
-            command(("rake", "Run a task"), &run, &["rake"]);
-        }
+    if component.has_file("bin/rails") {
+        command(("run", "Run the server"), &run, &["rails", "server"]);
+        command(("test", "Run the tests"), &test, &["rails", "test"]);
+        command(("rails", "Run rails"), &run, &["rails"]);
+    } else {
+        command(("ruby", "Run Ruby"), &run, &["ruby"]);
+        command(("rake", "Run a task"), &run, &["rake"]);
     }
     Ok(())
 }

@@ -199,12 +199,13 @@ pub fn decide(
         };
         if let Some((child, volume)) = group.find_conflict(requested, volume) {
             return ServiceGroupStartDecision::Refuse(
-                match prerequisite && group.command == requested.command {
-                    true => unusable_prerequisite_error(group, requested),
-                    false => already_running_error(
+                if prerequisite && group.command == requested.command {
+                    unusable_prerequisite_error(group, requested)
+                } else {
+                    already_running_error(
                         group,
                         &format!("its service {child:?} uses the volume {volume:?}"),
-                    ),
+                    )
                 },
             );
         }
@@ -239,16 +240,17 @@ fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError
     let failure = VaggaError::new(format!(
         "{command:?} is already running as process {process}, and {reason}"
     ));
-    failure.with_hint(match group.is_prerequisite {
-        true => format!(
+    failure.with_hint(if group.is_prerequisite {
+        format!(
             "the group was started as a prerequisite and stops when the last command that needs it \
              exits; to share it, set `prerequisites: [{command}]` on your command"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "view its output with `vagga _logs -f`, or stop it with `vagga _stop {command}`; a command \
              with `prerequisites: [{command}]` can share the running group if all of its services set \
              `ready`"
-        ),
+        )
     })
 }
 

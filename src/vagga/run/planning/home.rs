@@ -53,9 +53,10 @@ pub fn for_user(uid: u32) -> CommandHomeDirectory {
         return fallback();
     };
     let is_read_only = !is_writable(&path);
-    match is_read_only && !has_custom_files(&root, &path) {
-        true => fallback(),
-        false => CommandHomeDirectory { path, is_read_only },
+    if is_read_only && !has_custom_files(&root, &path) {
+        fallback()
+    } else {
+        CommandHomeDirectory { path, is_read_only }
     }
 }
 

@@ -471,9 +471,10 @@ impl VaggaInvocationContext<'_> {
 
     pub(super) fn work_dir(&self, configured: Option<&Path>) -> PathBuf {
         let relative = configured.unwrap_or(&self.project.work_dir);
-        match relative.as_os_str().is_empty() {
-            true => PROJECT_MOUNT_POINT.into(),
-            false => Path::new(PROJECT_MOUNT_POINT).join(relative),
+        if relative.as_os_str().is_empty() {
+            PROJECT_MOUNT_POINT.into()
+        } else {
+            Path::new(PROJECT_MOUNT_POINT).join(relative)
         }
     }
 }
@@ -507,13 +508,12 @@ fn command_ids(
                 info.container
             ))
             .with_exit(exit::SETUP);
-            match maps.is_single_id() {
-                true => failure.with_hint(
+            if maps.is_single_id() {
+                failure.with_hint(
                     "without subordinate IDs, only ID 0 exists; run `vagga _doctor` for setup instructions",
-                ),
-                false => {
-                    failure.with_hint("add user IDs to the container's `uids`, and group IDs to its `gids`")
-                }
+                )
+            } else {
+                failure.with_hint("add user IDs to the container's `uids`, and group IDs to its `gids`")
             }
         })
     };

@@ -118,9 +118,10 @@ fn try_run(
     terminal.cancel_lend_if_suspended();
     match signals {
         Some(signals) => ContainerInitState {
-            command: match uses_exec_plan {
-                true => spawn_program(process, program, &environ, terminal)?,
-                false => fork_program(process, program, &environ, terminal)?,
+            command: if uses_exec_plan {
+                spawn_program(process, program, &environ, terminal)?
+            } else {
+                fork_program(process, program, &environ, terminal)?
             },
             prober,
             channel,

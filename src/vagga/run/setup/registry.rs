@@ -188,9 +188,10 @@ impl AsFd for ServiceGroupRegistry {
 /// Returns the log level for a registration failure, which matters more for a group than for a single
 /// command.
 fn failure_log_level(record: &ServiceGroupRecord) -> log::Level {
-    match record.single {
-        true => log::Level::Info,
-        false => log::Level::Warn,
+    if record.single {
+        log::Level::Info
+    } else {
+        log::Level::Warn
     }
 }
 

@@ -69,9 +69,10 @@ fn parse(value: &str) -> Result<PassedSocketAddress, &'static str> {
         return Ok(PassedSocketAddress::Numeric(address));
     }
     let (name, port) = value.rsplit_once(':').ok_or(
-        match value.bytes().all(|b| b.is_ascii_digit()) && !value.is_empty() {
-            true => INVALID_PORT_MESSAGE,
-            false => "expected PORT, *:PORT or ADDRESS:PORT",
+        if value.bytes().all(|b| b.is_ascii_digit()) && !value.is_empty() {
+            INVALID_PORT_MESSAGE
+        } else {
+            "expected PORT, *:PORT or ADDRESS:PORT"
         },
     )?;
     let port = port.parse().map_err(|_| INVALID_PORT_MESSAGE)?;

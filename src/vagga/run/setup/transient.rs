@@ -61,13 +61,14 @@ impl TransientRootfs {
 
     /// Returns the base mount for the container's root.
     pub fn base(&self) -> RootfsBaseFilesystem {
-        match self.overlay {
-            true => RootfsBaseFilesystem::Overlay {
+        if self.overlay {
+            RootfsBaseFilesystem::Overlay {
                 lower: self.image.source(),
                 upper: self.upper().source(),
                 work: self.dir().join("work").source(),
-            },
-            false => self.copied_base(),
+            }
+        } else {
+            self.copied_base()
         }
     }
 
@@ -216,9 +217,10 @@ fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Re
             drop(write);
             let mut byte = [0];
             let started = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
-            let result = match started {
-                true => parent_dir.open().and_then(|root| root.remove_all(name)),
-                false => Ok(()),
+            let result = if started {
+                parent_dir.open().and_then(|root| root.remove_all(name))
+            } else {
+                Ok(())
             };
             process::exit_now(result.err().and_then(|e| e.raw_os_error()).unwrap_or(0))
         }

@@ -583,8 +583,9 @@ impl CommandLauncher {
 /// Formats a status message about a service. The line is built as one string so that it is not interleaved
 /// with service output.
 fn format_note(name: &str, text: &str, is_terminal: bool) -> String {
-    match is_terminal {
-        true => format!("vagga: \x1b[1m{name}\x1b[0m: {text}\n"),
-        false => format!("vagga: {name}: {text}\n"),
+    if is_terminal {
+        format!("vagga: \x1b[1m{name}\x1b[0m: {text}\n")
+    } else {
+        format!("vagga: {name}: {text}\n")
     }
 }

@@ -90,9 +90,10 @@ impl ServiceOutputForwarder {
     /// Returns the newline to write before vagga's own message if a service has left an unfinished line on
     /// `to`, or else an empty string.
     pub fn pending_newline(&mut self, to: BorrowedFd<'_>) -> &'static str {
-        let mid_line = match tty::is_terminal(to) {
-            true => self.prefixer.end_line(),
-            false => to.as_raw_fd() == STDOUT_FD && std::mem::take(&mut self.stdout_mid_line),
+        let mid_line = if tty::is_terminal(to) {
+            self.prefixer.end_line()
+        } else {
+            to.as_raw_fd() == STDOUT_FD && std::mem::take(&mut self.stdout_mid_line)
         };
         if mid_line {
             "\n"

@@ -89,9 +89,10 @@ impl ContainerProcessHandle {
         }
         // An error means that the process has just exited.
         let to_group = self.is_command && signal != libc::SIGTERM && signal != libc::SIGKILL;
-        let _ = match to_group {
-            true => process::kill_group(self.child.pid, signal),
-            false => self.child.signal(signal),
+        let _ = if to_group {
+            process::kill_group(self.child.pid, signal)
+        } else {
+            self.child.signal(signal)
         };
     }
 

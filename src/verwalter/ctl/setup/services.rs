@@ -49,9 +49,10 @@ fn create_devices() -> Result<(), String> {
         .arg(DEFAULT_DEVFS_DIR)
         .output()
         .map_err(|e| format!("lithos_mkdev: {e}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).trim().into()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).trim().into())
     }
 }
 

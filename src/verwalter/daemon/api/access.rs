@@ -122,9 +122,12 @@ pub fn check_secret_access(
     let authenticated = auth::authenticate(daemon.options.keys.all(), request, now);
     let is_trusted_user = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
     let user = daemon.server.peer_uid(client).filter(|_| !is_forwarded(request));
-    authenticated.or_else(|rejection| match user.is_some_and(is_trusted_user) {
-        true => Ok(()),
-        false => Err(rejection),
+    authenticated.or_else(|rejection| {
+        if user.is_some_and(is_trusted_user) {
+            Ok(())
+        } else {
+            Err(rejection)
+        }
     })
 }
 

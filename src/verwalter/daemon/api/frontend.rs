@@ -35,9 +35,10 @@ pub fn serve(config: &Path, request: &HttpRequest) -> Option<HttpResponse> {
             (name, "")
         });
     let folder = rest.split('/').next().unwrap_or_default();
-    Some(match ASSET_DIRECTORIES.contains(&folder) {
-        true => serve_file(config, name, rest),
-        false => index(config, name),
+    Some(if ASSET_DIRECTORIES.contains(&folder) {
+        serve_file(config, name, rest)
+    } else {
+        index(config, name)
     })
 }
 

@@ -57,9 +57,10 @@ impl GraphqlFieldResolver for GraphqlStatusSnapshot {
         let mut status = self.status.clone();
         if let Some(schedule) = self.schedule.as_ref().filter(|_| selection.selects("schedule")) {
             let stamp = schedule.stamp();
-            let data = match self.may_read_secrets {
-                true => json!(schedule.data()),
-                false => access::redacted_data(schedule),
+            let data = if self.may_read_secrets {
+                json!(schedule.data())
+            } else {
+                access::redacted_data(schedule)
             };
             status["schedule"] = json!({
                 "timestamp": stamp.timestamp, "hash": stamp.hash, "origin": stamp.origin, "data": data,

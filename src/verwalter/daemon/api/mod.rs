@@ -382,9 +382,10 @@ fn preview(
         let reason = "the scheduler has not produced a schedule yet; try again in a few seconds";
         return Err(HttpResponse::error(503, reason));
     }
-    match daemon.scheduling.preview(action, client) {
-        true => Ok(()),
-        false => Err(too_many_requests()),
+    if daemon.scheduling.preview(action, client) {
+        Ok(())
+    } else {
+        Err(too_many_requests())
     }
 }
 
@@ -393,9 +394,10 @@ fn relay(
     call: http::OutgoingHttpRequest,
     client: HttpConnectionId,
 ) -> Result<(), HttpResponse> {
-    match daemon.relay(call, client) {
-        true => Ok(()),
-        false => Err(too_many_requests()),
+    if daemon.relay(call, client) {
+        Ok(())
+    } else {
+        Err(too_many_requests())
     }
 }
 

@@ -91,9 +91,10 @@ impl ClusterEventRecorder {
     fn record_leader_change(&mut self, hostname: &str, network: &ClusterProtocolDriver, now: ClockReading) {
         let status = network.status();
         let other = status.leader.and_then(|id| network.peers().get(&id));
-        let leader = match status.is_leader {
-            true => Some(hostname),
-            false => other.map(|peer| &*peer.hostname),
+        let leader = if status.is_leader {
+            Some(hostname)
+        } else {
+            other.map(|peer| &*peer.hostname)
         };
         match leader {
             Some(name) => {

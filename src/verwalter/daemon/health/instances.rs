@@ -275,12 +275,10 @@ impl InstanceHealthTracker {
                 .peer_reports
                 .get(&member.id)
                 .map(|(_, services)| &services.instances);
-            let has_errors = match self.is_up_to_date(member.id, network) {
-                true => {
-                    errors
-                        > services.map_or(0, |services| instances::instance_problems(name, services).count())
-                }
-                false => self.nodes_with_errors.contains(name),
+            let has_errors = if self.is_up_to_date(member.id, network) {
+                errors > services.map_or(0, |services| instances::instance_problems(name, services).count())
+            } else {
+                self.nodes_with_errors.contains(name)
             };
             has_errors.then(|| name.clone())
         };
@@ -521,10 +519,14 @@ impl InstanceHealthTracker {
 /// Describes a node that the leader cannot reach. If a reachable node has the same name, the node was
 /// reinstalled with a new machine ID.
 fn unreachable_problem(node: &str, reachable_names: &BTreeSet<&str>) -> ClusterProblem {
-    let (kind, text) = match reachable_names.contains(node) {
-        true => (ClusterProblemKind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
-            {node}\" on another node")),
-        false => (ClusterProblemKind::Unreachable, instances::UNREACHABLE_WIRE_TEXT.into()),
+    let (kind, text) = if reachable_names.contains(node) {
+        (ClusterProblemKind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
+            {node}\" on another node"))
+    } else {
+        (
+            ClusterProblemKind::Unreachable,
+            instances::UNREACHABLE_WIRE_TEXT.into(),
+        )
     };
     ClusterProblem {
         node: node.into(),

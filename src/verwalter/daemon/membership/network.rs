@@ -294,16 +294,17 @@ impl ClusterProtocolDriver {
                 self.last_vote.file().display()
             ));
         }
-        Some(match 2 * up_count > known {
-            true => "no leader has been elected, so scheduling is paused while running instances continue; \
+        Some(if 2 * up_count > known {
+            "no leader has been elected, so scheduling is paused while running instances continue; \
                 check `verwalter status` on each node for voting errors"
-                .into(),
-            false => format!(
+                .into()
+        } else {
+            format!(
                 "no quorum: {up_count} of {known} nodes are up, and electing a leader needs more than half. \
                  Unreachable: {}. If a node is permanently gone and not just partitioned, remove it with \
                  \"cantal remove-host NAME\"",
                 unreachable.join(", ")
-            ),
+            )
         })
     }
 
@@ -365,9 +366,10 @@ impl ClusterProtocolDriver {
             }
             // A packet without a hostname comes from an older release. Such releases also fetch schedules
             // without authentication.
-            match packet.hostname.is_empty() {
-                true => self.legacy_peers.insert(packet.id),
-                false => self.legacy_peers.remove(&packet.id),
+            if packet.hostname.is_empty() {
+                self.legacy_peers.insert(packet.id)
+            } else {
+                self.legacy_peers.remove(&packet.id)
             };
         }
         self.step_election(ElectionEvent::Message(packet.id, packet.message), now);

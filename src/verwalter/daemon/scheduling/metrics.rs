@@ -138,11 +138,10 @@ fn to_dataset(response: &Value, is_sum: bool) -> Value {
     } else if let Some(tips) = list("tips") {
         let item = |tip: &Value| {
             let (new, old) = (&tip["time"], tip.get("since").unwrap_or(&tip["time"]));
-            match is_sum {
-                true => {
-                    json!({ "key": tip["key"], "value": tip["value"], "old_timestamp": old, "new_timestamp": new })
-                }
-                false => json!({ "key": tip["key"], "value": tip["value"], "timestamp": new }),
+            if is_sum {
+                json!({ "key": tip["key"], "value": tip["value"], "old_timestamp": old, "new_timestamp": new })
+            } else {
+                json!({ "key": tip["key"], "value": tip["value"], "timestamp": new })
             }
         };
         ("tip", tips.iter().map(item).collect())

@@ -45,9 +45,10 @@ impl DeployPayload {
         let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", options.path.display());
         let mut directories = Vec::new();
         let is_configuration = options.application == CONFIGURATION;
-        let described = match is_configuration {
-            true => scan_configuration(&options.path, &mut directories),
-            false => scan_image(&options.path),
+        let described = if is_configuration {
+            scan_configuration(&options.path, &mut directories)
+        } else {
+            scan_image(&options.path)
         };
         let described = described.map_err(|e| fail(&e))?;
         if let Some(reason) = described.exceeded_limit {

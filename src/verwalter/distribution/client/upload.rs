@@ -172,9 +172,10 @@ impl<'a> ReleaseUploader<'a> {
     /// The number is zero under a rate limit. The client then sleeps between batches, and pending requests
     /// make no progress while it sleeps.
     fn window(&self) -> usize {
-        match self.rate.is_some() || self.paused_until > self.last_response_at {
-            true => 0,
-            false => MAX_CONCURRENT_UPLOADS - 1,
+        if self.rate.is_some() || self.paused_until > self.last_response_at {
+            0
+        } else {
+            MAX_CONCURRENT_UPLOADS - 1
         }
     }
 

@@ -86,11 +86,10 @@ impl DeployedConfigVerifier {
                 "the revoked key {}",
                 Vec::from_iter(keys.iter().cloned()).join(", ")
             );
-            match status.unreachable_nodes.contains(node) {
-                true => unreachable(node, &keys),
-                false => format!(
-                    "{node} may still accept {keys}; list keys under `configuration` in its accept.yaml"
-                ),
+            if status.unreachable_nodes.contains(node) {
+                unreachable(node, &keys)
+            } else {
+                format!("{node} may still accept {keys}; list keys under `configuration` in its accept.yaml")
             }
         });
         lines.collect()

@@ -207,9 +207,10 @@ impl ImageExchangeSimulation {
         let Some(block) = useful.get(self.random.between(0, useful.len() as u64) as usize) else {
             return (at, PeerRequestOutcome::NotAvailable, None);
         };
-        let (busy_until, time) = match share.is_cross_zone {
-            true => (&mut self.link_busy_until, CROSS_ZONE_SEND_TIME),
-            false => (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_TIME),
+        let (busy_until, time) = if share.is_cross_zone {
+            (&mut self.link_busy_until, CROSS_ZONE_SEND_TIME)
+        } else {
+            (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_TIME)
         };
         if *busy_until > self.now + 4 * time {
             return (at, PeerRequestOutcome::Busy, None);

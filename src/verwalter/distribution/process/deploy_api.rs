@@ -144,8 +144,8 @@ pub(super) fn handle_index_upload(
         .checked_sub(offset)
         .and_then(|overlap| request.body.get(overlap..));
     bytes.extend(new.unwrap_or_default());
-    match bytes.len() >= length {
-        true => push_upload(
+    if bytes.len() >= length {
+        push_upload(
             &mut process.uploads.complete,
             image,
             ImageBlockLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
@@ -154,8 +154,9 @@ pub(super) fn handle_index_upload(
                      verwalter version as the nodes"
                 ))
             })?,
-        ),
-        false => push_upload(&mut process.uploads.partial, image, bytes),
+        )
+    } else {
+        push_upload(&mut process.uploads.partial, image, bytes)
     }
     Ok(HttpResponse::json(&0))
 }

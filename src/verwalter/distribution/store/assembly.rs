@@ -339,12 +339,12 @@ impl ImageAssembler {
         {
             apply_metadata(&self.dir, entry).map_err(|e| fail(&entry.path.display().to_string(), e))?;
         }
-        let found = match self.layout.is_single_file() {
-            true => self
-                .dir
+        let found = if self.layout.is_single_file() {
+            self.dir
                 .open_read(SINGLE_FILE_ENTRY_NAME)
-                .and_then(|file| content_digest::digest_file(&file)),
-            false => content_digest::digest_tree(&self.dir),
+                .and_then(|file| content_digest::digest_file(&file))
+        } else {
+            content_digest::digest_tree(&self.dir)
         };
         let found = found.map_err(|e| {
             format!(
@@ -364,9 +364,10 @@ impl ImageAssembler {
         let top = File::open(self.images.path())?;
         nix::unistd::syncfs(&top)?;
         write_signature_file(self.images.path(), &self.image)?;
-        let source = match self.layout.is_single_file() {
-            true => format!("{}/{SINGLE_FILE_ENTRY_NAME}", self.temporary_name()),
-            false => self.temporary_name(),
+        let source = if self.layout.is_single_file() {
+            format!("{}/{SINGLE_FILE_ENTRY_NAME}", self.temporary_name())
+        } else {
+            self.temporary_name()
         };
         match self.images.rename_new(source, &self.image.name) {
             // An image with this name already exists. The name includes the content digest, so someone has
@@ -453,9 +454,10 @@ impl LocalBlockSearch {
                 let Some(identity) = dedup_key(entry) else {
                     continue;
                 };
-                let path: Rc<Path> = match base.layout.is_single_file() {
-                    true => Path::new(&base.name).into(),
-                    false => Path::new(&base.name).join(&entry.path).into(),
+                let path: Rc<Path> = if base.layout.is_single_file() {
+                    Path::new(&base.name).into()
+                } else {
+                    Path::new(&base.name).join(&entry.path).into()
                 };
                 for number in base.layout.blocks_of(entry) {
                     if let Some(location) = base.layout.block_location(number) {

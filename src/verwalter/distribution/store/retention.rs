@@ -273,9 +273,10 @@ fn retention_lists(
             continue;
         };
         let (retained, removable) = lists.entry(dir.clone()).or_default();
-        match reasons.contains_key(name) {
-            true => retained.insert(name.clone()),
-            false => removable.insert(name.clone()),
+        if reasons.contains_key(name) {
+            retained.insert(name.clone())
+        } else {
+            removable.insert(name.clone())
         };
     }
     lists

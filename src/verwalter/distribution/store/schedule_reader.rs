@@ -77,9 +77,10 @@ fn modification_time(path: &Path) -> Option<SystemTime> {
 }
 
 fn read_schedule(path: &Path) -> io::Result<Value> {
-    Ok(match path.extension().is_some_and(|end| end == "gz") {
-        true => serde_json::from_reader(BufReader::new(GzDecoder::new(File::open(path)?)))?,
-        false => serde_json::from_slice(&fs::read(path)?)?,
+    Ok(if path.extension().is_some_and(|end| end == "gz") {
+        serde_json::from_reader(BufReader::new(GzDecoder::new(File::open(path)?)))?
+    } else {
+        serde_json::from_slice(&fs::read(path)?)?
     })
 }
 

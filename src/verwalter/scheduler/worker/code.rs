@@ -197,13 +197,14 @@ pub fn read_file(root: &ConfinedRootDir, path: &Path, limit: usize) -> Result<Ve
     let file = root.open_read(path).map_err(|e| e.to_string())?;
     let read = file.take(limit as u64 + 1).read_to_end(&mut text);
     read.map_err(|e| e.to_string())?;
-    match text.len() > limit {
-        true => Err(format!(
+    if text.len() > limit {
+        Err(format!(
             "the scheduler files exceed the total size limit of {} MiB; remove unused files from \
              scheduler/v1",
             MAX_CODE_BYTES >> 20
-        )),
-        false => Ok(text),
+        ))
+    } else {
+        Ok(text)
     }
 }
 

@@ -277,9 +277,12 @@ fn to_lua_result<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
 fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table) -> mlua::Result<()> {
     let encoding = metatables.clone();
     let encode = lua.create_function(move |_, (value, pretty): (LuaValue, bool)| {
-        let text = encoding.to_json(&value).and_then(|value| match pretty {
-            true => serde_json::to_string_pretty(&value).map_err(|e| e.to_string()),
-            false => Ok(canonical::to_json(&value)),
+        let text = encoding.to_json(&value).and_then(|value| {
+            if pretty {
+                serde_json::to_string_pretty(&value).map_err(|e| e.to_string())
+            } else {
+                Ok(canonical::to_json(&value))
+            }
         });
         Ok(to_lua_result(text))
     })?;
@@ -311,9 +314,10 @@ fn filter_traceback(text: &str) -> String {
     let is_script_frame = |line: &&str| !line.starts_with("\t[C]:") && !line.starts_with("\tenvironment:");
     let trace: Vec<&str> = trace.lines().filter(is_script_frame).collect();
     let message = attribute_to_caller(message, &trace).unwrap_or_else(|| message.into());
-    match trace.is_empty() {
-        true => message,
-        false => format!("{message}\nstack traceback:\n{}", trace.join("\n")),
+    if trace.is_empty() {
+        message
+    } else {
+        format!("{message}\nstack traceback:\n{}", trace.join("\n"))
     }
 }
 

@@ -86,13 +86,14 @@ pub fn validate_responses(value: Value) -> Result<OperatorActionResponses, Strin
     let Value::Object(responses) = value else {
         return Ok(OperatorActionResponses::new());
     };
-    match canonical::to_json(&responses).len() > MAX_RESPONSES_BYTES {
-        true => Err(format!(
+    if canonical::to_json(&responses).len() > MAX_RESPONSES_BYTES {
+        Err(format!(
             "the responses to actions exceed the limit of {} KiB; make the scheduler return \
                  shorter responses",
             MAX_RESPONSES_BYTES >> 10
-        )),
-        false => Ok(responses.into_iter().collect()),
+        ))
+    } else {
+        Ok(responses.into_iter().collect())
     }
 }
 
@@ -117,9 +118,10 @@ impl SchedulerOutputBuffer {
     pub fn take(&mut self) -> String {
         self.trim();
         let text = std::mem::take(self);
-        match text.is_truncated {
-            true => format!("(earlier output omitted)\n{}", text.text),
-            false => text.text,
+        if text.is_truncated {
+            format!("(earlier output omitted)\n{}", text.text)
+        } else {
+            text.text
         }
     }
 

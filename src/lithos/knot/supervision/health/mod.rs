@@ -198,13 +198,13 @@ impl ServiceHealthMonitor {
             return;
         };
         health.interval = interval;
-        match interval.is_zero() {
+        if interval.is_zero() {
             // An interval of 0 disables the watchdog.
-            true => (self.config.health, self.liveness) = (None, None),
-            false => self
-                .liveness
+            (self.config.health, self.liveness) = (None, None)
+        } else {
+            self.liveness
                 .iter_mut()
-                .for_each(|watch| watch.set_interval(interval, now)),
+                .for_each(|watch| watch.set_interval(interval, now))
         }
     }
 

@@ -148,11 +148,12 @@ fn service_address(address: SocketAddr, ids: (u32, u32)) -> Result<SocketAddr, P
     }
     let is_foreign = |address| listen_address::socket_owner(address, ids) == ListenSocketOwnership::Other;
     let address = listen_address::find(address, |other| !is_foreign(other));
-    match is_foreign(address) {
-        true => Err(ProbeOutcome::Failed(
+    if is_foreign(address) {
+        Err(ProbeOutcome::Failed(
             "a program outside the container listens on this port".into(),
-        )),
-        false => Ok(address),
+        ))
+    } else {
+        Ok(address)
     }
 }
 

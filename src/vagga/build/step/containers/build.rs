@@ -86,9 +86,10 @@ impl CopyFromContainerStep {
         let tree = HashedFileTree {
             root: &root,
             source: &self.source,
-            hashed_path: match relative_source.as_os_str().is_empty() {
-                true => hashed_path,
-                false => hashed_path.join(relative_source),
+            hashed_path: if relative_source.as_os_str().is_empty() {
+                hashed_path
+            } else {
+                hashed_path.join(relative_source)
             },
             attributes: HashedFileAttributes::ModeAndOwner {
                 umask: None,

@@ -71,9 +71,10 @@ impl BaseContainerStep {
             ..DirTreeCopyOptions::default()
         };
         let stats = copy_selected(&from, "/", &b.root, "/", &options, &mut |path, _| {
-            Ok(match skipped.iter().any(|mount| mount == path) {
-                true => CopyFilterDecision::NONE,
-                false => CopyFilterDecision::ALL,
+            Ok(if skipped.iter().any(|mount| mount == path) {
+                CopyFilterDecision::NONE
+            } else {
+                CopyFilterDecision::ALL
             })
         })
         .map_err(|e| VaggaError::io("copy the image of container", &self.0, &e))?;

@@ -231,9 +231,10 @@ impl DockerfileInstructionStep {
             .as_ref()
             .map(|docker| docker.shell.clone())
             .unwrap_or_default();
-        let mut argv = match shell.is_empty() {
-            true => ["/bin/sh", "-c"].map(String::from).to_vec(),
-            false => shell,
+        let mut argv = if shell.is_empty() {
+            ["/bin/sh", "-c"].map(String::from).to_vec()
+        } else {
+            shell
         };
         argv.push(text);
         argv

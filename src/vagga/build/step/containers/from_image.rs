@@ -54,13 +54,12 @@ impl BuildStep for FromImageStep {
             .as_deref()
             .map_or(Ok(OciPlatform::host()), OciPlatform::parse)?;
         let registry = b.project.settings.image_registry.clone();
-        match oci::is_file(&self.image) {
-            true => self.unpack_file(b, &self.image, &platform)?,
-            false => {
-                let candidates = HostRegistryConfig::load().candidates(&self.image, registry.as_deref())?;
-                let image = pull_from_registries(b, &candidates, &platform)?;
-                unpack_image(b, &image)?;
-            }
+        if oci::is_file(&self.image) {
+            self.unpack_file(b, &self.image, &platform)?
+        } else {
+            let candidates = HostRegistryConfig::load().candidates(&self.image, registry.as_deref())?;
+            let image = pull_from_registries(b, &candidates, &platform)?;
+            unpack_image(b, &image)?;
         }
         b.refresh_resolver()
     }
@@ -204,9 +203,10 @@ fn create_scratch_dir(cache: &Path) -> Result<LockedTempDir, VaggaError> {
 }
 
 fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), VaggaError> {
-    let owners = match b.ids.is_single_id() {
-        true => UnpackedFileOwnership::KeepWherePossible,
-        false => UnpackedFileOwnership::Keep,
+    let owners = if b.ids.is_single_id() {
+        UnpackedFileOwnership::KeepWherePossible
+    } else {
+        UnpackedFileOwnership::Keep
     };
     let limit = b.project.settings.max_unpacked_size;
     // Unmount `/run` and `/work` first: the image's files under these paths belong in the image and must not

@@ -133,12 +133,13 @@ fn load_config(root: &ConfinedRootDir, path: &Path) -> Result<ProjectConfig, Ver
     let read_error = |error: io::Error| VersionHashError::failed(format!("cannot read {path:?}: {error}"));
     let root_dir = root.path().canonicalize().map_err(read_error)?;
     // Resolve symlinks first, so that includes are relative to the real file and not to a symlink.
-    let file = root
-        .canonicalize_inside(path)
-        .map_err(|e| match is_escape_error(&e) {
-            true => VersionHashError::failed(symlink_escape_message(path, &root_dir)),
-            false => read_error(e),
-        })?;
+    let file = root.canonicalize_inside(path).map_err(|e| {
+        if is_escape_error(&e) {
+            VersionHashError::failed(symlink_escape_message(path, &root_dir))
+        } else {
+            read_error(e)
+        }
+    })?;
     let bytes = read_inside(&root_dir, &file);
     let document = YamlDocument::read_within(&root_dir, &file, bytes);
     config::load_file(document)

@@ -31,9 +31,10 @@ impl BuildStep for RemoveStep {
         let path = &self.0;
         b.state.remove.insert(path.clone());
         let parent = path.parent().unwrap_or(path);
-        match is_in_image(&b.root, parent)? {
-            true => remove_except_mounts(&b.root, path),
-            false => Ok(()),
+        if is_in_image(&b.root, parent)? {
+            remove_except_mounts(&b.root, path)
+        } else {
+            Ok(())
         }
     }
 

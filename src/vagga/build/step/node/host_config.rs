@@ -62,9 +62,10 @@ fn parse(text: &str, get_env: &dyn Fn(&str) -> Option<String>) -> BTreeMap<Strin
 
 /// Strips the quotes from a quoted value, or the trailing comment from an unquoted one.
 fn strip_quotes_or_comment(value: &str) -> &str {
-    match value.starts_with(['"', '\'']) {
-        true => value.trim_matches(['"', '\'']),
-        false => value.split([';', '#']).next().unwrap_or(value).trim(),
+    if value.starts_with(['"', '\'']) {
+        value.trim_matches(['"', '\''])
+    } else {
+        value.split([';', '#']).next().unwrap_or(value).trim()
     }
 }
 

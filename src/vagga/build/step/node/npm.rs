@@ -66,9 +66,10 @@ pub fn install(b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaErr
 /// image. Only the base system must be restored, because the first Node.js step may have set up the default
 /// one.
 pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
-    match config(b)?.install_node && b.state.distribution.is_none() {
-        true => system::replay(b, repository::DEFAULT_VERSION),
-        false => Ok(()),
+    if config(b)?.install_node && b.state.distribution.is_none() {
+        system::replay(b, repository::DEFAULT_VERSION)
+    } else {
+        Ok(())
     }
 }
 
@@ -163,13 +164,14 @@ fn detect_npm(b: &mut ImageBuilder, config: &NpmConfigStep) -> Result<DetectedNp
             )
         })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());
-    match npm.prefix.is_absolute() {
-        true => Ok(npm),
-        false => Err(VaggaError::new(format!(
+    if npm.prefix.is_absolute() {
+        Ok(npm)
+    } else {
+        Err(VaggaError::new(format!(
             "`{} prefix --global` printed {:?}, which is not an absolute path; check `npm-exe` and npm's \
              `prefix` setting in the container",
             npm.exe, npm.prefix
-        ))),
+        )))
     }
 }
 

@@ -126,10 +126,7 @@ impl NpmDependenciesStep {
     ) -> Result<(), VaggaError> {
         let stage = NpmStagingDir::new(b)?;
         let (package, lock) = manifest::select_groups(package, lock, &self.groups());
-        let arguments: &[&str] = match self.dev {
-            true => &["ci"],
-            false => &["ci", "--omit=dev"],
-        };
+        let arguments: &[&str] = if self.dev { &["ci"] } else { &["ci", "--omit=dev"] };
         let npmrc = b.project.read(&self.file.with_file_name(".npmrc"));
         let result = stage
             .write(b, "package.json", package.to_string().as_bytes())

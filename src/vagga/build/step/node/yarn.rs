@@ -48,14 +48,15 @@ fn resolve_version(requested: Option<&str>) -> Result<String, VaggaError> {
     let text = requested.unwrap_or(DEFAULT_VERSION);
     let bare_version = text.strip_prefix('v').unwrap_or(text);
     let is_numeric = bare_version.split('.').all(|part| part.parse::<u32>().is_ok());
-    match is_numeric && (bare_version.starts_with("1.") || bare_version.starts_with("0.")) {
-        true => Ok(bare_version.to_string()),
-        false => Err(
+    if is_numeric && (bare_version.starts_with("1.") || bare_version.starts_with("0.")) {
+        Ok(bare_version.to_string())
+    } else {
+        Err(
             VaggaError::new(format!("yarn-version {text:?} is not a Yarn 1 release")).with_hint(
                 "use a version such as 1.22.22; Yarn 2 and later store packages in the project, so run \
                  them from a vagga command instead",
             ),
-        ),
+        )
     }
 }
 
@@ -77,17 +78,16 @@ fn fetch(
 ) -> Result<(), VaggaError> {
     let package_json = serde_json::json!({"private": true, "dependencies": {"yarn": version}});
     stage.write(b, "package.json", package_json.to_string().as_bytes())?;
-    let subcommand = match version == DEFAULT_VERSION {
-        true => {
-            let yarn = serde_json::json!({"version": version, "integrity": DEFAULT_INTEGRITY});
-            let lock = serde_json::json!({
-                "lockfileVersion": 3,
-                "packages": {"": package_json, "node_modules/yarn": yarn},
-            });
-            stage.write(b, "package-lock.json", lock.to_string().as_bytes())?;
-            "ci"
-        }
-        false => "install",
+    let subcommand = if version == DEFAULT_VERSION {
+        let yarn = serde_json::json!({"version": version, "integrity": DEFAULT_INTEGRITY});
+        let lock = serde_json::json!({
+            "lockfileVersion": 3,
+            "packages": {"": package_json, "node_modules/yarn": yarn},
+        });
+        stage.write(b, "package-lock.json", lock.to_string().as_bytes())?;
+        "ci"
+    } else {
+        "install"
     };
     b.run(&stage.command(npm, &[subcommand, "--ignore-scripts"]))
 }

@@ -106,13 +106,12 @@ impl YarnDependenciesStep {
         let dir = Path::new("/work").join(&self.dir);
         // Yarn defaults to its own registry. Use npm's registry instead, which follows the host's
         // configuration.
-        let registry = match npm.is_available() {
-            true => {
-                let mut query = npm.command(&["config", "get", "registry"]);
-                query.work_dir = dir.clone();
-                Some(b.capture_output(&query)?)
-            }
-            false => None,
+        let registry = if npm.is_available() {
+            let mut query = npm.command(&["config", "get", "registry"]);
+            query.work_dir = dir.clone();
+            Some(b.capture_output(&query)?)
+        } else {
+            None
         };
         let mut argv = vec![config.yarn_exe.clone()];
         argv.extend(["install", "--no-progress", "--non-interactive"].map(String::from));

@@ -331,9 +331,10 @@ pub(super) fn run(
         };
     }
     command.environ.extend(environ(b, pip));
-    match may_build {
-        true => b.run(&command).map(|()| true),
-        false => b.run_allowing_exit_code(&command, BUILD_REQUIRED_EXIT_CODE),
+    if may_build {
+        b.run(&command).map(|()| true)
+    } else {
+        b.run_allowing_exit_code(&command, BUILD_REQUIRED_EXIT_CODE)
     }
 }
 

@@ -246,9 +246,10 @@ impl PipRequirementLine<'_> {
 
     /// Returns the line's options with their values. Options start at the first word that begins with `-`.
     fn options(&self) -> Vec<(&'static str, String)> {
-        let start = match self.text.starts_with('-') {
-            true => Some(0),
-            false => self.text.find(" -"),
+        let start = if self.text.starts_with('-') {
+            Some(0)
+        } else {
+            self.text.find(" -")
         };
         let words = shell_split(start.and_then(|at| self.text.get(at..)).unwrap_or_default());
         let mut words = words.into_iter();
@@ -322,14 +323,15 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         let line = String::from_utf8_lossy(line);
         line.starts_with('#') && (line.contains("coding:") || line.contains("coding="))
     };
-    match bytes.split(|b| *b == b'\n').take(2).any(is_declaration) {
+    if bytes.split(|b| *b == b'\n').take(2).any(is_declaration) {
         // Decode as Latin-1. For other encodings this still preserves ASCII, which is all that the parser
         // needs.
-        true => Ok(bytes.iter().map(|b| char::from(*b)).collect()),
-        false => Err(
+        Ok(bytes.iter().map(|b| char::from(*b)).collect())
+    } else {
+        Err(
             "the file is not valid UTF-8; convert it, or declare its encoding in the first line: `# -*- \
              coding: latin-1 -*-`",
-        ),
+        )
     }
 }
 
@@ -337,9 +339,12 @@ fn utf16(bytes: &[u8], big_endian: bool) -> String {
     let units = bytes
         .chunks_exact(2)
         .filter_map(|pair| <[u8; 2]>::try_from(pair).ok());
-    let units = units.map(|pair| match big_endian {
-        true => u16::from_be_bytes(pair),
-        false => u16::from_le_bytes(pair),
+    let units = units.map(|pair| {
+        if big_endian {
+            u16::from_be_bytes(pair)
+        } else {
+            u16::from_le_bytes(pair)
+        }
     });
     char::decode_utf16(units)
         .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))

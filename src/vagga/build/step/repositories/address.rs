@@ -64,9 +64,10 @@ impl GitRepositoryLocation {
     pub fn submodule(&self, url: &str, project: &Path) -> Result<GitRepositoryLocation, VaggaError> {
         check_git_argument(url)?;
         let relative = url.starts_with("./") || url.starts_with("../");
-        let address = match relative {
-            true => join_relative_url(&self.address, url),
-            false => Some(url.to_owned()),
+        let address = if relative {
+            join_relative_url(&self.address, url)
+        } else {
+            Some(url.to_owned())
         };
         let invalid = |reason: &str| VaggaError::new(format!("{}: submodule {url:?} {reason}", self.url));
         let address = address.ok_or_else(|| {
@@ -80,28 +81,30 @@ impl GitRepositoryLocation {
                 !Path::new(&self.address).starts_with(project) || Path::new(&address).starts_with(project)
             }
         };
-        match allowed {
-            true => Ok(GitRepositoryLocation {
+        if allowed {
+            Ok(GitRepositoryLocation {
                 url: address.clone(),
                 address,
                 is_local: local,
-            }),
-            false => Err(invalid(
+            })
+        } else {
+            Err(invalid(
                 "is outside the directories that this build may read; use a remote URL for it in \
                  .gitmodules",
-            )),
+            ))
         }
     }
 }
 
 /// Rejects a URL or revision that is empty, contains a newline or NUL, or that Git would parse as an option.
 pub fn check_git_argument(word: &str) -> Result<(), VaggaError> {
-    match word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
-        true => Err(VaggaError::new(format!(
+    if word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
+        Err(VaggaError::new(format!(
             "{word:?} is not a valid repository URL or revision: it must not be empty, start with `-`, or \
              contain a newline or NUL"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -144,9 +147,10 @@ fn join_relative_url(base: &str, url: &str) -> Option<String> {
 /// Returns the name of a repository's directory in the cache.
 pub fn cache_name(url: &str) -> String {
     // Keep credentials out of the directory name.
-    let url = match url.starts_with("http") {
-        true => &fetch::split_userinfo(url).0,
-        false => url,
+    let url = if url.starts_with("http") {
+        &fetch::split_userinfo(url).0
+    } else {
+        url
     };
     let name = url.replace('%', "%25").replace('/', "%2F");
     if name.len() <= MAX_CACHE_NAME_BYTES {

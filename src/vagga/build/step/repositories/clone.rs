@@ -69,10 +69,7 @@ fn sanitize_clone(clone: &Path) -> io::Result<bool> {
     ignore_missing(fs::remove_file(clone.join("commondir")))?;
     let file = clone.join("config");
     let is_file = fs::symlink_metadata(&file).is_ok_and(|m| m.is_file());
-    let current = match is_file {
-        true => fs::read(&file)?,
-        false => Vec::new(),
-    };
+    let current = if is_file { fs::read(&file)? } else { Vec::new() };
     let sanitized = sanitized_config(&String::from_utf8_lossy(&current));
     if current != sanitized.as_bytes() {
         replace(&file, sanitized.as_bytes(), 0o644)?;
@@ -90,11 +87,10 @@ fn sanitized_config(current: &str) -> String {
         is_allowed.then(|| format!("\t{name} = {value}\n"))
     });
     let formats: String = formats.collect();
-    match formats.is_empty() {
-        true => "[core]\n\trepositoryformatversion = 0\n\tbare = true\n".into(),
-        false => {
-            format!("[core]\n\trepositoryformatversion = 1\n\tbare = true\n[extensions]\n{formats}")
-        }
+    if formats.is_empty() {
+        "[core]\n\trepositoryformatversion = 0\n\tbare = true\n".into()
+    } else {
+        format!("[core]\n\trepositoryformatversion = 1\n\tbare = true\n[extensions]\n{formats}")
     }
 }
 

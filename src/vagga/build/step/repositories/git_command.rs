@@ -80,9 +80,10 @@ impl<'a> GitCommandRunner<'a> {
             .command(dir, arguments)
             .output()
             .map_err(|e| spawn_failure(&e))?;
-        match output.status.success() {
-            true => Ok(output.stdout),
-            false => Err(self.exit_failure(arguments.first().copied().unwrap_or_default(), output.status)),
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(self.exit_failure(arguments.first().copied().unwrap_or_default(), output.status))
         }
     }
 
@@ -118,12 +119,13 @@ impl<'a> GitCommandRunner<'a> {
         for option in CLONE_CONFIG {
             command.args(["-c", option]);
         }
-        match self.proxies {
+        if self.proxies {
             // Git reads some proxy variables only in lower case.
-            true => drop(command.envs(proxies::all(&|name| std::env::var(name).ok()))),
-            false => proxies::PROXY_VARIABLES.iter().for_each(|name| {
+            drop(command.envs(proxies::all(&|name| std::env::var(name).ok())))
+        } else {
+            proxies::PROXY_VARIABLES.iter().for_each(|name| {
                 command.env_remove(name).env_remove(name.to_ascii_uppercase());
-            }),
+            })
         }
         if arguments.first() != Some(&"clone") {
             // Use the bare clone itself, even if a `.git` entry has been planted in it.

@@ -38,14 +38,17 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
     {
         return Ok(());
     }
-    let to_failure = |e: io::Error| match is_escape_error(&e) || dir.is_relative() {
-        true => VaggaError::new(format!("{url}: the repository is outside the project")).with_hint(
+    let to_failure = |e: io::Error| {
+        if is_escape_error(&e) || dir.is_relative() {
+            VaggaError::new(format!("{url}: the repository is outside the project")).with_hint(
             "use ./NAME for a directory in the project, or add the directory to `external-volumes` in your \
              settings and use /volumes/NAME",
-        ),
-        false => VaggaError::new(format!(
-            "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
-        )),
+        )
+        } else {
+            VaggaError::new(format!(
+                "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
+            ))
+        }
     };
     if dir.is_relative() {
         return Err(to_failure(io::ErrorKind::NotFound.into()));
@@ -56,14 +59,17 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
     if GitRepositoryMounts::detect(&dir).is_some() {
         return Ok(());
     }
-    check_git_dir_candidates(&root, &dir).map_err(|e| match is_escape_error(&e) {
-        true => VaggaError::new(format!(
-            "{url}: parts of the repository are stored outside the project"
-        ))
-        .with_hint("clone the repository into the project with `git clone --no-local`"),
-        false => VaggaError::new(format!(
-            "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
-        )),
+    check_git_dir_candidates(&root, &dir).map_err(|e| {
+        if is_escape_error(&e) {
+            VaggaError::new(format!(
+                "{url}: parts of the repository are stored outside the project"
+            ))
+            .with_hint("clone the repository into the project with `git clone --no-local`")
+        } else {
+            VaggaError::new(format!(
+                "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
+            ))
+        }
     })
 }
 
@@ -163,9 +169,10 @@ fn read_path_after(file: &Path, prefix: &[u8]) -> io::Result<Option<PathBuf>> {
 
 /// Reads `file`, or returns `None` if it is not a regular file.
 fn read_if_exists(file: &Path) -> io::Result<Option<Vec<u8>>> {
-    match file.is_file() {
-        true => read_limited(file).map(Some),
-        false => Ok(None),
+    if file.is_file() {
+        read_limited(file).map(Some)
+    } else {
+        Ok(None)
     }
 }
 

@@ -130,9 +130,10 @@ impl GemBundleStep {
         .into();
         // Up to Bundler 3, `BUNDLE_BIN` creates binstubs that load the whole Gemfile. Gems from Git need
         // these binstubs, but they fail if groups are excluded.
-        all.push(match self.without.is_empty() {
-            true => ("BUNDLE_BIN".into(), BIN_DIR.into()),
-            false => ("BUNDLE_WITHOUT".into(), self.without.join(":")),
+        all.push(if self.without.is_empty() {
+            ("BUNDLE_BIN".into(), BIN_DIR.into())
+        } else {
+            ("BUNDLE_WITHOUT".into(), self.without.join(":"))
         });
         all
     }

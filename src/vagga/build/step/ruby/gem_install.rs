@@ -24,9 +24,10 @@ impl BuildStep for GemInstallStep {
             return Ok(());
         }
         let is_legacy = rubygems_version(b, &gem)?.starts_with(['0', '1']);
-        let no_doc_flags: &[&str] = match is_legacy {
-            true => &["--no-rdoc", "--no-ri"],
-            false => &["--no-document"],
+        let no_doc_flags: &[&str] = if is_legacy {
+            &["--no-rdoc", "--no-ri"]
+        } else {
+            &["--no-document"]
         };
         let mut argv = vec![gem.as_str(), "install", "--bindir", BIN_DIR];
         argv.extend_from_slice(no_doc_flags);

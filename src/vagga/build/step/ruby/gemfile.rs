@@ -19,9 +19,10 @@ pub fn read_gemfiles(project: &ConfinedRootDir, gemfile: &Path) -> Result<Vec<(P
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;
     while let Some((path, text)) = all.get(nth) {
-        let referenced = match path.extension().is_some_and(|e| e == "gemspec") {
-            true => Vec::new(),
-            false => referenced_files(project, path.parent().unwrap_or(Path::new("")), text),
+        let referenced = if path.extension().is_some_and(|e| e == "gemspec") {
+            Vec::new()
+        } else {
+            referenced_files(project, path.parent().unwrap_or(Path::new("")), text)
         };
         for path in referenced {
             if !all.iter().any(|(seen, _)| *seen == path) {

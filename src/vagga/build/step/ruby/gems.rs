@@ -111,15 +111,16 @@ pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError
     if guest::find_program(&b.root, Path::new("bundle"), &path).is_ok() {
         return Ok(());
     }
-    match config(b)?.install_ruby {
-        true => provide_feature(b, BaseDistroFeature::Bundler),
-        false => b.run(&InContainerBuildCommand::new([
+    if config(b)?.install_ruby {
+        provide_feature(b, BaseDistroFeature::Bundler)
+    } else {
+        b.run(&InContainerBuildCommand::new([
             gem,
             "install",
             "--bindir",
             BIN_DIR,
             "--no-document",
             "bundler",
-        ])),
+        ]))
     }
 }

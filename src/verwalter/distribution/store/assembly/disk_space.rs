@@ -49,15 +49,16 @@ pub fn check_free_space(
     let disk = space(existing_dir).map_err(|e| format!("{}: {e}", existing_dir.display()))?;
     let reserved = reserve.bytes_for(disk.size);
     let usable = disk.available.saturating_sub(reserved);
-    match needed <= usable {
-        true => Ok(()),
-        false => Err(format!(
+    if needed <= usable {
+        Ok(())
+    } else {
+        Err(format!(
             "not enough disk space for {name}: it needs {}, but only {} is free above the reserve of {}; \
              free some space or lower `free` in accept.yaml",
             size(needed),
             size(usable),
             size(reserved)
-        )),
+        ))
     }
 }
 

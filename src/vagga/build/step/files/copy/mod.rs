@@ -71,12 +71,13 @@ impl BuildStep for CopyStep {
         let stats = stats.map_err(|e| {
             let in_project = self.source.is_relative() && b.project.root.join(&self.source).exists();
             let suggested_source = Path::new("/work").join(&self.source);
-            match in_project {
-                true => e.with_hint(format!(
+            if in_project {
+                e.with_hint(format!(
                     "the project is mounted at /work; use `source: {}`",
                     suggested_source.display()
-                )),
-                false => e,
+                ))
+            } else {
+                e
             }
         })?;
         warn_about_skipped(b, &stats);
@@ -178,9 +179,10 @@ impl CopyStep {
 
     fn options(&self) -> DirTreeCopyOptions {
         DirTreeCopyOptions {
-            mode: match self.preserve_permissions {
-                true => CopyPermissionPolicy::Keep,
-                false => CopyPermissionPolicy::Umask(self.umask),
+            mode: if self.preserve_permissions {
+                CopyPermissionPolicy::Keep
+            } else {
+                CopyPermissionPolicy::Umask(self.umask)
             },
             uid: self.owner_uid,
             gid: self.owner_gid,

@@ -112,9 +112,10 @@ pub fn export(
     };
     let status = running.wait().with_action("wait for `git archive`")?;
     unpacked.map_err(|e| unpack::to_failure(&e).with_context(program.url()))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(program.exit_failure("archive", status)),
+    if status.success() {
+        Ok(())
+    } else {
+        Err(program.exit_failure("archive", status))
     }
 }
 
