@@ -88,8 +88,8 @@ mod lithos {
     use orchestration::config::keys::HasConfigSchema;
     use orchestration::config::reference::dashed;
     use orchestration::lithos::config::{
-        IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig, LithosVolumeConfig,
-        ProcessesFileEntry, SandboxConfig, TcpPortConfig, TemplateVariableType,
+        ConfiguredProcess, IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig,
+        LithosVolumeConfig, SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
 
     pub const PAGES: &[ReferencePage] = &[ReferencePage {
@@ -105,7 +105,7 @@ mod lithos {
         let (prefix, keys) = match name {
             "master" => ("", LithosMasterConfig::KEYS),
             "sandbox" => ("", SandboxConfig::KEYS),
-            "processes" => ("", ProcessesFileEntry::KEYS),
+            "processes" => ("", ConfiguredProcess::KEYS),
             "container" => ("", LithosContainerConfig::KEYS),
             "id-map" => ("uid-map: ", IdMappingConfig::KEYS),
             "io-rates" => ("max-io: PATH: ", IoRateLimits::KEYS),

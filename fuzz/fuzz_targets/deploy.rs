@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use orchestration::image::index::ImageIndex;
 use orchestration::image::layout::ImageBlockLayout;
 use orchestration::sys::time::MonotonicTime;
-use orchestration::verwalter::distribution::exchange::{ImageExchangeStateMachine, MissingImageDataLookup};
+use orchestration::verwalter::distribution::exchange::{ImageTransferStateMachine, MissingImagePartsLookup};
 use orchestration::verwalter::distribution::{
     block_ranges, manifest::SignedReleaseManifest, messages::NodeReleaseAnnouncement,
 };
@@ -14,7 +14,7 @@ use orchestration::verwalter::distribution::{
 /// A node that has no releases, indexes or blocks.
 struct EmptyStore;
 
-impl MissingImageDataLookup for EmptyStore {
+impl MissingImagePartsLookup for EmptyStore {
     fn needs_manifest(&self, _: &str, _: &str) -> bool {
         true
     }
@@ -34,7 +34,7 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = block_ranges::decode(text, 1000);
     let _ = ImageBlockLayout::parse(text);
     if let Ok(announcement) = serde_json::from_str::<NodeReleaseAnnouncement>(text) {
-        let mut exchange = ImageExchangeStateMachine::new(1);
+        let mut exchange = ImageTransferStateMachine::new(1);
         exchange.set_peers(&[(announcement.node.clone(), ([127, 0, 0, 1], 1).into())].into());
         exchange.receive_announcement(announcement);
         exchange.next_requests(&EmptyStore, MonotonicTime::from_millis(1));

@@ -9,14 +9,14 @@ use crate::http::HttpRequest;
 
 /// The view of the process list that a client gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProcessListAccess {
+pub enum ProcessListAccessLevel {
     /// Complete command lines.
     Full,
     /// Program names only.
     Restricted,
 }
 
-impl ProcessListAccess {
+impl ProcessListAccessLevel {
     /// Determines the access level of a client. If the cluster has a key, a remote client that does not
     /// authenticate with that key is restricted. Local clients get full access, because they can read `/proc`
     /// anyway.
@@ -25,11 +25,11 @@ impl ProcessListAccess {
         request: &HttpRequest,
         is_local: impl Fn() -> bool,
         now: ClockReading,
-    ) -> ProcessListAccess {
+    ) -> ProcessListAccessLevel {
         if auth::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
-            ProcessListAccess::Full
+            ProcessListAccessLevel::Full
         } else {
-            ProcessListAccess::Restricted
+            ProcessListAccessLevel::Restricted
         }
     }
 
@@ -37,7 +37,7 @@ impl ProcessListAccess {
     /// kernel's name for the process. The first argument is not safe to show, because many servers overwrite
     /// it with their whole command line.
     pub fn view(self, process: &ProcessSnapshot) -> Cow<'_, ProcessSnapshot> {
-        if self == ProcessListAccess::Full || process.cmdline.is_empty() {
+        if self == ProcessListAccessLevel::Full || process.cmdline.is_empty() {
             return Cow::Borrowed(process);
         }
         Cow::Owned(ProcessSnapshot {
@@ -48,7 +48,7 @@ impl ProcessListAccess {
 
     /// Returns a notice for the user if command lines are hidden.
     pub fn notice(self) -> Option<&'static str> {
-        (self == ProcessListAccess::Restricted).then_some(
+        (self == ProcessListAccessLevel::Restricted).then_some(
             "Command lines require the cluster key. In a browser, use the link from \"cantal login\".",
         )
     }

@@ -7,14 +7,14 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use super::access::ProcessListAccess;
+use super::access::ProcessListAccessLevel;
 use super::alerts::AlertManager;
 use super::api::AgentApiReply;
 use super::carbon::CarbonExporter;
 use super::events::MonitoringEvent;
 use super::fan_out::QueryFanOut;
 use super::flags::CantalAgentOptions;
-use super::gossip::{GossipNodeIdentity, GossipProtocolState, MAX_PACKET_BYTES};
+use super::gossip::{GossipNodeIdentity, GossipStateMachine, MAX_PACKET_BYTES};
 use super::graphql::{CantalGraphqlResolver, SCHEMA};
 use super::history::{self, MetricHistory};
 use super::host::{advertised_addresses, host_name, raise_fd_limit};
@@ -68,7 +68,7 @@ pub struct MonitoringAgent {
     fan_out: QueryFanOut,
     /// GraphQL subscriptions, grouped by the process list access level that each client had when it
     /// connected.
-    subscriptions: [(ProcessListAccess, GraphqlSubscriptions); 2],
+    subscriptions: [(ProcessListAccessLevel, GraphqlSubscriptions); 2],
     /// POST requests that are waiting to be handled, one per loop iteration.
     queued_requests: VecDeque<(http::HttpConnectionId, http::HttpRequest)>,
     socket: Option<UdpSocket>,
@@ -144,7 +144,7 @@ impl MonitoringAgent {
             },
             clock,
             fan_out: QueryFanOut::new(&poller, 2),
-            subscriptions: [ProcessListAccess::Full, ProcessListAccess::Restricted]
+            subscriptions: [ProcessListAccessLevel::Full, ProcessListAccessLevel::Restricted]
                 .map(|access| (access, GraphqlSubscriptions::new(&SCHEMA))),
             queued_requests: VecDeque::new(),
             poller,
@@ -212,7 +212,7 @@ impl MonitoringAgent {
             name,
             addresses,
         };
-        let mut gossip = GossipProtocolState::new(identity, u64::from_ne_bytes(random::bytes()?), now)
+        let mut gossip = GossipStateMachine::new(identity, u64::from_ne_bytes(random::bytes()?), now)
             .with_networks(self.options.networks.clone());
         self.options
             .join
@@ -243,7 +243,7 @@ impl MonitoringAgent {
             let deadlines = [
                 Some(self.next_scan),
                 Some(self.next_refresh),
-                self.state.gossip.as_ref().map(GossipProtocolState::deadline),
+                self.state.gossip.as_ref().map(GossipStateMachine::deadline),
                 self.server.deadline(),
                 (!self.queued_requests.is_empty()).then_some(MonotonicTime::ZERO),
                 self.state.carbon.deadline(),
@@ -292,7 +292,7 @@ impl MonitoringAgent {
             }
             let history = &self.state.history;
             let gossip = self.state.gossip.as_ref();
-            let peers = || gossip.map(GossipProtocolState::saved_peers).unwrap_or_default();
+            let peers = || gossip.map(GossipStateMachine::saved_peers).unwrap_or_default();
             let storage = self.state.storage.as_mut();
             if let Some(line) =
                 storage.and_then(|storage| storage.tick(&self.poller, &events, history, peers, now))
@@ -370,7 +370,7 @@ impl MonitoringAgent {
             .state
             .gossip
             .as_ref()
-            .map(GossipProtocolState::saved_peers)
+            .map(GossipStateMachine::saved_peers)
             .unwrap_or_default();
         if let Some(line) = storage.and_then(|storage| storage.finish(&self.state.history, peers, now)) {
             self.journal.warn(&line);
@@ -412,7 +412,7 @@ impl MonitoringAgent {
     ) {
         let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
         if request.path == "/graphql" && request.wants_websocket() {
-            let access = ProcessListAccess::for_request(&self.state, request, is_local, now);
+            let access = ProcessListAccessLevel::for_request(&self.state, request, is_local, now);
             if let Err(response) = http::protect(request, &self.state.allowed_host_names) {
                 self.server.respond(client, response);
             } else if let Some((_, group)) = self.subscriptions.iter_mut().find(|(level, _)| *level == access)
@@ -524,7 +524,7 @@ impl MonitoringAgent {
 
     /// Sends the queued gossip packets and logs the queued gossip warnings.
     fn flush_gossip(&mut self) {
-        let output = self.state.gossip.as_mut().map(GossipProtocolState::take_output);
+        let output = self.state.gossip.as_mut().map(GossipStateMachine::take_output);
         let (packets, warnings) = output.unwrap_or_default();
         for mut packet in packets {
             self.state.keys.append_mac(MAC_PURPOSE, &mut packet.bytes);

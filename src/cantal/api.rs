@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
 
-use super::access::ProcessListAccess;
+use super::access::ProcessListAccessLevel;
 use super::alerts::MonitoringAlert;
 use super::cbor;
 use super::fan_out::{FanOutResponseFormat, FanOutTargetNode};
-use super::gossip::{GossipPeerView, GossipProtocolState};
+use super::gossip::{GossipPeerJson, GossipStateMachine};
 use super::graphql::{CantalGraphqlResolver, SCHEMA};
 use super::page::serve_web_ui;
 use super::prometheus::{self, ExpositionFormat};
@@ -20,7 +20,7 @@ use super::query::{
     ParsedMetricQuery,
 };
 use super::routes::{CantalEndpoint, ROUTES};
-use super::scan::{ExitedProcessUsage, ProcessSnapshot};
+use super::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
 use super::state::MonitoringAgentState;
 use super::storage::HistorySaveStats;
 use crate::cluster::{ClockReading, MachineId};
@@ -121,7 +121,7 @@ impl MonitoringAgentState {
         is_local: impl Fn() -> bool,
         now: ClockReading,
     ) -> HttpResponse {
-        let access = || ProcessListAccess::for_request(self, request, &is_local, now);
+        let access = || ProcessListAccessLevel::for_request(self, request, &is_local, now);
         match call {
             CantalEndpoint::Status => self.status_response(extension, now),
             CantalEndpoint::Peers => self.peers_response(extension, now, false),
@@ -171,7 +171,7 @@ impl MonitoringAgentState {
             .iter()
             .flat_map(|gossip| gossip.peer_views(now))
             .filter(|peer| peer.is_alive);
-        let to_target = |peer: GossipPeerView<'_>| {
+        let to_target = |peer: GossipPeerJson<'_>| {
             let (id, name, address) = (peer.id.to_string(), peer.name.to_string(), peer.primary_addr?);
             Some(FanOutTargetNode { id, name, address })
         };
@@ -216,7 +216,7 @@ impl MonitoringAgentState {
             .gossip
             .as_ref()
             .map_or((0, 0), |gossip| gossip.peer_counts(now));
-        let identity = self.gossip.as_ref().map(GossipProtocolState::identity);
+        let identity = self.gossip.as_ref().map(GossipStateMachine::identity);
         let usage = self.usage.report(now.wall);
         let (applications, rejected) = self.scan.application_stats();
         let status = AgentStatusResponse {
@@ -233,7 +233,7 @@ impl MonitoringAgentState {
             networks: self
                 .gossip
                 .iter()
-                .flat_map(GossipProtocolState::networks)
+                .flat_map(GossipStateMachine::networks)
                 .map(ToString::to_string)
                 .collect(),
             num_peers,
@@ -255,13 +255,13 @@ impl MonitoringAgentState {
         HttpResponse::formatted(&status, extension)
     }
 
-    fn processes_response(&self, extension: &str, access: ProcessListAccess) -> HttpResponse {
+    fn processes_response(&self, extension: &str, access: ProcessListAccessLevel) -> HttpResponse {
         #[derive(Serialize)]
         struct ProcessListResponse<'a> {
             boot_time: u64,
             all: Vec<Cow<'a, ProcessSnapshot>>,
             #[serde(skip_serializing_if = "Option::is_none")]
-            ended: Option<ExitedProcessUsage<'a>>,
+            ended: Option<ExitedProcessCpuUsage<'a>>,
             #[serde(skip_serializing_if = "Option::is_none")]
             hidden: Option<&'a str>,
         }
@@ -305,7 +305,7 @@ impl MonitoringAgentState {
     }
 
     fn prometheus_response(&self, format: ExpositionFormat, now: ClockReading) -> HttpResponse {
-        let node_info = prometheus::PrometheusScrapeContext {
+        let node_info = prometheus::PrometheusHostMetadata {
             host: &self.names[0],
             kernel: self.scan.kernel_release(),
             boot_time: self.scan.boot_time(),
@@ -359,7 +359,7 @@ impl MonitoringAgentState {
     fn peers_response(&self, extension: &str, now: ClockReading, only_remote: bool) -> HttpResponse {
         #[derive(Serialize)]
         struct PeerListResponse<'a> {
-            peers: Vec<GossipPeerView<'a>>,
+            peers: Vec<GossipPeerJson<'a>>,
             pending: Vec<PendingPeerJson>,
             startup_time: UnixTime,
             /// True if the agent has a cluster key. `None` if the agent is not in a cluster, in which case no
@@ -368,7 +368,7 @@ impl MonitoringAgentState {
         }
         let gossip = self.gossip.iter();
         let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
-        let pending = gossip.flat_map(GossipProtocolState::pending);
+        let pending = gossip.flat_map(GossipStateMachine::pending);
         let body = PeerListResponse {
             peers: peers.filter(|peer| peer.has_remote || !only_remote).collect(),
             pending: pending

@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::alerts::built_in::AlertCheckInputs;
+use super::alerts::built_in::ScanResultsForAlerts;
 use super::alerts::AlertManager;
 use super::carbon::CarbonExporter;
 use super::events::{MonitoringEvent, MonitoringEventLog};
-use super::gossip::GossipProtocolState;
+use super::gossip::GossipStateMachine;
 use super::history::MetricHistory;
 use super::scan::MetricScanner;
 use super::storage::MonitoringAgentStorage;
 use crate::cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
-use crate::daemon::usage::ResourceUsageMonitor;
+use crate::daemon::usage::CpuMemoryIoMonitor;
 use crate::metrics::values::MetricValue;
 use crate::sys::time::MonotonicTime;
 
@@ -25,7 +25,7 @@ pub struct MonitoringAgentState {
     /// Start time of the agent.
     pub started: MonotonicTime,
     /// Cluster membership, or `None` if the agent is not in a cluster.
-    pub gossip: Option<GossipProtocolState>,
+    pub gossip: Option<GossipStateMachine>,
     /// Shared secret keys of the cluster.
     pub keys: ClusterKeyring,
     /// Authentication challenges for requests that modify state.
@@ -44,7 +44,7 @@ pub struct MonitoringAgentState {
     /// Log of recent events.
     pub events: MonitoringEventLog,
     /// Resource usage of the agent itself.
-    pub usage: ResourceUsageMonitor,
+    pub usage: CpuMemoryIoMonitor,
 }
 
 impl MonitoringAgentState {
@@ -69,7 +69,7 @@ impl MonitoringAgentState {
             || gossip.is_some_and(|gossip| gossip.is_notifier(now)),
             now,
         );
-        let facts = AlertCheckInputs {
+        let facts = ScanResultsForAlerts {
             history: &self.history,
             disks: self.scan.disks(),
             degraded_arrays: self.scan.degraded_arrays(),

@@ -17,6 +17,6 @@ mod table;
 mod tool;
 pub mod units;
 
-pub use parser::{ArgParseOutcome, CommandLineGrammar, ParsedArgs};
-pub use table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionSource};
+pub use parser::{CliParseResult, CommandLineGrammar, ParsedArgs};
+pub use table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
 pub use tool::{help_section, CliProgramSpec, CliSubcommandSpec, ManPageContent};

@@ -78,7 +78,7 @@ impl<K: Copy + PartialEq> ParsedArgs<K> {
 
 /// The result of parsing a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ArgParseOutcome<K> {
+pub enum CliParseResult<K> {
     /// `--help` was given. Contains the help text.
     Help(String),
     /// The command line is invalid. Contains the usage text, the error message and an optional hint, ending
@@ -90,9 +90,9 @@ pub enum ArgParseOutcome<K> {
 
 impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
     /// Parses `args`, which must not include the program name.
-    pub fn parse(&self, args: &[String]) -> ArgParseOutcome<K> {
+    pub fn parse(&self, args: &[String]) -> CliParseResult<K> {
         match self.parse_fast_path(args) {
-            Some(parsed) => ArgParseOutcome::Success(parsed),
+            Some(parsed) => CliParseResult::Success(parsed),
             None => self.parse_with_argparse(args),
         }
     }
@@ -126,16 +126,16 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
         Some(parsed)
     }
 
-    fn parse_with_argparse(&self, args: &[String]) -> ArgParseOutcome<K> {
+    fn parse_with_argparse(&self, args: &[String]) -> CliParseResult<K> {
         self.with_parser(|parser, collector| {
             let mut argv = vec![self.program.to_string()];
             argv.extend_from_slice(args);
             let (mut out, mut err) = (Vec::new(), Vec::new());
             match parser.parse(argv, &mut out, &mut err) {
                 Ok(()) => self.reject_options_as_values(collector.take()),
-                Err(0) if out.is_empty() => ArgParseOutcome::Success(collector.take()),
-                Err(0) => ArgParseOutcome::Help(text(out)),
-                Err(_) => ArgParseOutcome::UsageError(self.with_hint(text(err))),
+                Err(0) if out.is_empty() => CliParseResult::Success(collector.take()),
+                Err(0) => CliParseResult::Help(text(out)),
+                Err(_) => CliParseResult::UsageError(self.with_hint(text(err))),
             }
         })
     }
@@ -161,7 +161,7 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
 
     /// Rejects values of multi-value options that start with `-`. `argparse` accepts the argument after an
     /// option as its value even if it is another option.
-    fn reject_options_as_values(&self, parsed: ParsedArgs<K>) -> ArgParseOutcome<K> {
+    fn reject_options_as_values(&self, parsed: ParsedArgs<K>) -> CliParseResult<K> {
         for flag in self
             .flags
             .iter()
@@ -169,10 +169,10 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
         {
             if parsed.values(flag.key).iter().any(|v| v.starts_with('-')) {
                 let message = format!("Option {:?} requires an argument", flag.names);
-                return ArgParseOutcome::UsageError(self.usage_error(&message));
+                return CliParseResult::UsageError(self.usage_error(&message));
             }
         }
-        ArgParseOutcome::Success(parsed)
+        CliParseResult::Success(parsed)
     }
 
     /// Builds the `argparse` parser and calls `f` with the parser and the collector of its results.
@@ -406,7 +406,7 @@ mod tests {
             name: "args",
             arity: PositionalArgArity::Rest,
             help: "",
-            completion: super::super::ShellCompletionSource::Nothing,
+            completion: super::super::ShellCompletionKind::Nothing,
         }],
         stop_at_first_positional: false,
         keep_double_dash: false,
@@ -436,7 +436,7 @@ mod tests {
                 if let Some(parsed) = GRAMMAR.parse_fast_path(&line[..length]) {
                     assert_eq!(
                         GRAMMAR.parse_with_argparse(&line[..length]),
-                        ArgParseOutcome::Success(parsed),
+                        CliParseResult::Success(parsed),
                         "{line:?}"
                     );
                     fast_path_hits += 1;

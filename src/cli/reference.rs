@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::{
     CliOption, CliProgramSpec, CliSubcommandSpec, OptionValueKind, PositionalArg, PositionalArgArity,
-    ShellCompletionSource,
+    ShellCompletionKind,
 };
 
 /// Returns a Markdown table of the subcommands, if there are any, and a table of all options.
@@ -56,7 +56,7 @@ pub fn rows<K>(command: &CliSubcommandSpec<K>, common: &[CliOption<K>]) -> Strin
     let explained = command
         .positionals
         .iter()
-        .filter(|p| !matches!(p.completion, ShellCompletionSource::Dynamic(_)));
+        .filter(|p| !matches!(p.completion, ShellCompletionKind::Dynamic(_)));
     let explained: String = explained
         .map(|p| format!("; {}: {}", code(&p.name.to_uppercase()), cell(p.help)))
         .collect();

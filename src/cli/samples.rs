@@ -2,7 +2,7 @@
 
 use super::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
-    ShellCompletionSource,
+    ShellCompletionKind,
 };
 
 /// Option keys of the sample programs.
@@ -30,17 +30,17 @@ pub const SIMPLE_TOOL: CliProgramSpec<SampleProgramOptionKey> = CliProgramSpec {
             name: "sandbox",
             arity: PositionalArgArity::Required,
             help: "Name of the sandbox",
-            completion: ShellCompletionSource::NamesIn("/etc/sample", ".yaml"),
+            completion: ShellCompletionKind::NamesIn("/etc/sample", ".yaml"),
         },
         PositionalArg {
             name: "args",
             arity: PositionalArgArity::Rest,
             help: "Arguments",
-            completion: ShellCompletionSource::Nothing,
+            completion: ShellCompletionKind::Nothing,
         },
     ],
     stop_at_first_positional: true,
-    value_completions: &[("FILE", ShellCompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionKind::Files)],
     manual: ManPageContent {
         section: 8,
         description: &["First paragraph.", "Second one."],
@@ -68,7 +68,7 @@ pub const TOOL_WITH_COMMANDS: CliProgramSpec<SampleProgramOptionKey> = CliProgra
     ],
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[("FILE", ShellCompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionKind::Files)],
     usage_exit: 1,
     ..CliProgramSpec::new("sample_many", "locks boxes")
 };

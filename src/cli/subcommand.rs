@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use super::output::print_stderr;
 use super::tool::with_key;
-use super::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
+use super::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::sys::process;
 
 /// The command line of a program that runs as a subcommand.
@@ -91,7 +91,7 @@ impl MulticallSubcommand {
                 name: "command",
                 arity: PositionalArgArity::Required,
                 help: format!("One of {}", nested.join(", ")).leak(),
-                completion: ShellCompletionSource::Words(nested.leak()),
+                completion: ShellCompletionKind::Words(nested.leak()),
             }]
             .leak()
         };
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(nested.flags.len(), 2);
         assert_eq!(
             nested.positionals[0].completion,
-            ShellCompletionSource::Words(&["lock", "unlock"])
+            ShellCompletionKind::Words(&["lock", "unlock"])
         );
     }
 }

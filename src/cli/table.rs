@@ -88,7 +88,7 @@ pub enum PositionalArgArity {
 
 /// The source of shell completions for a command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ShellCompletionSource {
+pub enum ShellCompletionKind {
     /// No completions.
     Nothing,
     /// File names.
@@ -115,5 +115,5 @@ pub struct PositionalArg {
     /// Description for the help text.
     pub help: &'static str,
     /// The source of shell completions for the argument.
-    pub completion: ShellCompletionSource,
+    pub completion: ShellCompletionKind,
 }

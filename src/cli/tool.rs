@@ -9,8 +9,8 @@ use std::fmt::Display;
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
-    completion, manual, ArgParseOutcome, CliOption, CommandLineGrammar, OptionValueKind, ParsedArgs,
-    PositionalArg, PositionalArgArity, ShellCompletionSource,
+    completion, manual, CliOption, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs,
+    PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::config::suggest;
 use crate::sys::startup;
@@ -63,7 +63,7 @@ pub struct CliProgramSpec<K: 'static> {
     pub version_includes_name: bool,
     /// Shell completions for option values, by placeholder name. Values that are not listed have no
     /// completions.
-    pub value_completions: &'static [(&'static str, ShellCompletionSource)],
+    pub value_completions: &'static [(&'static str, ShellCompletionKind)],
     /// Exit code for an invalid command line.
     pub usage_exit: i32,
     /// Content that appears only in the man page.
@@ -93,13 +93,13 @@ const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
         name: "command",
         arity: PositionalArgArity::Required,
         help: "The command to run",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
     PositionalArg {
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Options and arguments for the command",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ];
 
@@ -172,10 +172,10 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         let flags = self.all_flags();
         let grammar = self.grammar(&flags);
         let outcome = match grammar.parse(&args) {
-            ArgParseOutcome::Help(_) if !self.commands.is_empty() => {
-                ArgParseOutcome::Help(self.overview_help())
+            CliParseResult::Help(_) if !self.commands.is_empty() => {
+                CliParseResult::Help(self.overview_help())
             }
-            ArgParseOutcome::Help(_) => ArgParseOutcome::Help(
+            CliParseResult::Help(_) => CliParseResult::Help(
                 CommandLineGrammar {
                     about: &self.summary(),
                     ..grammar
@@ -262,14 +262,14 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         Ok(parsed)
     }
 
-    fn handle_outcome<T>(&self, outcome: ArgParseOutcome<T>) -> Result<ParsedArgs<T>, i32> {
+    fn handle_outcome<T>(&self, outcome: CliParseResult<T>) -> Result<ParsedArgs<T>, i32> {
         match outcome {
-            ArgParseOutcome::Help(text) => Err(self.show(&self.with_exit_codes(text))),
-            ArgParseOutcome::UsageError(text) => {
+            CliParseResult::Help(text) => Err(self.show(&self.with_exit_codes(text))),
+            CliParseResult::UsageError(text) => {
                 print_stderr(&text);
                 Err(self.usage_exit)
             }
-            ArgParseOutcome::Success(parsed) => Ok(parsed),
+            CliParseResult::Success(parsed) => Ok(parsed),
         }
     }
 

@@ -9,4 +9,4 @@ pub mod enter;
 pub mod plan;
 
 pub use enter::{MountOpError, PreparedMountPlan};
-pub use plan::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+pub use plan::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};

@@ -21,18 +21,18 @@ pub struct MountPlan {
 pub enum RootfsBaseFilesystem {
     /// A recursive bind mount of a host directory.
     Bind {
-        source: MountOpSource,
+        source: BindMountSource,
         /// If false, the mount is read-only. Existing mount flags such as `nodev` are always preserved.
         write: bool,
     },
     /// An overlay file system. Writes go to `upper`, and `lower` is never modified.
     Overlay {
         /// The read-only lower directory on the host.
-        lower: MountOpSource,
+        lower: BindMountSource,
         /// The directory that receives all changes.
-        upper: MountOpSource,
+        upper: BindMountSource,
         /// An empty directory on the same file system as `upper`.
-        work: MountOpSource,
+        work: BindMountSource,
     },
     /// An empty tmpfs with mode 755, limited to half of the host's memory.
     Tmpfs,
@@ -40,7 +40,7 @@ pub enum RootfsBaseFilesystem {
 
 /// The source of a bind mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MountOpSource {
+pub enum BindMountSource {
     /// A trusted host path. Symlinks in the path are followed.
     Host(PathBuf),
     /// `path` inside the host directory `dir`. Symlinks in `path` cannot escape `dir`.
@@ -77,14 +77,14 @@ pub struct FileOwnerOverride {
 pub enum MountOperation {
     /// A recursive bind mount of a directory or file.
     Bind {
-        source: MountOpSource,
+        source: BindMountSource,
         target: PathBuf,
         /// If false, the mount and all its submounts are read-only.
         write: bool,
     },
     /// A recursive bind mount of a directory or file, with restrictive mount flags.
     Volume {
-        source: MountOpSource,
+        source: BindMountSource,
         /// The mount point, which must exist.
         target: PathBuf,
         /// Restrictions that apply to the mount and all its submounts.
@@ -158,7 +158,7 @@ pub enum MountOperation {
         /// The mount point. It gets the mode and owner of the copied directory.
         target: PathBuf,
         /// The root to copy from, or `None` for the new root itself.
-        from: Option<MountOpSource>,
+        from: Option<BindMountSource>,
         /// The size limit in bytes, including the copied files.
         size: u64,
         /// The owner of every copied entry and of the top directory of the copy.
@@ -198,7 +198,7 @@ impl MountOperation {
     /// Returns a read-only bind mount of a host path.
     pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOperation {
         MountOperation::Bind {
-            source: MountOpSource::Host(source.into()),
+            source: BindMountSource::Host(source.into()),
             target: target.into(),
             write: false,
         }
@@ -207,7 +207,7 @@ impl MountOperation {
     /// Returns a writable bind mount of a host path.
     pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> MountOperation {
         MountOperation::Bind {
-            source: MountOpSource::Host(source.into()),
+            source: BindMountSource::Host(source.into()),
             target: target.into(),
             write: true,
         }
@@ -236,15 +236,15 @@ impl fmt::Display for RootfsBaseFilesystem {
     }
 }
 
-impl fmt::Display for MountOpSource {
+impl fmt::Display for BindMountSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MountOpSource::Host(path) => write!(f, "{}", path.display()),
-            MountOpSource::Beneath { dir, path } => {
+            BindMountSource::Host(path) => write!(f, "{}", path.display()),
+            BindMountSource::Beneath { dir, path } => {
                 write!(f, "{}//{}", dir.display(), relative(path).display())
             }
-            MountOpSource::Detached(_) => write!(f, "(memory)"),
-            MountOpSource::Root(path) => write!(f, "(root)/{}", relative(path).display()),
+            BindMountSource::Detached(_) => write!(f, "(memory)"),
+            BindMountSource::Root(path) => write!(f, "(root)/{}", relative(path).display()),
         }
     }
 }
@@ -326,7 +326,7 @@ mod tests {
     fn plan_prints_one_line_per_operation() {
         let plan = MountPlan {
             base: RootfsBaseFilesystem::Bind {
-                source: MountOpSource::Host("/p/root".into()),
+                source: BindMountSource::Host("/p/root".into()),
                 write: false,
             },
             ops: vec![
@@ -341,7 +341,7 @@ mod tests {
                     owner: FileOwnerOverride::default(),
                 },
                 MountOperation::Bind {
-                    source: MountOpSource::Beneath {
+                    source: BindMountSource::Beneath {
                         dir: "/p".into(),
                         path: "/a/b".into(),
                     },

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::sys::listeners::{self, ListenSocketOwnership};
+use crate::sys::listeners::{self, ListenerOwnerCheckResult};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::ProcfsReader;
 
@@ -17,8 +17,8 @@ pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
 
 /// Determines whether the socket that listens on `address` belongs to a process in this container. Every
 /// process that is visible in the container's own `/proc` is assumed to belong to the container.
-pub fn listener_owner(address: &SocketAddr) -> ListenSocketOwnership {
-    let find_owner = || -> io::Result<ListenSocketOwnership> {
+pub fn listener_owner(address: &SocketAddr) -> ListenerOwnerCheckResult {
+    let find_owner = || -> io::Result<ListenerOwnerCheckResult> {
         let mut proc = ProcfsReader::open(Path::new("/proc"))?;
         // A container that could not mount its own procfs also sees outside processes. In that case the owner
         // of the socket cannot be determined.
@@ -27,10 +27,10 @@ pub fn listener_owner(address: &SocketAddr) -> ListenSocketOwnership {
         if has_own_procfs {
             listeners::listener_owner(&mut proc, address, &container_pids)
         } else {
-            Ok(ListenSocketOwnership::Unknown)
+            Ok(ListenerOwnerCheckResult::Unknown)
         }
     };
-    find_owner().unwrap_or(ListenSocketOwnership::Unknown)
+    find_owner().unwrap_or(ListenerOwnerCheckResult::Unknown)
 }
 
 /// Returns the inodes of all sockets that listen on `address`, whichever process owns them. The list is empty

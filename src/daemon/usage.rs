@@ -23,14 +23,14 @@ const MIN_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Measures the resource usage of this process. Each report contains the rates since the previous report, or
 /// since the start of the process for the first report.
 #[derive(Debug, Default)]
-pub struct ResourceUsageMonitor {
-    last: RefCell<Option<(ResourceUsageSample, Rc<ResourceUsageReport>)>>,
+pub struct CpuMemoryIoMonitor {
+    last: RefCell<Option<(CpuMemoryIoSample, Rc<CpuMemoryIoReport>)>>,
     emulated_proc_files: OnceCell<ProcFuseMounts>,
 }
 
 /// The CPU, memory and I/O usage of this process.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ResourceUsageReport {
+pub struct CpuMemoryIoReport {
     /// Metrics of the process. Times are in milliseconds, sizes are in bytes, and rates are per second. The
     /// CPU usage of the process is a percentage of one CPU. The CPU usage of the system is a percentage of
     /// all CPUs.
@@ -41,7 +41,7 @@ pub struct ResourceUsageReport {
 
 /// The values of the resource counters at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct ResourceUsageSample {
+struct CpuMemoryIoSample {
     /// The time of the sample, in milliseconds since boot. `start_ms` is the start time of the process in the
     /// same unit.
     uptime_ms: u64,
@@ -74,9 +74,9 @@ const MEMORY_FIELDS: [(&str, &str); 5] = [
     ("memory_swap", "VmSwap"),
 ];
 
-impl ResourceUsageMonitor {
+impl CpuMemoryIoMonitor {
     /// Returns the resource usage since the previous report.
-    pub fn report(&self, time: UnixTime) -> Rc<ResourceUsageReport> {
+    pub fn report(&self, time: UnixTime) -> Rc<CpuMemoryIoReport> {
         let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
             let before = UnixTime::from_millis(report.process["timestamp"].as_u64().unwrap_or_default());
@@ -92,9 +92,9 @@ impl ResourceUsageMonitor {
         };
         let before = match &*last {
             Some((before, _)) => *before,
-            None => ResourceUsageSample {
+            None => CpuMemoryIoSample {
                 uptime_ms: sample.start_ms,
-                ..ResourceUsageSample::default()
+                ..CpuMemoryIoSample::default()
             },
         };
         let report = Rc::new(build_report(&before, &sample, memory, time));
@@ -105,17 +105,17 @@ impl ResourceUsageMonitor {
 
 /// Samples the counters and the memory usage. Returns `None` if `/proc` is unavailable. Values from files
 /// that cannot be read are 0.
-fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(ResourceUsageSample, Value)> {
+fn measure(emulated_proc_files: &OnceCell<ProcFuseMounts>) -> Option<(CpuMemoryIoSample, Value)> {
     let mut proc = ProcfsReader::open(Path::new("/proc")).ok()?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK);
     let ticks = u64::try_from(ticks.ok().flatten().unwrap_or(100))
         .unwrap_or(100)
         .max(1);
-    let mut sample = ResourceUsageSample {
+    let mut sample = CpuMemoryIoSample {
         // Avoid `/proc/uptime`. Under lxcfs it may hang, and it has a different origin than process start
         // times.
         uptime_ms: monotonic::boot_time_millis(),
-        ..ResourceUsageSample::default()
+        ..CpuMemoryIoSample::default()
     };
     let stat = ProcPidStatFields::parse(proc.read_all("self/stat").ok()?)?;
     let millis = |count: u64| count.saturating_mul(1000) / ticks;
@@ -169,11 +169,11 @@ fn cgroup_cpu_times(uptime_ms: u64) -> Option<[u64; 2]> {
 }
 
 fn build_report(
-    before: &ResourceUsageSample,
-    after: &ResourceUsageSample,
+    before: &CpuMemoryIoSample,
+    after: &CpuMemoryIoSample,
     memory: Value,
     time: UnixTime,
-) -> ResourceUsageReport {
+) -> CpuMemoryIoReport {
     let duration = after.uptime_ms.saturating_sub(before.uptime_ms).max(1);
     let percent = |part: u64, whole: u64| (part as f64 * 1000.0 / whole.max(1) as f64).round() / 10.0;
     let [user, system] =
@@ -204,7 +204,7 @@ fn build_report(
         "user_cpu": percent(user, duration),
         "system_cpu": percent(system, duration),
     });
-    ResourceUsageReport {
+    CpuMemoryIoReport {
         process,
         threads: json!({ "main": main }),
     }
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn computes_rates_since_previous_sample() {
-        let before = ResourceUsageSample {
+        let before = CpuMemoryIoSample {
             uptime_ms: 10_000,
             start_ms: 4000,
             process_cpu_ms: [100, 100],
@@ -224,7 +224,7 @@ mod tests {
             system_cpu: [50, 100],
             io: [0, 0, 0, 1000, 0, 0, 0],
         };
-        let after = ResourceUsageSample {
+        let after = CpuMemoryIoSample {
             uptime_ms: 12_000,
             process_cpu_ms: [140, 110],
             children_cpu_ms: 50,
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn reports_memory_usage_and_reuses_recent_report() {
-        let usage = ResourceUsageMonitor::default();
+        let usage = CpuMemoryIoMonitor::default();
         let first = usage.report(UnixTime::from_millis(1_900_000_000_000));
         assert!(
             first.process["memory_rss"].as_u64().unwrap() > 1 << 20,

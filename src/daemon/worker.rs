@@ -11,7 +11,7 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::signal::{SigSet, Signal};
 
 use crate::sys::descriptors::close_all_but;
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::sys::{pidfd, poll};
 
 /// Maximum time to wait for a worker to exit after SIGKILL.
@@ -47,7 +47,7 @@ impl ForkedWorkerProcess {
         work: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<ForkedWorkerProcess> {
         let (read, write) = process::pipe()?;
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty())? else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
             block_signals();
             // It is especially important to close the daemon's lock file, because the worker may outlive the

@@ -4,12 +4,12 @@
 //! language. Clients can fetch the schema through introspection.
 //!
 //! ```
-//! use orchestration::graphql::{FieldResolver, GraphqlSchema, SelectedField};
+//! use orchestration::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 //! use serde_json::{json, Value};
 //!
 //! struct Clock;
-//! impl FieldResolver for Clock {
-//!     fn resolve(&self, selected: &SelectedField) -> Value {
+//! impl GraphqlFieldResolver for Clock {
+//!     fn resolve(&self, selected: &SelectedGraphqlField) -> Value {
 //!         match &*selected.name {
 //!             "time" => json!({"hour": 12, "minute": 5}),
 //!             _ => Value::Null,

@@ -72,7 +72,7 @@ pub enum SubscriptionUpdatePolicy {
 #[derive(Debug)]
 pub struct GraphqlSubscriptions {
     schema: &'static GraphqlSchema,
-    clients: BTreeMap<HttpConnectionId, GraphqlSubscriberState>,
+    clients: BTreeMap<HttpConnectionId, GraphqlWebSocketSession>,
 }
 
 impl GraphqlSubscriptions {
@@ -99,7 +99,7 @@ impl GraphqlSubscriptions {
             .unwrap_or_default();
         let (name, protocol) = GraphqlWebSocketProtocol::negotiate(&offered);
         if server.upgrade(id, Some(name)) {
-            self.clients.insert(id, GraphqlSubscriberState::new(protocol));
+            self.clients.insert(id, GraphqlWebSocketSession::new(protocol));
         }
     }
 
@@ -165,7 +165,7 @@ fn send(server: &mut HttpServer, id: HttpConnectionId, text: String) {
 
 /// The protocol state of one WebSocket connection. It performs no I/O.
 #[derive(Debug)]
-struct GraphqlSubscriberState {
+struct GraphqlWebSocketSession {
     protocol: GraphqlWebSocketProtocol,
     /// True once the client has sent `connection_init`.
     is_initialized: bool,
@@ -180,9 +180,9 @@ struct ActiveGraphqlSubscription {
     last_result: String,
 }
 
-impl GraphqlSubscriberState {
-    fn new(protocol: GraphqlWebSocketProtocol) -> GraphqlSubscriberState {
-        GraphqlSubscriberState {
+impl GraphqlWebSocketSession {
+    fn new(protocol: GraphqlWebSocketProtocol) -> GraphqlWebSocketSession {
+        GraphqlWebSocketSession {
             protocol,
             is_initialized: false,
             subscriptions: Vec::new(),
@@ -339,7 +339,7 @@ mod tests {
     use super::super::tests::{schema, FakeClusterResolver};
     use super::*;
 
-    fn send_json(client: &mut GraphqlSubscriberState, message: Json) -> Result<Vec<Json>, u16> {
+    fn send_json(client: &mut GraphqlWebSocketSession, message: Json) -> Result<Vec<Json>, u16> {
         let replies = client.handle_message(&message.to_string(), schema(), &FakeClusterResolver, 2)?;
         Ok(replies
             .iter()
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn supports_legacy_protocol() {
-        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::Legacy);
+        let mut client = GraphqlWebSocketSession::new(GraphqlWebSocketProtocol::Legacy);
         let mut exchange = |message| send_json(&mut client, message).unwrap();
         assert_eq!(
             exchange(json!({"type": "connection_init", "payload": {}})),
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn supports_graphql_transport_ws_protocol() {
-        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::TransportWs);
+        let mut client = GraphqlWebSocketSession::new(GraphqlWebSocketProtocol::TransportWs);
         let subscribe =
             |id: Json, query: &str| json!({"type": "subscribe", "id": id, "payload": {"query": query}});
         let names = "subscription { status { name } }";
@@ -445,7 +445,7 @@ mod tests {
 
     #[test]
     fn limits_number_of_subscriptions() {
-        let mut client = GraphqlSubscriberState::new(GraphqlWebSocketProtocol::Legacy);
+        let mut client = GraphqlWebSocketSession::new(GraphqlWebSocketProtocol::Legacy);
         let start =
             json!({"type": "start", "id": "1", "payload": {"query": "subscription { status { name } }"}});
         let replies = client

@@ -10,7 +10,7 @@ const MAX_CHUNK_METADATA_BYTES: usize = 16 << 10;
 /// An incremental decoder that collects an HTTP message body.
 #[derive(Debug)]
 pub(super) struct HttpBodyDecoder {
-    state: BodyDecoderState,
+    state: HttpBodyDecodePhase,
     bytes: Vec<u8>,
     limit: usize,
     metadata_budget: usize,
@@ -18,7 +18,7 @@ pub(super) struct HttpBodyDecoder {
 
 /// The input that the body decoder expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum BodyDecoderState {
+enum HttpBodyDecodePhase {
     /// The given number of remaining bytes of a body with a `Content-Length`.
     FixedLength(u64),
     /// Body bytes until the connection is closed.
@@ -51,11 +51,11 @@ impl HttpBodyDecoder {
     /// status 413 before any memory is allocated.
     pub fn new(framing: HttpBodyFraming, limit: usize) -> Result<HttpBodyDecoder, HttpRejection> {
         let state = match framing {
-            HttpBodyFraming::Length(0) => BodyDecoderState::Done,
+            HttpBodyFraming::Length(0) => HttpBodyDecodePhase::Done,
             HttpBodyFraming::Length(length) if length > limit as u64 => return Err(body_too_large()),
-            HttpBodyFraming::Length(length) => BodyDecoderState::FixedLength(length),
-            HttpBodyFraming::Chunked => BodyDecoderState::Size(0, 0),
-            HttpBodyFraming::Unspecified => BodyDecoderState::UntilClose,
+            HttpBodyFraming::Length(length) => HttpBodyDecodePhase::FixedLength(length),
+            HttpBodyFraming::Chunked => HttpBodyDecodePhase::Size(0, 0),
+            HttpBodyFraming::Unspecified => HttpBodyDecodePhase::UntilClose,
         };
         Ok(HttpBodyDecoder {
             state,
@@ -67,12 +67,15 @@ impl HttpBodyDecoder {
 
     /// Returns whether the whole body has been received.
     pub fn is_complete(&self) -> bool {
-        self.state == BodyDecoderState::Done
+        self.state == HttpBodyDecodePhase::Done
     }
 
     /// Returns whether the body is complete if the peer closes the connection at this point.
     pub fn is_complete_at_eof(&self) -> bool {
-        matches!(self.state, BodyDecoderState::Done | BodyDecoderState::UntilClose)
+        matches!(
+            self.state,
+            HttpBodyDecodePhase::Done | HttpBodyDecodePhase::UntilClose
+        )
     }
 
     pub fn into_bytes(self) -> Vec<u8> {
@@ -87,23 +90,23 @@ impl HttpBodyDecoder {
         let mut rest = input;
         while let (Some((&byte, after)), false) = (rest.split_first(), self.is_complete()) {
             rest = match self.state {
-                BodyDecoderState::FixedLength(remaining) => self.copy(
+                HttpBodyDecodePhase::FixedLength(remaining) => self.copy(
                     rest,
                     remaining,
-                    BodyDecoderState::FixedLength,
-                    BodyDecoderState::Done,
+                    HttpBodyDecodePhase::FixedLength,
+                    HttpBodyDecodePhase::Done,
                 )?,
-                BodyDecoderState::Chunk(remaining) => self.copy(
+                HttpBodyDecodePhase::Chunk(remaining) => self.copy(
                     rest,
                     remaining,
-                    BodyDecoderState::Chunk,
-                    BodyDecoderState::ChunkEnd,
+                    HttpBodyDecodePhase::Chunk,
+                    HttpBodyDecodePhase::ChunkEnd,
                 )?,
-                BodyDecoderState::UntilClose => self.copy(
+                HttpBodyDecodePhase::UntilClose => self.copy(
                     rest,
                     u64::MAX,
-                    |_| BodyDecoderState::UntilClose,
-                    BodyDecoderState::UntilClose,
+                    |_| HttpBodyDecodePhase::UntilClose,
+                    HttpBodyDecodePhase::UntilClose,
                 )?,
                 state => {
                     self.state = self.step(state, byte)?;
@@ -119,8 +122,8 @@ impl HttpBodyDecoder {
         &mut self,
         input: &'a [u8],
         remaining: u64,
-        partial_state: fn(u64) -> BodyDecoderState,
-        next_state: BodyDecoderState,
+        partial_state: fn(u64) -> HttpBodyDecodePhase,
+        next_state: HttpBodyDecodePhase,
     ) -> Result<&'a [u8], HttpRejection> {
         let count = usize::try_from(remaining).map_or(input.len(), |remaining| remaining.min(input.len()));
         let (data, rest) = input.split_at(count);
@@ -138,41 +141,43 @@ impl HttpBodyDecoder {
     }
 
     /// Processes one byte of chunk framing and returns the next state.
-    fn step(&mut self, state: BodyDecoderState, byte: u8) -> Result<BodyDecoderState, HttpRejection> {
+    fn step(&mut self, state: HttpBodyDecodePhase, byte: u8) -> Result<HttpBodyDecodePhase, HttpRejection> {
         Ok(match (state, byte) {
-            (BodyDecoderState::Size(size, digits @ 0..=14), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
+            (HttpBodyDecodePhase::Size(size, digits @ 0..=14), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
                 let digit = (byte as char).to_digit(16).unwrap_or_default();
-                BodyDecoderState::Size(size << 4 | u64::from(digit), digits + 1)
+                HttpBodyDecodePhase::Size(size << 4 | u64::from(digit), digits + 1)
             }
-            (BodyDecoderState::Size(size, 1..), b'\r') | (BodyDecoderState::Extension(size), b'\r') => {
-                BodyDecoderState::SizeEnd(size)
+            (HttpBodyDecodePhase::Size(size, 1..), b'\r') | (HttpBodyDecodePhase::Extension(size), b'\r') => {
+                HttpBodyDecodePhase::SizeEnd(size)
             }
-            (BodyDecoderState::Size(size, 1..) | BodyDecoderState::Whitespace(size), b';') => {
-                BodyDecoderState::Extension(size)
+            (HttpBodyDecodePhase::Size(size, 1..) | HttpBodyDecodePhase::Whitespace(size), b';') => {
+                HttpBodyDecodePhase::Extension(size)
             }
-            (BodyDecoderState::Size(size, 1..) | BodyDecoderState::Whitespace(size), b' ' | b'\t') => {
+            (HttpBodyDecodePhase::Size(size, 1..) | HttpBodyDecodePhase::Whitespace(size), b' ' | b'\t') => {
                 self.metadata_budget = self.metadata_budget.checked_sub(1).ok_or_else(body_too_large)?;
-                BodyDecoderState::Whitespace(size)
+                HttpBodyDecodePhase::Whitespace(size)
             }
-            (BodyDecoderState::SizeEnd(0), b'\n') => BodyDecoderState::TrailerStart,
-            (BodyDecoderState::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
+            (HttpBodyDecodePhase::SizeEnd(0), b'\n') => HttpBodyDecodePhase::TrailerStart,
+            (HttpBodyDecodePhase::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
                 return Err(body_too_large())
             }
-            (BodyDecoderState::SizeEnd(size), b'\n') => BodyDecoderState::Chunk(size),
-            (BodyDecoderState::ChunkEnd, b'\r') => BodyDecoderState::ChunkNewline,
-            (BodyDecoderState::ChunkNewline, b'\n') => BodyDecoderState::Size(0, 0),
-            (BodyDecoderState::TrailerStart, b'\r') => BodyDecoderState::Newline(true),
-            (BodyDecoderState::Newline(true), b'\n') => BodyDecoderState::Done,
-            (BodyDecoderState::Newline(false), b'\n') => BodyDecoderState::TrailerStart,
-            (BodyDecoderState::Trailer, b'\r') => BodyDecoderState::Newline(false),
+            (HttpBodyDecodePhase::SizeEnd(size), b'\n') => HttpBodyDecodePhase::Chunk(size),
+            (HttpBodyDecodePhase::ChunkEnd, b'\r') => HttpBodyDecodePhase::ChunkNewline,
+            (HttpBodyDecodePhase::ChunkNewline, b'\n') => HttpBodyDecodePhase::Size(0, 0),
+            (HttpBodyDecodePhase::TrailerStart, b'\r') => HttpBodyDecodePhase::Newline(true),
+            (HttpBodyDecodePhase::Newline(true), b'\n') => HttpBodyDecodePhase::Done,
+            (HttpBodyDecodePhase::Newline(false), b'\n') => HttpBodyDecodePhase::TrailerStart,
+            (HttpBodyDecodePhase::Trailer, b'\r') => HttpBodyDecodePhase::Newline(false),
             (
-                BodyDecoderState::Extension(_) | BodyDecoderState::TrailerStart | BodyDecoderState::Trailer,
+                HttpBodyDecodePhase::Extension(_)
+                | HttpBodyDecodePhase::TrailerStart
+                | HttpBodyDecodePhase::Trailer,
                 b'\t' | b' '..=b'~' | 0x80..,
             ) => {
                 self.metadata_budget = self.metadata_budget.checked_sub(1).ok_or_else(body_too_large)?;
                 match state {
-                    BodyDecoderState::Extension(size) => BodyDecoderState::Extension(size),
-                    _ => BodyDecoderState::Trailer,
+                    HttpBodyDecodePhase::Extension(size) => HttpBodyDecodePhase::Extension(size),
+                    _ => HttpBodyDecodePhase::Trailer,
                 }
             }
             _ => {

@@ -10,7 +10,7 @@ const MAX_COALESCE_BYTES: usize = 16 << 10;
 
 /// The storage that holds the bytes of an output segment.
 #[derive(Debug)]
-pub enum OutputSegmentSource {
+pub enum HttpOutputBackingStore {
     /// A buffer owned by the segment.
     Bytes(Vec<u8>),
     /// A buffer shared with other connections.
@@ -22,7 +22,7 @@ pub enum OutputSegmentSource {
 /// The byte range `from..to` of a buffer or file that is queued for sending.
 #[derive(Debug)]
 pub struct HttpOutputSegment {
-    pub(super) source: OutputSegmentSource,
+    pub(super) source: HttpOutputBackingStore,
     pub(super) from: u64,
     pub(super) to: u64,
 }
@@ -31,9 +31,9 @@ impl HttpOutputSegment {
     /// Returns the bytes of an in-memory segment, or `None` for a file.
     pub fn bytes(&self) -> Option<&[u8]> {
         let buffer: &[u8] = match &self.source {
-            OutputSegmentSource::Bytes(bytes) => bytes,
-            OutputSegmentSource::Shared(bytes) => bytes,
-            OutputSegmentSource::File(_) => return None,
+            HttpOutputBackingStore::Bytes(bytes) => bytes,
+            HttpOutputBackingStore::Shared(bytes) => bytes,
+            HttpOutputBackingStore::File(_) => return None,
         };
         Some(
             buffer
@@ -45,7 +45,7 @@ impl HttpOutputSegment {
     /// Returns the file, offset and length of a file segment, or `None` for an in-memory segment.
     pub fn file(&self) -> Option<(&File, u64, u64)> {
         match &self.source {
-            OutputSegmentSource::File(file) => Some((file, self.from, self.to - self.from)),
+            HttpOutputBackingStore::File(file) => Some((file, self.from, self.to - self.from)),
             _ => None,
         }
     }
@@ -61,7 +61,7 @@ impl HttpOutputQueue {
     pub fn push(&mut self, segment: HttpOutputSegment) {
         if let (Some(bytes), Some(last)) = (segment.bytes(), self.segments.back_mut()) {
             match &mut last.source {
-                OutputSegmentSource::Bytes(previous)
+                HttpOutputBackingStore::Bytes(previous)
                     if previous.len().max(bytes.len()) <= MAX_COALESCE_BYTES =>
                 {
                     previous.extend_from_slice(bytes);
@@ -78,7 +78,7 @@ impl HttpOutputQueue {
 
     pub fn push_bytes(&mut self, bytes: Vec<u8>) {
         let to = bytes.len() as u64;
-        let source = OutputSegmentSource::Bytes(bytes);
+        let source = HttpOutputBackingStore::Bytes(bytes);
         self.push(HttpOutputSegment { source, from: 0, to });
     }
 
@@ -104,7 +104,7 @@ impl HttpOutputQueue {
     /// Returns the total size of the buffers that the queue owns. Shared buffers and files are not counted.
     pub fn memory_bytes(&self) -> usize {
         let size = |segment: &HttpOutputSegment| match &segment.source {
-            OutputSegmentSource::Bytes(bytes) => bytes.len(),
+            HttpOutputBackingStore::Bytes(bytes) => bytes.len(),
             _ => 0,
         };
         self.segments.iter().map(size).sum()

@@ -73,7 +73,7 @@ impl HttpRequest {
 
 /// The properties of a request that determine how its response is sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct HttpResponseNegotiation {
+pub(super) struct NegotiatedResponseOptions {
     /// True for a HEAD request, whose response has no body.
     pub head_only: bool,
     /// True if the connection stays open for another request.
@@ -93,8 +93,8 @@ pub(super) struct HttpResponseNegotiation {
     pub protocols: Option<String>,
 }
 
-impl HttpResponseNegotiation {
-    fn new(request: &HttpRequest, version: u8) -> HttpResponseNegotiation {
+impl NegotiatedResponseOptions {
+    fn new(request: &HttpRequest, version: u8) -> NegotiatedResponseOptions {
         let headers = &request.headers;
         let get = |name| headers.get(name).map(str::to_owned);
         let accepts = |item: &str| {
@@ -102,7 +102,7 @@ impl HttpResponseNegotiation {
             let refused = ["q=0", "q=0.0", "q=0.00", "q=0.000"].contains(&quality.trim());
             name.trim().eq_ignore_ascii_case("gzip") && !refused
         };
-        HttpResponseNegotiation {
+        NegotiatedResponseOptions {
             head_only: request.method == HttpMethod::Head,
             keep_alive: version == 1 && !headers.has_token("connection", "close"),
             is_http_1_0: version == 0,
@@ -152,7 +152,7 @@ pub(super) fn find_end_of_head(
 /// Parses a complete request head.
 pub(super) fn parse(
     head: &[u8],
-) -> Result<(HttpRequest, HttpBodyFraming, HttpResponseNegotiation), HttpRejection> {
+) -> Result<(HttpRequest, HttpBodyFraming, NegotiatedResponseOptions), HttpRejection> {
     let mut lines = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut parsed = httparse::Request::new(&mut lines);
     match parsed.parse(head) {
@@ -212,7 +212,7 @@ pub(super) fn parse(
         headers,
         body: Vec::new(),
     };
-    let negotiation = HttpResponseNegotiation::new(&request, version);
+    let negotiation = NegotiatedResponseOptions::new(&request, version);
     Ok((request, framing, negotiation))
 }
 
@@ -260,7 +260,7 @@ fn percent_decoded(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<(HttpRequest, HttpBodyFraming, HttpResponseNegotiation), u16> {
+    fn read(text: &str) -> Result<(HttpRequest, HttpBodyFraming, NegotiatedResponseOptions), u16> {
         let end = find_end_of_head(text.as_bytes(), &mut 0).map_err(|r| r.0)?;
         assert_eq!(end, Some(text.len()));
         parse(text.as_bytes()).map_err(|r| r.0)

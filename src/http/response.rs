@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::headers::parse_decimal;
-use super::output::{HttpOutputQueue, HttpOutputSegment, OutputSegmentSource};
-use super::request::HttpResponseNegotiation;
+use super::output::{HttpOutputBackingStore, HttpOutputQueue, HttpOutputSegment};
+use super::request::NegotiatedResponseOptions;
 
 /// The Content Security Policy for HTML responses that do not set their own. It allows only same-origin
 /// resources and no inline code.
@@ -173,14 +173,14 @@ impl HttpResponse {
     }
 
     /// Serializes the response and appends it to the output queue.
-    pub(super) fn write_to(mut self, negotiation: &HttpResponseNegotiation, out: &mut HttpOutputQueue) {
+    pub(super) fn write_to(mut self, negotiation: &NegotiatedResponseOptions, out: &mut HttpOutputQueue) {
         let body = std::mem::replace(&mut self.body, HttpResponseBody::Bytes(Vec::new()));
         let mut segment = match body {
             HttpResponseBody::Bytes(bytes) => {
-                whole_segment(bytes.len() as u64, OutputSegmentSource::Bytes(bytes))
+                whole_segment(bytes.len() as u64, HttpOutputBackingStore::Bytes(bytes))
             }
             HttpResponseBody::File(file, length) => {
-                let segment = whole_segment(length, OutputSegmentSource::File(file));
+                let segment = whole_segment(length, HttpOutputBackingStore::File(file));
                 self.apply_range(negotiation, segment, None)
             }
             HttpResponseBody::Cached(cached) => self.negotiate_cached_body(negotiation, &cached.0),
@@ -213,7 +213,7 @@ impl HttpResponse {
     /// refer to the uncompressed body, so that a resumed download gets the same bytes.
     fn negotiate_cached_body(
         &mut self,
-        negotiation: &HttpResponseNegotiation,
+        negotiation: &NegotiatedResponseOptions,
         cached: &CachedHttpBodyInner,
     ) -> HttpOutputSegment {
         let compressed = cached
@@ -231,7 +231,10 @@ impl HttpResponse {
             tags.any(|candidate| candidate == etag || candidate == "*")
         };
         let bytes = compressed.unwrap_or(&cached.uncompressed);
-        let segment = whole_segment(bytes.len() as u64, OutputSegmentSource::Shared(Arc::clone(bytes)));
+        let segment = whole_segment(
+            bytes.len() as u64,
+            HttpOutputBackingStore::Shared(Arc::clone(bytes)),
+        );
         if negotiation.if_none_match.as_ref().is_some_and(matches_etag) {
             self.status = 304;
             return segment;
@@ -249,7 +252,7 @@ impl HttpResponse {
     /// multiple ranges, or refers to another version of the body (RFC 9110 §14.2).
     fn apply_range(
         &mut self,
-        negotiation: &HttpResponseNegotiation,
+        negotiation: &NegotiatedResponseOptions,
         mut segment: HttpOutputSegment,
         etag: Option<&str>,
     ) -> HttpOutputSegment {
@@ -278,7 +281,7 @@ impl HttpResponse {
     }
 }
 
-fn whole_segment(length: u64, source: OutputSegmentSource) -> HttpOutputSegment {
+fn whole_segment(length: u64, source: HttpOutputBackingStore) -> HttpOutputSegment {
     HttpOutputSegment {
         source,
         from: 0,
@@ -345,7 +348,7 @@ mod tests {
     use super::*;
 
     /// Returns the serialized head and body of `response`.
-    fn serialize(response: HttpResponse, negotiation: &HttpResponseNegotiation) -> (String, Vec<u8>) {
+    fn serialize(response: HttpResponse, negotiation: &NegotiatedResponseOptions) -> (String, Vec<u8>) {
         let mut out = HttpOutputQueue::default();
         response.write_to(negotiation, &mut out);
         let mut all = Vec::new();
@@ -369,7 +372,7 @@ mod tests {
     #[test]
     fn prevents_header_injection() {
         let response = HttpResponse::text(200, "a").header("X", "b\r\nSet-Cookie: c");
-        let (head, _) = serialize(response, &HttpResponseNegotiation::default());
+        let (head, _) = serialize(response, &NegotiatedResponseOptions::default());
         assert_eq!(header_value(&head, "X"), Some("b  Set-Cookie: c"));
         assert_eq!(header_value(&head, "Connection"), Some("close"));
     }
@@ -378,7 +381,7 @@ mod tests {
     fn error_body_is_json_object() {
         let (head, body) = serialize(
             HttpResponse::error(404, "no \"x\""),
-            &HttpResponseNegotiation::default(),
+            &NegotiatedResponseOptions::default(),
         );
         assert!(head.starts_with("HTTP/1.1 404 Not Found\r\n"));
         assert_eq!(body, br#"{"error":"no \"x\""}"#);
@@ -388,9 +391,9 @@ mod tests {
     fn cached_body_supports_gzip_etag_and_head() {
         let text = "abc".repeat(1000);
         let cached = CachedHttpBody::new("text/html", text.clone().into_bytes()).with_gzip();
-        let mut negotiation = HttpResponseNegotiation {
+        let mut negotiation = NegotiatedResponseOptions {
             accepts_gzip: true,
-            ..HttpResponseNegotiation::default()
+            ..NegotiatedResponseOptions::default()
         };
         let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
         assert_eq!(header_value(&head, "Content-Encoding"), Some("gzip"));
@@ -420,9 +423,9 @@ mod tests {
         assert!(header_value(&head, "Content-Length") == Some("3000") && body.is_empty());
 
         let short = CachedHttpBody::new("text/plain", &b"a"[..]).with_gzip();
-        let gzip = HttpResponseNegotiation {
+        let gzip = NegotiatedResponseOptions {
             accepts_gzip: true,
-            ..HttpResponseNegotiation::default()
+            ..NegotiatedResponseOptions::default()
         };
         assert_eq!(
             serialize(HttpResponse::from_cached(&short), &gzip).1,
@@ -435,10 +438,10 @@ mod tests {
     fn serves_byte_ranges() {
         let cached = CachedHttpBody::new("text/plain", &b"0123456789"[..]);
         let part = |range: &str, if_range: Option<&str>| {
-            let negotiation = HttpResponseNegotiation {
+            let negotiation = NegotiatedResponseOptions {
                 range: Some(range.into()),
                 if_range: if_range.map(str::to_owned),
-                ..HttpResponseNegotiation::default()
+                ..NegotiatedResponseOptions::default()
             };
             let (head, body) = serialize(HttpResponse::from_cached(&cached), &negotiation);
             let range = header_value(&head, "Content-Range")
@@ -463,7 +466,7 @@ mod tests {
         assert_eq!(part("bytes=0-0", Some("\"old\"")).0, "200");
         let (head, _) = serialize(
             HttpResponse::from_cached(&cached),
-            &HttpResponseNegotiation::default(),
+            &NegotiatedResponseOptions::default(),
         );
         assert_eq!(part("bytes=0-0", header_value(&head, "ETag")).0, "206");
     }

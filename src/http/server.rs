@@ -34,7 +34,7 @@ const TOKEN_GENERATION_SHIFT: u32 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HttpConnectionId(u64);
 
-struct HttpConnectionSlot {
+struct AcceptedHttpSocket {
     id: HttpConnectionId,
     stream: TcpStream,
     connection: HttpServerConnection,
@@ -47,7 +47,7 @@ pub struct HttpServer {
     token_prefix: u64,
     limits: HttpLimits,
     listeners: Vec<TcpListener>,
-    slots: Vec<Option<HttpConnectionSlot>>,
+    slots: Vec<Option<AcceptedHttpSocket>>,
     /// The deadline of the connection in each slot. Deadlines are stored separately from the slots, because
     /// every poll iteration scans all deadlines.
     deadlines: Vec<MonotonicTime>,
@@ -330,7 +330,7 @@ impl HttpServer {
             HttpServerConnection::new(self.limits, now).with_date_header(crate::sys::calendar::now);
         let added = self.poller.add(&stream, id.0, EpollInterest::Read).is_ok();
         if let (Some(slot), true) = (self.slots.get_mut(index), added) {
-            *slot = Some(HttpConnectionSlot {
+            *slot = Some(AcceptedHttpSocket {
                 id,
                 stream,
                 connection,
@@ -345,7 +345,7 @@ impl HttpServer {
     /// Closes the connection that has been idle the longest. Returns `false` if no connection is idle.
     fn evict_idle_connection(&mut self, now: MonotonicTime) -> bool {
         let since =
-            |slot: &Option<HttpConnectionSlot>| slot.as_ref().and_then(|slot| slot.connection.idle_since());
+            |slot: &Option<AcceptedHttpSocket>| slot.as_ref().and_then(|slot| slot.connection.idle_since());
         let slots = self.slots.iter().enumerate();
         let idle = slots.filter_map(|(index, slot)| Some((since(slot)?, index)));
         let Some((_, index)) = idle.min() else {
@@ -448,7 +448,7 @@ impl HttpServer {
     }
 }
 
-impl HttpConnectionSlot {
+impl AcceptedHttpSocket {
     fn set_interest(&mut self, poller: &EpollPoller, read: bool, write: bool) {
         let interest = EpollInterest::from_flags(read, write);
         if interest != self.interest && poller.modify(&self.stream, self.id.0, interest).is_ok() {

@@ -44,7 +44,7 @@ pub(super) const MAX_FILE_BYTES: u64 = 1 << 40;
 
 /// The metadata of an image entry that the index format cannot store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct ImageEntryAttributes {
+pub struct ImageFileExtraAttributes {
     /// The 12 permission bits.
     pub mode: u32,
     pub uid: u32,
@@ -58,23 +58,23 @@ pub struct ImageEntryAttributes {
 /// Builds the index and the attribute list of an image. Entries must be added in the order of
 /// [`crate::sys::fs::walk`].
 #[derive(Debug)]
-pub struct ImageDescriptionWriter {
+pub struct ImageMetadataWriter {
     index: ImageIndexWriter,
     attributes: String,
     entries: usize,
     exceeded_limit: Option<String>,
 }
 
-impl Default for ImageDescriptionWriter {
-    fn default() -> ImageDescriptionWriter {
-        ImageDescriptionWriter::new(BLOCK_SIZE_BYTES)
+impl Default for ImageMetadataWriter {
+    fn default() -> ImageMetadataWriter {
+        ImageMetadataWriter::new(BLOCK_SIZE_BYTES)
     }
 }
 
-impl ImageDescriptionWriter {
+impl ImageMetadataWriter {
     /// Creates a writer for blocks of `block_size` bytes.
-    pub fn new(block_size: u64) -> ImageDescriptionWriter {
-        ImageDescriptionWriter {
+    pub fn new(block_size: u64) -> ImageMetadataWriter {
+        ImageMetadataWriter {
             index: ImageIndexWriter::new(IndexHashAlgorithm::Blake2b, block_size),
             attributes: ATTRIBUTES_HEADER.to_string(),
             entries: 0,
@@ -83,7 +83,7 @@ impl ImageDescriptionWriter {
     }
 
     /// Adds a directory. `path` is relative to the image root.
-    pub fn dir(&mut self, path: &Path, attributes: &ImageEntryAttributes) {
+    pub fn dir(&mut self, path: &Path, attributes: &ImageFileExtraAttributes) {
         self.index.dir(path);
         self.write_attribute_line(path, attributes, None);
     }
@@ -96,7 +96,7 @@ impl ImageDescriptionWriter {
         size: u64,
         blocks: &[[u8; DIGEST_BYTES]],
         content: &[u8],
-        attributes: &ImageEntryAttributes,
+        attributes: &ImageFileExtraAttributes,
     ) {
         if size > MAX_FILE_BYTES {
             self.exceeded_limit = Some(format!(
@@ -109,9 +109,9 @@ impl ImageDescriptionWriter {
     }
 
     /// Adds a symlink.
-    pub fn link(&mut self, path: &Path, target: &OsStr, attributes: &ImageEntryAttributes) {
+    pub fn link(&mut self, path: &Path, target: &OsStr, attributes: &ImageFileExtraAttributes) {
         self.index.link(file_name(path), target);
-        let attributes = ImageEntryAttributes {
+        let attributes = ImageFileExtraAttributes {
             mode: 0o777,
             ..attributes.clone()
         };
@@ -121,7 +121,7 @@ impl ImageDescriptionWriter {
     fn write_attribute_line(
         &mut self,
         path: &Path,
-        attributes: &ImageEntryAttributes,
+        attributes: &ImageFileExtraAttributes,
         content: Option<&[u8]>,
     ) {
         self.entries += 1;
@@ -202,16 +202,16 @@ impl ImageIndexAndAttributes {
 mod tests {
     use super::*;
 
-    fn attributes(mode: u32) -> ImageEntryAttributes {
-        ImageEntryAttributes {
+    fn attributes(mode: u32) -> ImageFileExtraAttributes {
+        ImageFileExtraAttributes {
             mode,
             mtime: 1_767_225_600,
-            ..ImageEntryAttributes::default()
+            ..ImageFileExtraAttributes::default()
         }
     }
 
-    fn sample(change: impl FnOnce(&mut ImageEntryAttributes)) -> ImageIndexAndAttributes {
-        let mut writer = ImageDescriptionWriter::default();
+    fn sample(change: impl FnOnce(&mut ImageFileExtraAttributes)) -> ImageIndexAndAttributes {
+        let mut writer = ImageMetadataWriter::default();
         writer.dir(Path::new(""), &attributes(0o755));
         let mut file_attributes = attributes(0o755);
         change(&mut file_attributes);
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn every_attribute_changes_the_id() {
-        let changes: [fn(&mut ImageEntryAttributes); 6] = [
+        let changes: [fn(&mut ImageFileExtraAttributes); 6] = [
             |_| (),
             |a| a.mode = 0o4755,
             |a| a.uid = 1,
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn reports_exceeded_file_size_limit() {
-        let mut writer = ImageDescriptionWriter::default();
+        let mut writer = ImageMetadataWriter::default();
         writer.dir(Path::new(""), &attributes(0o755));
         writer.file(Path::new("x"), MAX_FILE_BYTES + 1, &[], &[], &attributes(0o644));
         assert_eq!(

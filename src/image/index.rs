@@ -27,7 +27,7 @@ const ATTRIBUTES_KEY: &str = "attributes=";
 
 /// A directory, file or symlink in an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ImageIndexNode {
+pub enum ImageIndexFileNode {
     Dir,
     /// A regular file.
     File {
@@ -53,7 +53,7 @@ pub struct ImageIndex {
     /// attributes. Indexes written by the original tools do not have it.
     pub attributes: Option<String>,
     /// All entries, by absolute path.
-    pub nodes: BTreeMap<PathBuf, ImageIndexNode>,
+    pub nodes: BTreeMap<PathBuf, ImageIndexFileNode>,
     /// The last line of the index, which is the digest of all lines between the header and the footer.
     pub footer: String,
 }
@@ -85,7 +85,7 @@ pub(super) type IndexHeaderAndFooter<'a> = (IndexHashAlgorithm, u64, Option<Stri
 /// line number.
 pub(super) fn parse_with<'a>(
     text: &'a str,
-    on_entry: &mut dyn FnMut(PathBuf, ImageIndexNode) -> Result<(), &'static str>,
+    on_entry: &mut dyn FnMut(PathBuf, ImageIndexFileNode) -> Result<(), &'static str>,
 ) -> Result<IndexHeaderAndFooter<'a>, String> {
     let (header, rest) = text.split_once('\n').ok_or("the index is empty")?;
     let (hash, block_size, attributes) = parse_header(header)?;
@@ -100,14 +100,14 @@ pub(super) fn parse_with<'a>(
     let mut dir: Option<PathBuf> = None;
     for (n, line) in body.lines().enumerate() {
         let parsed = match line.strip_prefix("  ") {
-            None => parse_dir(line).map(|path| (path, ImageIndexNode::Dir)),
+            None => parse_dir(line).map(|path| (path, ImageIndexFileNode::Dir)),
             Some(line) => dir
                 .as_deref()
                 .ok_or("file entry before any directory entry")
                 .and_then(|dir| parse_entry(line, dir, block_size)),
         };
         let result = parsed.and_then(|(path, node)| {
-            if node == ImageIndexNode::Dir {
+            if node == ImageIndexFileNode::Dir {
                 dir = Some(path.clone());
             }
             on_entry(path, node)
@@ -129,9 +129,9 @@ impl ImageIndex {
     }
 }
 
-type IndexHeaderFields = (IndexHashAlgorithm, u64, Option<String>);
+type ImageIndexHeaderFields = (IndexHashAlgorithm, u64, Option<String>);
 
-fn parse_header(line: &str) -> Result<IndexHeaderFields, String> {
+fn parse_header(line: &str) -> Result<ImageIndexHeaderFields, String> {
     let mut words = line.split(' ');
     if words.next() != Some(MAGIC) {
         return Err(format!("the index does not start with {MAGIC}"));
@@ -161,7 +161,11 @@ fn parse_dir(line: &str) -> Result<PathBuf, &'static str> {
     }
 }
 
-fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, ImageIndexNode), &'static str> {
+fn parse_entry(
+    line: &str,
+    dir: &Path,
+    block_size: u64,
+) -> Result<(PathBuf, ImageIndexFileNode), &'static str> {
     let mut words = line.split(' ');
     let name = unescape(words.next().unwrap_or_default()).ok_or("invalid escape sequence")?;
     if matches!(name.as_bytes(), b"" | b"." | b"..") || name.as_bytes().contains(&b'/') {
@@ -169,7 +173,7 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Imag
     }
     let path = dir.join(&name);
     let node = match words.next() {
-        Some("s") => ImageIndexNode::Link(
+        Some("s") => ImageIndexFileNode::Link(
             words
                 .next()
                 .and_then(unescape)
@@ -187,7 +191,7 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Imag
             if digests.len() as u64 / DIGEST_BYTES as u64 != size.div_ceil(block_size) {
                 return Err("the number of block digests does not match the file size");
             }
-            ImageIndexNode::File {
+            ImageIndexFileNode::File {
                 exec: kind == "x",
                 size,
                 digests,
@@ -336,11 +340,11 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
         assert_eq!(index.nodes.len(), 9);
         assert_eq!(
             index.nodes.get(Path::new("/bin/my link")),
-            Some(&ImageIndexNode::Link("../notes.txt".into()))
+            Some(&ImageIndexFileNode::Link("../notes.txt".into()))
         );
         assert!(matches!(
             index.nodes.get(Path::new("/data/big")),
-            Some(ImageIndexNode::File { exec: false, size: 32769, digests }) if digests.len() == 64
+            Some(ImageIndexFileNode::File { exec: false, size: 32769, digests }) if digests.len() == 64
         ));
         let with_extra_keys = EXAMPLE.replacen("32768", "32768 attributes=abc future=1", 1);
         assert_eq!(

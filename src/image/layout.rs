@@ -1,6 +1,6 @@
 //! Parses an untrusted `ImageIndexAndAttributes` into the information needed to assemble an image from blocks.
 //!
-//! The parser accepts only the exact bytes that `ImageDescriptionWriter` would write. As a result, each path
+//! The parser accepts only the exact bytes that `ImageMetadataWriter` would write. As a result, each path
 //! appears once and after its parent directory, and the same contents always have the same ID.
 
 use std::cmp::Ordering;
@@ -13,11 +13,11 @@ use rustc_serialize::hex::{FromHex, ToHex};
 use sha2::{Digest as _, Sha256};
 
 use super::description::{
-    ImageDescriptionWriter, ImageEntryAttributes, ImageIndexAndAttributes, ATTRIBUTES_HEADER,
+    ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter, ATTRIBUTES_HEADER,
     MAX_DESCRIPTION_BYTES, MAX_ENTRIES, MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
-use super::index::{self, ImageIndexNode, BLOCK_SIZE_BYTES};
+use super::index::{self, ImageIndexFileNode, BLOCK_SIZE_BYTES};
 
 const MAX_XATTRS_PER_FILE: usize = 100;
 /// The allowed block sizes of a single-file image, in bytes. The smallest is the erofs block size, so that
@@ -32,7 +32,7 @@ pub struct ImageBlockLayout {
     /// The image ID, as 64 hex digits.
     pub id: String,
     /// All entries of the image. The first is the root directory, which has an empty path.
-    pub entries: Vec<ImageLayoutEntry>,
+    pub entries: Vec<ImageLayoutFileNode>,
     /// The blocks of all files, in order. A block's index in this list is its block number.
     blocks: Vec<ImageBlockRecord>,
     block_size: u64,
@@ -40,17 +40,17 @@ pub struct ImageBlockLayout {
 
 /// A file, directory or symlink in an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageLayoutEntry {
+pub struct ImageLayoutFileNode {
     /// The path relative to the image root.
     pub path: PathBuf,
-    pub kind: ImageEntryKind,
+    pub kind: ImageFileKind,
     /// The mode, owner, modification time and extended attributes.
-    pub attributes: ImageEntryAttributes,
+    pub attributes: ImageFileExtraAttributes,
 }
 
 /// The type of an image entry, with the data specific to that type.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ImageEntryKind {
+pub enum ImageFileKind {
     Dir,
     /// A regular file.
     File {
@@ -137,7 +137,7 @@ impl ImageBlockLayout {
             None => reason,
         })?;
         layout.block_size = block_size;
-        let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(SINGLE_FILE_ENTRY_NAME) && matches!(only.kind, ImageEntryKind::File { .. }));
+        let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(SINGLE_FILE_ENTRY_NAME) && matches!(only.kind, ImageFileKind::File { .. }));
         if layout.is_single_file() && !(is_one_file && SINGLE_FILE_BLOCK_SIZES.contains(&block_size)) {
             return Err(format!(
                 "index: line 1: unsupported block size of {block_size} bytes"
@@ -164,11 +164,11 @@ impl ImageBlockLayout {
     fn add(
         &mut self,
         path: &Path,
-        node: ImageIndexNode,
-        (attributes, content): (ImageEntryAttributes, Option<[u8; DIGEST_BYTES]>),
+        node: ImageIndexFileNode,
+        (attributes, content): (ImageFileExtraAttributes, Option<[u8; DIGEST_BYTES]>),
         seen: &mut HashMap<PathBuf, bool>,
     ) -> Result<(), &'static str> {
-        let is_dir = node == ImageIndexNode::Dir;
+        let is_dir = node == ImageIndexFileNode::Dir;
         if self.entries.len() >= MAX_ENTRIES {
             return Err("the image has more than 1,000,000 entries");
         }
@@ -192,9 +192,9 @@ impl ImageBlockLayout {
             return Err("duplicate path");
         }
         let kind = match (node, content) {
-            (ImageIndexNode::Dir, None) => ImageEntryKind::Dir,
-            (ImageIndexNode::Link(text), None) => ImageEntryKind::Link(text),
-            (ImageIndexNode::File { size, digests, .. }, Some(content)) => {
+            (ImageIndexFileNode::Dir, None) => ImageFileKind::Dir,
+            (ImageIndexFileNode::Link(text), None) => ImageFileKind::Link(text),
+            (ImageIndexFileNode::File { size, digests, .. }, Some(content)) => {
                 if size > MAX_FILE_BYTES {
                     return Err("the file is larger than 1 TiB");
                 }
@@ -205,7 +205,7 @@ impl ImageBlockLayout {
                     .filter_map(|d| d.try_into().ok());
                 self.blocks
                     .extend(digests.map(|digest| ImageBlockRecord { entry, digest }));
-                ImageEntryKind::File {
+                ImageFileKind::File {
                     size,
                     content,
                     first_block,
@@ -213,7 +213,7 @@ impl ImageBlockLayout {
             }
             _ => return Err("the entry has two conflicting file types, so the list of files is corrupt"),
         };
-        self.entries.push(ImageLayoutEntry {
+        self.entries.push(ImageLayoutFileNode {
             path: path.into(),
             kind,
             attributes,
@@ -223,13 +223,13 @@ impl ImageBlockLayout {
 
     /// Returns the description of the image, which is identical to the text that was parsed.
     pub fn description(&self) -> ImageIndexAndAttributes {
-        let mut writer = ImageDescriptionWriter::new(self.block_size);
+        let mut writer = ImageMetadataWriter::new(self.block_size);
         for entry in &self.entries {
             let (path, attributes) = (&entry.path, &entry.attributes);
             match &entry.kind {
-                ImageEntryKind::Dir => writer.dir(path, attributes),
-                ImageEntryKind::Link(text) => writer.link(path, text, attributes),
-                ImageEntryKind::File {
+                ImageFileKind::Dir => writer.dir(path, attributes),
+                ImageFileKind::Link(text) => writer.link(path, text, attributes),
+                ImageFileKind::File {
                     size,
                     content,
                     first_block,
@@ -249,7 +249,7 @@ impl ImageBlockLayout {
     }
 
     /// Applies `change` to the attributes of every entry and recomputes the image ID.
-    pub fn with_attributes(mut self, change: impl Fn(&mut ImageEntryAttributes)) -> ImageBlockLayout {
+    pub fn with_attributes(mut self, change: impl Fn(&mut ImageFileExtraAttributes)) -> ImageBlockLayout {
         for entry in &mut self.entries {
             change(&mut entry.attributes);
         }
@@ -261,7 +261,7 @@ impl ImageBlockLayout {
     pub fn with_empty_directory(
         &self,
         name: &Path,
-        attributes: ImageEntryAttributes,
+        attributes: ImageFileExtraAttributes,
     ) -> Result<ImageBlockLayout, String> {
         let mut layout = self.clone();
         let position = layout
@@ -269,9 +269,9 @@ impl ImageBlockLayout {
             .partition_point(|entry| compare_walk_order(entry, name, true) == Ordering::Less);
         layout.entries.insert(
             position,
-            ImageLayoutEntry {
+            ImageLayoutFileNode {
                 path: name.into(),
-                kind: ImageEntryKind::Dir,
+                kind: ImageFileKind::Dir,
                 attributes,
             },
         );
@@ -298,7 +298,7 @@ impl ImageBlockLayout {
     /// Returns the total size of all files in bytes.
     pub fn size(&self) -> u64 {
         let sizes = self.entries.iter().map(|entry| match entry.kind {
-            ImageEntryKind::File { size, .. } => size,
+            ImageFileKind::File { size, .. } => size,
             _ => 0,
         });
         sizes.fold(0, u64::saturating_add)
@@ -308,7 +308,7 @@ impl ImageBlockLayout {
     pub fn file_count(&self) -> usize {
         let files = self.entries.iter();
         files
-            .filter(|entry| matches!(entry.kind, ImageEntryKind::File { .. }))
+            .filter(|entry| matches!(entry.kind, ImageFileKind::File { .. }))
             .count()
     }
 
@@ -316,7 +316,7 @@ impl ImageBlockLayout {
     pub fn block_location(&self, number: usize) -> Option<ImageBlockLocation<'_>> {
         let block = self.blocks.get(number)?;
         let entry = self.entries.get(block.entry as usize)?;
-        let ImageEntryKind::File {
+        let ImageFileKind::File {
             size, first_block, ..
         } = entry.kind
         else {
@@ -332,9 +332,9 @@ impl ImageBlockLayout {
     }
 
     /// Returns the range of block numbers that belong to `entry`.
-    pub fn blocks_of(&self, entry: &ImageLayoutEntry) -> std::ops::Range<usize> {
+    pub fn blocks_of(&self, entry: &ImageLayoutFileNode) -> std::ops::Range<usize> {
         match entry.kind {
-            ImageEntryKind::File {
+            ImageFileKind::File {
                 size, first_block, ..
             } => first_block..first_block + self.blocks_for_size(size),
             _ => 0..0,
@@ -344,7 +344,7 @@ impl ImageBlockLayout {
     /// Returns the content digest that image signatures cover. The result equals the digest that
     /// [`super::content_digest::digest_tree`] computes from the files on disk.
     pub fn content_digest(&self) -> String {
-        if let (true, Some(ImageEntryKind::File { content, .. })) =
+        if let (true, Some(ImageFileKind::File { content, .. })) =
             (self.is_single_file(), self.entries.last().map(|last| &last.kind))
         {
             return content.to_hex();
@@ -352,9 +352,9 @@ impl ImageBlockLayout {
         let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
         for entry in &self.entries {
             let (kind, content) = match &entry.kind {
-                ImageEntryKind::Dir => ("dir", "-".into()),
-                ImageEntryKind::File { content, .. } => ("file", content.to_hex()),
-                ImageEntryKind::Link(text) => ("link", Sha256::digest(text.as_bytes()).to_hex()),
+                ImageFileKind::Dir => ("dir", "-".into()),
+                ImageFileKind::File { content, .. } => ("file", content.to_hex()),
+                ImageFileKind::Link(text) => ("link", Sha256::digest(text.as_bytes()).to_hex()),
             };
             let a = &entry.attributes;
             hasher.update(entry.path.as_os_str().as_bytes());
@@ -375,8 +375,8 @@ pub fn block_digest(block: &[u8]) -> [u8; DIGEST_BYTES] {
 
 /// Compares the entry `last` with `path` in the order of [`crate::sys::fs::walk`]. Within each directory,
 /// non-directories come before subdirectories.
-fn compare_walk_order(last: &ImageLayoutEntry, path: &Path, is_dir: bool) -> Ordering {
-    let was_dir = last.kind == ImageEntryKind::Dir;
+fn compare_walk_order(last: &ImageLayoutFileNode, path: &Path, is_dir: bool) -> Ordering {
+    let was_dir = last.kind == ImageFileKind::Dir;
     let (mut last_components, mut components) = (last.path.iter().peekable(), path.iter().peekable());
     loop {
         match (last_components.next(), components.next()) {
@@ -399,7 +399,7 @@ fn compare_walk_order(last: &ImageLayoutEntry, path: &Path, is_dir: bool) -> Ord
 /// contents.
 fn parse_attribute_line(
     line: &str,
-) -> Result<(ImageEntryAttributes, Option<[u8; DIGEST_BYTES]>), &'static str> {
+) -> Result<(ImageFileExtraAttributes, Option<[u8; DIGEST_BYTES]>), &'static str> {
     let mut words = line.split(' ');
     let mut number = || words.next().and_then(|word| word.parse::<i64>().ok());
     let octal = number().and_then(|digits| u32::from_str_radix(&digits.to_string(), 8).ok());
@@ -431,7 +431,7 @@ fn parse_attribute_line(
         }
         xattrs.push((name, value));
     }
-    let attributes = ImageEntryAttributes {
+    let attributes = ImageFileExtraAttributes {
         mode,
         uid,
         gid,

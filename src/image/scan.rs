@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 
 use sha2::{Digest as _, Sha256};
 
-use super::description::{ImageDescriptionWriter, ImageEntryAttributes, ImageIndexAndAttributes};
+use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};
 use super::digest::{self, IndexHashAlgorithm};
 use super::index::BLOCK_SIZE_BYTES;
 use crate::sys::at;
@@ -32,7 +32,7 @@ pub fn describe_filtered(
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     is_included: &dyn Fn(&std::path::Path) -> bool,
 ) -> io::Result<ImageIndexAndAttributes> {
-    let mut writer = ImageDescriptionWriter::default();
+    let mut writer = ImageMetadataWriter::default();
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
     walk(root, &mut |visit| {
         if visit.event == DirWalkEvent::LeaveDir || !is_included(visit.path) {
@@ -68,11 +68,11 @@ pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
         &mut block,
         &mut |part| content_hasher.update(part),
     )?;
-    let with_mode = |mode| ImageEntryAttributes {
+    let with_mode = |mode| ImageFileExtraAttributes {
         mode,
-        ..ImageEntryAttributes::default()
+        ..ImageFileExtraAttributes::default()
     };
-    let mut writer = ImageDescriptionWriter::new(block_size);
+    let mut writer = ImageMetadataWriter::new(block_size);
     writer.dir("".as_ref(), &with_mode(0o755));
     writer.file(
         SINGLE_FILE_ENTRY_NAME.as_ref(),
@@ -85,14 +85,14 @@ pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
 }
 
 fn add_entry(
-    writer: &mut ImageDescriptionWriter,
+    writer: &mut ImageMetadataWriter,
     visit: &DirWalkEntry<'_>,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     block: &mut [u8],
 ) -> io::Result<()> {
     let stat = &visit.stat;
     let (uid, gid) = map_owner(stat.uid, stat.gid);
-    let mut attributes = ImageEntryAttributes {
+    let mut attributes = ImageFileExtraAttributes {
         mode: stat.permissions(),
         uid,
         gid,

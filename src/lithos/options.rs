@@ -3,7 +3,7 @@
 //! Each tool passes its own key to identify the option in the parse result.
 
 use crate::cli::PositionalArgArity;
-use crate::cli::{CliOption, PositionalArg, ShellCompletionSource};
+use crate::cli::{CliOption, PositionalArg, ShellCompletionKind};
 
 const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
@@ -43,15 +43,15 @@ pub const fn sandbox(help: &'static str) -> PositionalArg {
 }
 
 /// Shell completion for sandbox names, taken from the default sandbox directory.
-pub const SANDBOX_COMPLETIONS: ShellCompletionSource =
-    ShellCompletionSource::NamesIn("/etc/lithos/sandboxes", ".yaml");
+pub const SANDBOX_COMPLETIONS: ShellCompletionKind =
+    ShellCompletionKind::NamesIn("/etc/lithos/sandboxes", ".yaml");
 
 /// Shell completions for option values, keyed by the value's placeholder.
-pub const VALUE_COMPLETIONS: &[(&str, ShellCompletionSource)] = &[
-    ("FILE", ShellCompletionSource::Files),
+pub const VALUE_COMPLETIONS: &[(&str, ShellCompletionKind)] = &[
+    ("FILE", ShellCompletionKind::Files),
     (
         "LEVEL",
-        ShellCompletionSource::Words(&["error", "warn", "info", "debug", "trace"]),
+        ShellCompletionKind::Words(&["error", "warn", "info", "debug", "trace"]),
     ),
     ("NAME", SANDBOX_COMPLETIONS),
 ];

@@ -157,7 +157,7 @@ pub fn forbid_mounting() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         let keep = CapabilitySet::KILL.union(CapabilitySet::NET_BIND_SERVICE);
         assert_eq!(keep.to_string(), "kill,net_bind_service");
         assert_eq!(CapabilitySet::empty().to_string(), "none");
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
             let result = limit_bounding_set(keep).and_then(|()| restrict_to(keep, true));
             let sets = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
             let has_expected_mask = |name: &str| sets.contains(&format!("{name}:\t0000000000000420\n"));
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn forbid_mounting_drops_sys_admin_from_bounding_set() {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
             let has = || caps::has_cap(None, CapSet::Bounding, Capability::CAP_SYS_ADMIN);
             let ok = matches!(has(), Ok(true)) && forbid_mounting().is_ok() && matches!(has(), Ok(false));
             exit_now(if ok { 0 } else { 1 });

@@ -147,12 +147,12 @@ pub fn set_dumpable() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 
     #[test]
     fn remap_can_swap_descriptors() {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let (read, write) = crate::sys::process::pipe().unwrap();
             let (r, w) = (read.as_raw_fd(), write.as_raw_fd());
             let extra = std::fs::File::open("/dev/null").unwrap();
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn close_all_but_keeps_only_listed_descriptors() {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let files: Vec<_> = (0..4).map(|_| std::fs::File::open("/dev/null")).collect();
             let open = |f: &io::Result<std::fs::File>| f.as_ref().is_ok_and(|f| f.metadata().is_ok());
             let kept = [

@@ -96,7 +96,7 @@ fn set_limit(resource: RlimitResource, limit: &libc::rlimit) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
     /// Returns whether this process has the scheduling settings that `reset_scheduling` applies.
     fn has_default_scheduling() -> bool {
@@ -118,7 +118,7 @@ mod tests {
     /// Runs in a child process, so that the limits of the test process do not change.
     #[test]
     fn restores_lowered_limits_and_priority() {
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             let lowered = |resource| {
                 let previous = get_limit(0, resource).unwrap();
                 let low = libc::rlimit {

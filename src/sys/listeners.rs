@@ -16,7 +16,7 @@ const TCP_ESTABLISHED: &[u8] = b"01";
 
 /// The result of checking whether a set of processes owns the socket that listens on an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ListenSocketOwnership {
+pub enum ListenerOwnerCheckResult {
     /// No socket in this network namespace listens on the address. If connections still succeed, the server
     /// is on another host or a packet filter redirects them.
     NoListener,
@@ -36,23 +36,23 @@ pub fn listener_owner(
     proc: &mut ProcfsReader,
     address: &SocketAddr,
     candidate_pids: &[u32],
-) -> io::Result<ListenSocketOwnership> {
+) -> io::Result<ListenerOwnerCheckResult> {
     let sockets = listener_inodes(proc, address)?;
     if sockets.is_empty() {
-        return Ok(ListenSocketOwnership::NoListener);
+        return Ok(ListenerOwnerCheckResult::NoListener);
     }
     let mut any_uninspectable = false;
     for pid in candidate_pids {
         match has_socket_open(proc, *pid, &sockets) {
-            Ok(true) => return Ok(ListenSocketOwnership::Candidate),
+            Ok(true) => return Ok(ListenerOwnerCheckResult::Candidate),
             Ok(false) => {}
             Err(_) => any_uninspectable |= may_own_sockets(proc, *pid),
         }
     }
     Ok(if any_uninspectable {
-        ListenSocketOwnership::Unknown
+        ListenerOwnerCheckResult::Unknown
     } else {
-        ListenSocketOwnership::Other
+        ListenerOwnerCheckResult::Other
     })
 }
 
@@ -234,7 +234,7 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenSocketOwnership {
+    fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenerOwnerCheckResult {
         let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();
         listener_owner(&mut proc, &address.parse().unwrap(), candidate_pids).unwrap()
     }
@@ -253,18 +253,18 @@ mod tests {
             let address = format!("{host}:{port}");
             assert_eq!(
                 owner_of(&address, &[other.id(), self_pid]),
-                ListenSocketOwnership::Candidate,
+                ListenerOwnerCheckResult::Candidate,
                 "{bound}"
             );
             assert_eq!(
                 owner_of(&address, &[other.id()]),
-                ListenSocketOwnership::Other,
+                ListenerOwnerCheckResult::Other,
                 "{bound}"
             );
         }
         assert_eq!(
             owner_of("127.0.0.1:1", &[self_pid]),
-            ListenSocketOwnership::NoListener
+            ListenerOwnerCheckResult::NoListener
         );
         other.kill().unwrap();
         other.wait().unwrap();
@@ -277,7 +277,7 @@ mod tests {
         let address = client.local_addr().unwrap().to_string();
         assert_eq!(
             owner_of(&address, &[std::process::id()]),
-            ListenSocketOwnership::NoListener
+            ListenerOwnerCheckResult::NoListener
         );
     }
 

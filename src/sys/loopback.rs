@@ -28,12 +28,13 @@ pub fn up() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 
     #[test]
     fn loopback_works_in_new_network_namespace() {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap()
+        else {
             let ok = up().is_ok()
                 && std::net::TcpListener::bind("127.0.0.1:0")
                     .and_then(|l| std::net::TcpStream::connect(l.local_addr()?))

@@ -66,7 +66,9 @@ mod tests {
     /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
     fn suspend_time_counts_only_when_enabled() {
-        use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+        use crate::sys::process::{
+            exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
+        };
         use nix::sched::{setns, unshare, CloneFlags};
         let simulate_suspend = || {
             let time = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
@@ -75,7 +77,7 @@ mod tests {
             setns(std::fs::File::open("/proc/self/ns/time_for_children").ok()?, time).ok()
         };
         let (read, write) = crate::sys::process::pipe().unwrap();
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let before = (super::millis(), super::boot_time_millis());
             if simulate_suspend().is_some() {
                 let without_suspend = super::millis() - before.0;

@@ -51,14 +51,14 @@ fn syscall_result_to_fd(fd: libc::c_long) -> io::Result<OwnedFd> {
 mod tests {
     use super::*;
     use crate::sys::poll;
-    use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
     use std::io::Read;
     use std::os::fd::AsFd;
 
     #[test]
     fn duplicates_remote_fd_and_detects_process_exit() {
         let (release, hold) = process::pipe().unwrap();
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             drop(hold);
             let _ = std::fs::File::from(release).read(&mut [0]);
             process::exit_now(0);

@@ -242,7 +242,7 @@ fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, pipe, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{self, pipe, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
     use std::io::Write;
     use std::time::Duration;
 
@@ -270,7 +270,7 @@ mod tests {
     /// Runs in a child process because the test harness is multithreaded and the signal mask is per thread.
     #[test]
     fn receives_signals_sent_to_this_process() {
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             let ok = (|| -> io::Result<bool> {
                 let signals = SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT])?;
                 let me = std::process::id() as i32;

@@ -23,7 +23,7 @@ use super::program::EnvironmentVariableMap;
 use super::proxies;
 use crate::container::dev::GENERATED_FILES_DIR;
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 
 /// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
 pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";
@@ -166,7 +166,7 @@ fn create_runtime_dir() -> MountOperation {
 
 fn bind(from: PathBuf, to: &str) -> MountOperation {
     MountOperation::Bind {
-        source: MountOpSource::Host(from),
+        source: BindMountSource::Host(from),
         target: Path::new(to).into(),
         write: false,
     }

@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 use super::config::VaggaProject;
 use super::storage::{shared_cache, IGNORE_FILES};
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 
 /// Cache directories whose contents vagga trusts in later builds.
 const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
@@ -30,12 +30,12 @@ pub struct MaskedProjectDirs {
     /// Storage and cache directories inside the project. They contain no user files.
     storage_dirs: Vec<PathBuf>,
     /// Entries that the user keeps in `.vagga`.
-    user_entries: Vec<VaggaDirUserEntry>,
+    user_entries: Vec<VaggaDirUserFile>,
 }
 
 /// A file, directory or symlink that the user keeps in `.vagga`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct VaggaDirUserEntry {
+struct VaggaDirUserFile {
     name: PathBuf,
     is_dir: bool,
     link: Option<PathBuf>,
@@ -57,7 +57,7 @@ impl MaskedProjectDirs {
             name.is_some_and(|name| project.config.containers.contains_key(name))
         };
         let entries = fs::read_dir(&vagga_dir).into_iter().flatten().flatten();
-        let mut user_entries: Vec<VaggaDirUserEntry> = entries
+        let mut user_entries: Vec<VaggaDirUserFile> = entries
             .filter_map(|entry| user_entry(&entry, &is_image))
             .collect();
         // The ignore files for Git and search tools are needed only if `.vagga` also contains user files.
@@ -142,7 +142,7 @@ pub fn mentions_vagga_dir(text: &OsStr) -> bool {
     text.as_bytes().windows(name.len()).any(|part| part == name)
 }
 
-fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<VaggaDirUserEntry> {
+fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<VaggaDirUserFile> {
     let name = entry.file_name();
     if name.as_bytes().starts_with(b".") && !IGNORE_FILES.iter().any(|ignore_file| name == *ignore_file) {
         return None;
@@ -157,7 +157,7 @@ fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option
     if link.as_ref().is_some_and(points_to_image) {
         return None;
     }
-    Some(VaggaDirUserEntry {
+    Some(VaggaDirUserFile {
         name: name.into(),
         is_dir: kind.is_dir(),
         link,
@@ -167,7 +167,7 @@ fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option
 /// Returns the mount operations for a placeholder that covers one of vagga's own directories. The placeholder
 /// contains only mount points and symlinks for `user_entries`. It is read-only, because files written to it
 /// would be lost.
-fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -> Vec<MountOperation> {
+fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserFile]) -> Vec<MountOperation> {
     let target = mount_point.to_path_buf();
     if user_entries.is_empty() {
         return vec![MountOperation::Empty { target, mode: 0o755 }];
@@ -184,14 +184,14 @@ fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserEntry]) -
             .map(|entry| placeholder_op(mount_point.join(&entry.name), entry)),
     );
     ops.push(MountOperation::Bind {
-        source: MountOpSource::Root(mount_point.into()),
+        source: BindMountSource::Root(mount_point.into()),
         target: mount_point.into(),
         write: false,
     });
     ops
 }
 
-fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOperation {
+fn placeholder_op(path: PathBuf, entry: &VaggaDirUserFile) -> MountOperation {
     match &entry.link {
         Some(to) => MountOperation::Symlink { path, to: to.clone() },
         None if entry.is_dir => MountOperation::Dir {
@@ -209,7 +209,7 @@ fn placeholder_op(path: PathBuf, entry: &VaggaDirUserEntry) -> MountOperation {
 
 fn bind(dir: &Path, path: &Path, target: &Path, write: bool) -> MountOperation {
     MountOperation::Bind {
-        source: MountOpSource::Beneath {
+        source: BindMountSource::Beneath {
             dir: dir.into(),
             path: path.into(),
         },
@@ -226,7 +226,7 @@ mod tests {
         MaskedProjectDirs {
             vagga_dir: Some("/p/.vagga".into()),
             storage_dirs: vec!["/p/store".into()],
-            user_entries: vec![VaggaDirUserEntry {
+            user_entries: vec![VaggaDirUserFile {
                 name: "notes".into(),
                 is_dir: false,
                 link: None,

@@ -3,7 +3,7 @@
 /// Limits the work that vagga may do to bring a container up to date. The last option on the command line
 /// wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ContainerBuildMode {
+pub enum ContainerRebuildPolicy {
     /// Build or download any missing image.
     #[default]
     Normal,
@@ -32,5 +32,5 @@ pub struct VaggaGlobalOptions {
     pub isolate_network: bool,
     /// Show the output of builds.
     pub verbose: bool,
-    pub build_mode: ContainerBuildMode,
+    pub build_mode: ContainerRebuildPolicy,
 }

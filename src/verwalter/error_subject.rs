@@ -2,7 +2,7 @@
 
 /// The part of the daemon that an error is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DaemonErrorSubject {
+pub enum FailingDaemonComponent {
     /// No cantal agent responds at the addresses of the other nodes.
     Isolated,
     /// The local cantal agent is unreachable.
@@ -33,7 +33,7 @@ pub enum DaemonErrorSubject {
     Vote,
 }
 
-impl DaemonErrorSubject {
+impl FailingDaemonComponent {
     /// Returns the subject's key in the `errors` of `/v1/status`.
     pub fn name(self) -> &'static str {
         match self {
@@ -83,7 +83,7 @@ impl DaemonErrorSubject {
 
 #[cfg(test)]
 mod tests {
-    use super::DaemonErrorSubject::{self, *};
+    use super::FailingDaemonComponent::{self, *};
 
     #[test]
     fn names_and_rollout_effects_match_release_0_10() {
@@ -98,17 +98,20 @@ mod tests {
         ];
         let counted = [Cantal, ClusterKey, Metrics, Query, Storage, MisplacedDaemon, Vote];
         assert_eq!(
-            harmless.map(DaemonErrorSubject::name).join(" "),
+            harmless.map(FailingDaemonComponent::name).join(" "),
             "alone carrier hostname logs runtime scheduler scheduler_load"
         );
         assert_eq!(
-            counted.map(DaemonErrorSubject::name).join(" "),
+            counted.map(FailingDaemonComponent::name).join(" "),
             "cantal cluster-key metrics query storage unwanted vote"
         );
         assert_eq!(
-            harmless.map(DaemonErrorSubject::counts_against_rollout),
+            harmless.map(FailingDaemonComponent::counts_against_rollout),
             [false; 7]
         );
-        assert_eq!(counted.map(DaemonErrorSubject::counts_against_rollout), [true; 7]);
+        assert_eq!(
+            counted.map(FailingDaemonComponent::counts_against_rollout),
+            [true; 7]
+        );
     }
 }

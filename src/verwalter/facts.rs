@@ -9,7 +9,7 @@ pub const MAX_ZONE_BYTES: usize = 32;
 /// A node's zone and resources. Nodes that run older releases report none of these, so they have no zone and
 /// an unknown size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct NodeZoneAndResources {
+pub struct NodeZoneAndCapacity {
     /// The node's availability zone, such as a rack or a data center. Empty if the operator has not set one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub zone: String,
@@ -25,12 +25,12 @@ fn is_unknown(number: &u32) -> bool {
     *number == 0
 }
 
-impl NodeZoneAndResources {
+impl NodeZoneAndCapacity {
     /// Reads the current memory size and CPU count of this node.
-    pub fn detect(zone: String) -> NodeZoneAndResources {
+    pub fn detect(zone: String) -> NodeZoneAndCapacity {
         let query = |name| sysconf(name).ok().flatten().unwrap_or_default();
         let bytes = i128::from(query(SysconfVar::_PHYS_PAGES)) * i128::from(query(SysconfVar::PAGE_SIZE));
-        NodeZoneAndResources {
+        NodeZoneAndCapacity {
             zone,
             memory: u32::try_from(bytes >> 20).unwrap_or_default(),
             cpus: u32::try_from(query(SysconfVar::_NPROCESSORS_ONLN)).unwrap_or_default(),

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::election::DurableElectionState;
+use super::election::PersistedElectionVote;
 use super::events::ClusterEventLog;
 use super::schedule::disk;
-use super::schedule::rollout::RoleRolloutState;
+use super::schedule::rollout::RoleRolloutProgress;
 use crate::image::layout::ImageBlockLayout;
 use crate::secrets::openssh;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
@@ -26,7 +26,7 @@ fn read(name: &str) -> String {
 fn loads_release_0_10_schedule_with_hash_and_rollout() {
     let schedule = disk::load(&storage_0_10()).unwrap().unwrap();
     assert_eq!(schedule.stamp().hash, "d77ebf682da06412034927f42d3c7c409eb4051e");
-    let rollout = RoleRolloutState::for_role(schedule.data(), "shop")
+    let rollout = RoleRolloutProgress::for_role(schedule.data(), "shop")
         .unwrap()
         .unwrap();
     assert_eq!((&*rollout.from, &*rollout.to), ("v1", "v2"));
@@ -36,7 +36,7 @@ fn loads_release_0_10_schedule_with_hash_and_rollout() {
 
 #[test]
 fn loads_release_0_10_vote_and_events() {
-    let vote: DurableElectionState = serde_json::from_str(&read("election.json")).unwrap();
+    let vote: PersistedElectionVote = serde_json::from_str(&read("election.json")).unwrap();
     assert_eq!((vote.epoch, vote.known), (1, 1));
     assert_eq!(vote.vote.unwrap().to_string(), format!("{:032x}", 1));
     let events = ClusterEventLog::new(&storage_0_10()).all();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::config::AlertSeverity::{self, Critical, Warning};
 use super::{AlertEvaluationResult, MonitoringAlert};
-use crate::cantal::history::{ApplicationStateSample, MetricHistory, TimeSeriesKey};
-use crate::cantal::scan::FilesystemUsage;
+use crate::cantal::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
+use crate::cantal::scan::FilesystemSpaceSample;
 use crate::cli::units::{self, size};
 use crate::cluster::ClockReading;
 use crate::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
@@ -62,9 +62,9 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 const UNSYNCHRONIZED_CLOCK_ERROR_US: u64 = 16_000_000;
 
 /// The scan results that the alert checks examine.
-pub struct AlertCheckInputs<'a> {
+pub struct ScanResultsForAlerts<'a> {
     pub history: &'a MetricHistory,
-    pub disks: &'a [FilesystemUsage],
+    pub disks: &'a [FilesystemSpaceSample],
     /// The device name and number of missing disks of each degraded RAID array.
     pub degraded_arrays: &'a [(String, i64)],
     /// Offset of this node's clock from the rest of the cluster. A positive value means that this node is
@@ -145,7 +145,7 @@ impl BuiltInAlertChecks {
     /// Runs all built-in checks against the latest scan.
     pub(super) fn evaluate(
         &mut self,
-        inputs: &AlertCheckInputs<'_>,
+        inputs: &ScanResultsForAlerts<'_>,
         now: ClockReading,
     ) -> AlertEvaluationResult {
         let mut evaluation = self.check_services(inputs, now);
@@ -165,7 +165,11 @@ impl BuiltInAlertChecks {
     }
 
     /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
-    fn check_services(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> AlertEvaluationResult {
+    fn check_services(
+        &mut self,
+        inputs: &ScanResultsForAlerts<'_>,
+        now: ClockReading,
+    ) -> AlertEvaluationResult {
         let mut evaluation = AlertEvaluationResult::default();
         let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, Duration)>)> = BTreeMap::new();
         let latest_scan = inputs
@@ -269,7 +273,7 @@ impl BuiltInAlertChecks {
         ))
     }
 
-    fn check_clock(&mut self, inputs: &AlertCheckInputs<'_>) -> Option<MonitoringAlert> {
+    fn check_clock(&mut self, inputs: &ScanResultsForAlerts<'_>) -> Option<MonitoringAlert> {
         let is_synchronized = inputs
             .history
             .latest("clock.largest_error")
@@ -359,7 +363,7 @@ fn check_instances(
     ]
 }
 
-fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
+fn check_schedule_applied(state: &StateMetricSample) -> Option<MonitoringAlert> {
     // A schedule that is still being applied may be waiting for a slow image transfer, so alert late. A
     // failed attempt is retried soon, so alert early if the failure persists.
     let (severity, delay_minutes) = if state.text == schedule::IN_PROGRESS_TEXT {
@@ -385,7 +389,7 @@ fn check_schedule_applied(state: &ApplicationStateSample) -> Option<MonitoringAl
     })
 }
 
-fn check_missing_instances(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
+fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert> {
     if !state.is_set() {
         return None;
     }
@@ -403,7 +407,7 @@ fn check_missing_instances(state: &ApplicationStateSample) -> Option<MonitoringA
     ))
 }
 
-fn check_scheduling_problem(state: &ApplicationStateSample) -> Option<MonitoringAlert> {
+fn check_scheduling_problem(state: &StateMetricSample) -> Option<MonitoringAlert> {
     if !state.is_set() {
         return None;
     }
@@ -421,7 +425,7 @@ fn check_scheduling_problem(state: &ApplicationStateSample) -> Option<Monitoring
     ))
 }
 
-fn check_disk(check_disk: &FilesystemUsage) -> [Option<MonitoringAlert>; 2] {
+fn check_disk(check_disk: &FilesystemSpaceSample) -> [Option<MonitoringAlert>; 2] {
     let mount_point = &*check_disk.mount_point;
     let key = |metric| [("metric", metric), ("mountpoint", mount_point)];
     if check_disk.is_readonly {

@@ -33,7 +33,7 @@ use super::gossip::PeerStatusChange;
 use super::history::{MetricHistory, TimeSeriesKey};
 use crate::cluster::ClockReading;
 use crate::sys::time::MonotonicTime;
-use built_in::{AlertCheckInputs, BuiltInAlertChecks};
+use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use notifier::AlertNotifier;
 pub use rules::UnmatchedAlertRule;
@@ -287,7 +287,7 @@ impl AlertManager {
 
     /// Evaluates the alerts after a scan and starts notification commands. Returns an event for each alert
     /// that fired or was resolved.
-    pub fn tick(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
+    pub fn tick(&mut self, inputs: &ScanResultsForAlerts<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
         let mut events = Vec::new();
         for alert in self.evaluate(inputs, now) {
             self.change_count += 1;
@@ -313,7 +313,7 @@ impl AlertManager {
 
     /// Runs the built-in checks, and the configured rules if they are due. Returns the alerts that fired or
     /// were resolved.
-    fn evaluate(&mut self, inputs: &AlertCheckInputs<'_>, now: ClockReading) -> Vec<MonitoringAlert> {
+    fn evaluate(&mut self, inputs: &ScanResultsForAlerts<'_>, now: ClockReading) -> Vec<MonitoringAlert> {
         let config = &self.config;
         let is_enabled = |alert: &MonitoringAlert| config.is_enabled(alert);
         let mut evaluation = self.built_in.evaluate(inputs, now);

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use super::built_in::AlertCheckInputs;
+use super::built_in::ScanResultsForAlerts;
 use super::tests::load_alerts;
 use crate::cantal::history::{tests::LIMITS, MetricHistory, MetricHistoryLimits};
-use crate::cantal::scan::FilesystemUsage;
+use crate::cantal::scan::FilesystemSpaceSample;
 use crate::cluster::ClockReading;
 use crate::metrics::schedule;
 use crate::metrics::values::MetricValue;
@@ -21,8 +21,8 @@ const MIDNIGHT_UNIX_SECS: u64 = 1_900_000_000;
 const SCAN_INTERVAL_SECS: u64 = 2;
 
 /// The state of the simulated node at one second of the day.
-struct SimulatedNodeSnapshot {
-    disks: Vec<FilesystemUsage>,
+struct SimulatedNodeMetrics {
+    disks: Vec<FilesystemSpaceSample>,
     /// Available memory in bytes, out of 16 GiB.
     available_memory: u64,
     oom_kills: u64,
@@ -38,8 +38,8 @@ struct SimulatedNodeSnapshot {
     scheduling_problem: Option<&'static str>,
 }
 
-fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemUsage {
-    FilesystemUsage {
+fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemSpaceSample {
+    FilesystemSpaceSample {
         mount_point: mount_point.into(),
         used,
         available,
@@ -50,21 +50,21 @@ fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemUsage {
     }
 }
 
-fn healthy_node(second: u64) -> SimulatedNodeSnapshot {
+fn healthy_node(second: u64) -> SimulatedNodeMetrics {
     let during = |hour: u64, seconds: u64| (hour * HOUR_SECS..hour * HOUR_SECS + seconds).contains(&second);
     // Logs grow until they are rotated, and a backup uses extra space for three minutes.
     let used = 30 * GIB + second * 100_000 + if during(3, 3 * MINUTE_SECS) { 16 * GIB } else { 0 };
     let mut disks = vec![
         disk("/", used, 50 * GIB - used),
         disk("/archive", 19_000 * GIB, 1000 * GIB),
-        FilesystemUsage {
+        FilesystemSpaceSample {
             files: 0,
             files_free: 0,
             ..disk("/boot/efi", 1 << 20, 500 << 20)
         },
     ];
     // A completely full disk image is mounted read-only for an hour.
-    disks.extend(during(11, HOUR_SECS).then(|| FilesystemUsage {
+    disks.extend(during(11, HOUR_SECS).then(|| FilesystemSpaceSample {
         is_readonly: true,
         should_be_writable: false,
         ..disk("/mnt", GIB, 0)
@@ -84,7 +84,7 @@ fn healthy_node(second: u64) -> SimulatedNodeSnapshot {
     } else {
         "ready, exit code 0, 9 restarts, every 999 s"
     };
-    SimulatedNodeSnapshot {
+    SimulatedNodeMetrics {
         disks,
         // A build uses almost all memory for one minute every hour.
         available_memory: if second % HOUR_SECS / MINUTE_SECS == 20 {
@@ -124,7 +124,7 @@ fn healthy_node(second: u64) -> SimulatedNodeSnapshot {
     }
 }
 
-fn record(node: &SimulatedNodeSnapshot, history: &mut MetricHistory) {
+fn record(node: &SimulatedNodeMetrics, history: &mut MetricHistory) {
     let levels = [
         ("memory.MemTotal", 16 * GIB),
         ("memory.available", node.available_memory),
@@ -157,7 +157,7 @@ fn record(node: &SimulatedNodeSnapshot, history: &mut MetricHistory) {
 ///
 /// From 12:30 on, `fault` modifies the node before each scan. Its second argument is the number of seconds
 /// since 12:30.
-fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSnapshot, u64)) -> Vec<String> {
+fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeMetrics, u64)) -> Vec<String> {
     let (mut alerts, load_error) = load_alerts(config);
     assert_eq!(load_error, None);
     let (mut history, mut notifications) = (
@@ -178,7 +178,7 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
         };
         history.begin_scan(now.monotonic);
         record(&node, &mut history);
-        let inputs = AlertCheckInputs {
+        let inputs = ScanResultsForAlerts {
             history: &history,
             disks: &node.disks,
             degraded_arrays: &[],
@@ -204,7 +204,7 @@ fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeSn
 }
 
 /// Simulates 12:00 to 13:00 with a ten-minute `fault` at 12:30, and returns the notifications.
-fn simulate_fault(fault: impl Fn(&mut SimulatedNodeSnapshot, u64)) -> Vec<String> {
+fn simulate_fault(fault: impl Fn(&mut SimulatedNodeMetrics, u64)) -> Vec<String> {
     simulate("{}", (12, 13), |node, since| {
         if since < 10 * MINUTE_SECS {
             fault(node, since)
@@ -212,7 +212,7 @@ fn simulate_fault(fault: impl Fn(&mut SimulatedNodeSnapshot, u64)) -> Vec<String
     })
 }
 
-fn crash(node: &mut SimulatedNodeSnapshot, since: u64) {
+fn crash(node: &mut SimulatedNodeMetrics, since: u64) {
     node.instances[0] = (
         "shop/web.0",
         "restarting, exit code 1, 27 restarts, every 3 s",
@@ -328,7 +328,7 @@ fn alerts_on_clock_skew_and_lost_synchronization() {
             "12:40 clock-off ok"
         ]
     );
-    let uncorrected = |node: &mut SimulatedNodeSnapshot, _| node.clock.0 = 16_000_000;
+    let uncorrected = |node: &mut SimulatedNodeMetrics, _| node.clock.0 = 16_000_000;
     let stopped = "13:30 clock-off warning the clock is no longer synchronized; check the NTP service";
     assert_eq!(simulate("{}", (12, 14), uncorrected), [stopped]);
     assert_eq!(
@@ -367,7 +367,7 @@ fn missing_and_unplaced_instances_raise_one_alert_each() {
 fn built_in_alerts_can_be_ignored_disabled_or_replaced() {
     let count = |config| {
         let full =
-            |node: &mut SimulatedNodeSnapshot, _| node.disks = vec![disk("/", GIB, 0), disk("/srv", GIB, 0)];
+            |node: &mut SimulatedNodeMetrics, _| node.disks = vec![disk("/", GIB, 0), disk("/srv", GIB, 0)];
         simulate(config, (12, 13), full).len()
     };
     assert_eq!(count("{}"), 2);

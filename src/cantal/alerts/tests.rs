@@ -12,8 +12,8 @@ rules:
   errors: {metric: errors, with: {group: web}, above: 2.5, severity: warning}
 ";
 
-fn alert_inputs(history: &MetricHistory) -> AlertCheckInputs<'_> {
-    AlertCheckInputs {
+fn alert_inputs(history: &MetricHistory) -> ScanResultsForAlerts<'_> {
+    ScanResultsForAlerts {
         history,
         disks: &[],
         degraded_arrays: &[],

@@ -64,10 +64,10 @@ pub fn collect_points(
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
-        let Some(target) = CarbonMetricTarget::for_series(key, config) else {
+        let Some(target) = CarbonMetricName::for_series(key, config) else {
             continue;
         };
-        if let CarbonMetricTarget::Process(group, _) = &target {
+        if let CarbonMetricName::Process(group, _) = &target {
             for name in PROCESS_METRICS
                 .iter()
                 .map(|(_, name)| *name)
@@ -80,13 +80,13 @@ pub fn collect_points(
             continue;
         };
         match target {
-            CarbonMetricTarget::Process(group, name) => {
+            CarbonMetricName::Process(group, name) => {
                 if name == "rss" {
                     *sums.entry(format!("cgroups.{group}.num_processes")).or_default() += 1.0;
                 }
                 *sums.entry(format!("cgroups.{group}.{name}")).or_default() += value;
             }
-            CarbonMetricTarget::Other(name) => *sums.entry(name).or_default() += value,
+            CarbonMetricName::Other(name) => *sums.entry(name).or_default() += value,
         }
     }
     sums.into_iter()
@@ -95,15 +95,15 @@ pub fn collect_points(
 }
 
 /// The carbon metric to which a series is added.
-enum CarbonMetricTarget {
+enum CarbonMetricName {
     /// A process metric that is summed per cgroup. Holds the cgroup name and the carbon metric name.
     Process(String, &'static str),
     Other(String),
 }
 
-impl CarbonMetricTarget {
+impl CarbonMetricName {
     /// Maps the series `key` to its carbon metric. Returns `None` if the series is not exported.
-    fn for_series(key: &TimeSeriesKey, config: &CarbonConfig) -> Option<CarbonMetricTarget> {
+    fn for_series(key: &TimeSeriesKey, config: &CarbonConfig) -> Option<CarbonMetricName> {
         let metric = key.get("metric")?;
         let published = ["state", "group"]
             .into_iter()
@@ -126,14 +126,14 @@ impl CarbonMetricTarget {
                     } else {
                         "agent"
                     };
-                    return Some(CarbonMetricTarget::Other(format!(
+                    return Some(CarbonMetricName::Other(format!(
                         "apps.cantal.groups.{name}.{}",
                         sanitize_path(metric)
                     )));
                 }
                 _ => return None,
             };
-            return Some(CarbonMetricTarget::Other(format!(
+            return Some(CarbonMetricName::Other(format!(
                 "{owner}.{kind}s.{}.{}",
                 sanitize_path(name),
                 sanitize_path(metric)
@@ -144,7 +144,7 @@ impl CarbonMetricTarget {
             if !config.enable_cgroup_stats {
                 return None;
             }
-            return Some(CarbonMetricTarget::Process(cgroup?, name));
+            return Some(CarbonMetricName::Process(cgroup?, name));
         }
         // Skip info metrics, which only carry the names of sensors, disks and interfaces.
         let is_info_metric = matches!(metric, "sensor.chip" | "sensor.label")
@@ -163,7 +163,7 @@ impl CarbonMetricTarget {
         let suffixes: String = suffixes
             .map(|name| format!(".{}", sanitize_component(name)))
             .collect();
-        Some(CarbonMetricTarget::Other(format!(
+        Some(CarbonMetricName::Other(format!(
             "machine.{}{suffixes}",
             sanitize_path(metric)
         )))

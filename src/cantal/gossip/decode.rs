@@ -8,8 +8,8 @@ use minicbor::data::Type;
 use minicbor::Decoder;
 
 use super::packet::{
-    GossipPacket, GossipPacketKind, GossipSenderInfo, GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES,
-    MAX_LIST_ENTRIES, MAX_NAME_BYTES,
+    GossipPacket, GossipPacketKind, GossipSenderDescription, GossipStatusReport, RelayedPeerDescription,
+    MAX_ADDRESSES, MAX_LIST_ENTRIES, MAX_NAME_BYTES,
 };
 use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
@@ -95,7 +95,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
     })
 }
 
-fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSenderInfo, CborDecodeError> {
+fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSenderDescription, CborDecodeError> {
     let (mut id, mut addresses, mut host, mut name, mut report) = (None, None, None, None, None);
     for_each_map_entry(d, |member, d| {
         match member {
@@ -108,7 +108,7 @@ fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSenderInfo, CborDecodeError>
         }
         Ok(())
     })?;
-    Ok(GossipSenderInfo {
+    Ok(GossipSenderDescription {
         id: required(id, "id")?,
         addresses: required(addresses, "addresses")?,
         host: required(host, "host")?,
@@ -117,7 +117,7 @@ fn decode_node(d: &mut Decoder<'_>) -> Result<GossipSenderInfo, CborDecodeError>
     })
 }
 
-fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerInfo, CborDecodeError> {
+fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerDescription, CborDecodeError> {
     let (mut id, mut primary, mut addresses) = (None, None, None);
     let (mut host, mut name, mut report, mut roundtrip) = (None, None, None, None);
     for_each_map_entry(d, |member, d| {
@@ -140,7 +140,7 @@ fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerInfo, CborDecod
         }
         Ok(())
     })?;
-    Ok(RelayedPeerInfo {
+    Ok(RelayedPeerDescription {
         id: required(id, "id")?,
         primary,
         addresses: required(addresses, "addresses")?,

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use super::packet::GossipPacketKind;
 use super::peers::{GossipPeer, LIVENESS_TIMEOUT};
-use super::GossipProtocolState;
+use super::GossipStateMachine;
 use crate::cli::units;
 use crate::cluster::{ClockReading, MachineId};
 
 /// Maximum number of removed peers that one packet announces.
 const MAX_REMOVALS_PER_PACKET: usize = 10;
 
-impl GossipProtocolState {
+impl GossipStateMachine {
     /// Announces this node's departure to all live peers. Call this twice, because a packet may be lost.
     pub fn leave(&mut self, now: ClockReading) {
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.monotonic));

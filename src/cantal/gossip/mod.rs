@@ -1,7 +1,7 @@
 //! Peer discovery and failure detection by gossip.
 //!
 //! The protocol is a state machine that does no I/O and reads no clock. Its inputs are packets and the
-//! current time. Its outputs are packets to send and warnings to log (see `GossipProtocolState::take_output`).
+//! current time. Its outputs are packets to send and warnings to log (see `GossipStateMachine::take_output`).
 //!
 //! | event | effect |
 //! |---|---|
@@ -35,13 +35,13 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 
 use address_policy::PeerAddressPolicy;
-use packet::{GossipPacketKind, GossipSenderInfo, GossipStatusReport, RelayedPeerInfo};
+use packet::{GossipPacketKind, GossipSenderDescription, GossipStatusReport, RelayedPeerDescription};
 use peers::{GossipPeerTable, RoundTripSample};
 use pending_addresses::PendingPeerAddresses;
 
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT};
-pub use view::GossipPeerView;
+pub use view::GossipPeerJson;
 
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::ClockReading;
@@ -93,7 +93,7 @@ pub type GossipWarning = (&'static str, String);
 
 /// The state of the gossip protocol on one node, including its peer table and outgoing packets.
 #[derive(Debug)]
-pub struct GossipProtocolState {
+pub struct GossipStateMachine {
     identity: GossipNodeIdentity,
     peers: GossipPeerTable,
     pending_addresses: PendingPeerAddresses,
@@ -109,11 +109,11 @@ pub struct GossipProtocolState {
     warnings: Vec<GossipWarning>,
 }
 
-impl GossipProtocolState {
+impl GossipStateMachine {
     /// Creates the protocol state with no known peers. `seed` initializes the random choice of the peers that
     /// each outgoing packet describes.
-    pub fn new(identity: GossipNodeIdentity, seed: u64, now: ClockReading) -> GossipProtocolState {
-        GossipProtocolState {
+    pub fn new(identity: GossipNodeIdentity, seed: u64, now: ClockReading) -> GossipStateMachine {
+        GossipStateMachine {
             identity,
             peers: GossipPeerTable::default(),
             pending_addresses: PendingPeerAddresses::default(),
@@ -129,7 +129,7 @@ impl GossipProtocolState {
     }
 
     /// Restricts all gossip to `networks`. An empty list means no restriction.
-    pub fn with_networks(mut self, networks: Vec<IpSubnet>) -> GossipProtocolState {
+    pub fn with_networks(mut self, networks: Vec<IpSubnet>) -> GossipStateMachine {
         self.policy.networks = networks;
         self.identity
             .addresses
@@ -301,7 +301,7 @@ impl GossipProtocolState {
 
     /// Handles a packet that carries this node's machine ID. Either the node has pinged itself, or another
     /// node has a duplicate ID.
-    fn handle_own_id(&mut self, from: SocketAddr, node: &GossipSenderInfo) {
+    fn handle_own_id(&mut self, from: SocketAddr, node: &GossipSenderDescription) {
         self.pending_addresses.remove(&from);
         if (&node.host, &node.name) != (&self.identity.host, &self.identity.name)
             || node.addresses != self.identity.addresses
@@ -389,7 +389,7 @@ impl GossipProtocolState {
     /// the reporter's clock.
     fn merge_relayed_peer(
         &mut self,
-        relayed: &RelayedPeerInfo,
+        relayed: &RelayedPeerDescription,
         reporter: SocketAddr,
         sent_at: UnixTime,
         now: ClockReading,
@@ -407,7 +407,7 @@ impl GossipProtocolState {
             Some(primary) if !is_allowed(&primary) => addresses.first().copied(),
             primary => primary,
         };
-        let relayed = RelayedPeerInfo {
+        let relayed = RelayedPeerDescription {
             addresses,
             primary,
             ..relayed.clone()
@@ -436,12 +436,12 @@ impl GossipProtocolState {
         to: SocketAddr,
         kind: GossipPacketKind,
         departed: Vec<MachineId>,
-        shared_peers: Vec<RelayedPeerInfo>,
+        shared_peers: Vec<RelayedPeerDescription>,
     ) {
         let peers = u32::try_from(self.peers.count()).unwrap_or(u32::MAX);
         let packet = GossipPacket {
             cluster: self.identity.cluster.clone(),
-            sender: GossipSenderInfo {
+            sender: GossipSenderDescription {
                 id: self.identity.id,
                 addresses: self.identity.addresses.clone(),
                 host: self.identity.host.clone(),
@@ -461,14 +461,14 @@ impl GossipProtocolState {
 
     /// Selects the peers to describe in a packet to `to`. They are consecutive entries of the peer table,
     /// starting at a random position.
-    fn select_shared_peers(&mut self, to: SocketAddr, now: ClockReading) -> Vec<RelayedPeerInfo> {
+    fn select_shared_peers(&mut self, to: SocketAddr, now: ClockReading) -> Vec<RelayedPeerDescription> {
         let start = self.random.between(0, self.peers.count() as u64) as usize;
         let is_shareable = |(_, peer): &(&MachineId, &peers::GossipPeer)| {
             peer.is_shareable(now.monotonic) && peer.primary != Some(to) && !peer.addresses.contains(&to)
         };
         let rotated = self.peers.iter().skip(start).chain(self.peers.iter().take(start));
         let chosen = rotated.filter(is_shareable).take(MAX_SHARED_PEERS);
-        let to_relayed = |(id, peer): (&MachineId, &peers::GossipPeer)| RelayedPeerInfo {
+        let to_relayed = |(id, peer): (&MachineId, &peers::GossipPeer)| RelayedPeerDescription {
             id: *id,
             primary: peer.primary,
             addresses: peer.addresses.clone(),

@@ -34,12 +34,12 @@ pub struct GossipPacket {
     /// The name of the sender's cluster.
     pub cluster: String,
     /// The node that sent the packet.
-    pub sender: GossipSenderInfo,
+    pub sender: GossipSenderDescription,
     pub kind: GossipPacketKind,
     /// Nodes that have left the cluster: either the sender itself, or peers that an operator removed.
     pub departed: Vec<MachineId>,
     /// A sample of the other peers that the sender knows.
-    pub shared_peers: Vec<RelayedPeerInfo>,
+    pub shared_peers: Vec<RelayedPeerDescription>,
 }
 
 /// The type of a gossip packet, with its timestamps. Each timestamp is from one node's clock, which may be
@@ -62,7 +62,7 @@ pub enum GossipPacketKind {
 
 /// The description of the sending node in a gossip packet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GossipSenderInfo {
+pub struct GossipSenderDescription {
     pub id: MachineId,
     /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
@@ -84,7 +84,7 @@ pub struct GossipStatusReport {
 
 /// Second-hand information about a peer, which the sender of a gossip packet passes on.
 #[derive(Debug, Clone, PartialEq)]
-pub struct RelayedPeerInfo {
+pub struct RelayedPeerDescription {
     pub id: MachineId,
     /// The address at which the packet's sender reaches the peer.
     pub primary: Option<SocketAddr>,
@@ -166,7 +166,10 @@ fn append_cbor(bytes: &mut Vec<u8>, encode: impl FnOnce(&mut Encoder<&mut Vec<u8
     debug_assert!(result.is_ok());
 }
 
-fn encode_node<W: Write>(e: &mut Encoder<W>, node: &GossipSenderInfo) -> Result<(), EncodeError<W::Error>> {
+fn encode_node<W: Write>(
+    e: &mut Encoder<W>,
+    node: &GossipSenderDescription,
+) -> Result<(), EncodeError<W::Error>> {
     e.map(5)?.str("id")?.str(&node.id.to_string())?;
     encode_addresses(e, &node.addresses)?;
     e.str("host")?.str(&node.host)?.str("name")?.str(&node.name)?;
@@ -197,7 +200,7 @@ fn encode_report<W: Write>(
 
 fn encode_relayed_peer<W: Write>(
     e: &mut Encoder<W>,
-    peer: &RelayedPeerInfo,
+    peer: &RelayedPeerDescription,
 ) -> Result<(), EncodeError<W::Error>> {
     let primary = peer.primary.map(|address| address.to_string());
     e.map(7)?.str("id")?.str(&peer.id.to_string())?;
@@ -231,7 +234,7 @@ pub(super) mod tests {
     fn ping() -> GossipPacket {
         GossipPacket {
             cluster: "prod".into(),
-            sender: GossipSenderInfo {
+            sender: GossipSenderDescription {
                 id: "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap(),
                 addresses: vec!["10.1.0.2:22682".parse().unwrap()],
                 host: "beta".into(),
@@ -249,8 +252,8 @@ pub(super) mod tests {
         }
     }
 
-    fn relayed_peer() -> RelayedPeerInfo {
-        RelayedPeerInfo {
+    fn relayed_peer() -> RelayedPeerDescription {
+        RelayedPeerDescription {
             id: "11112222333344445555666677778888".parse().unwrap(),
             primary: "127.0.0.2:22682".parse().ok(),
             addresses: vec!["127.0.0.2:22682".parse().unwrap()],

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::packet::{GossipStatusReport, RelayedPeerInfo, MAX_ADDRESSES};
+use super::packet::{GossipStatusReport, RelayedPeerDescription, MAX_ADDRESSES};
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 use crate::sys::time::{MonotonicTime, UnixTime};
@@ -228,7 +228,7 @@ impl GossipPeer {
     /// reporter's clock to an age.
     pub fn merge_relayed(
         &mut self,
-        relayed: &RelayedPeerInfo,
+        relayed: &RelayedPeerDescription,
         reporter: SocketAddr,
         now: MonotonicTime,
         age: impl Fn(UnixTime) -> Option<Duration>,

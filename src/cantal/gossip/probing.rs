@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::packet::GossipPacketKind;
 use super::peers::SentGossipPing;
-use super::{is_usable, GossipProtocolState, MAX_PONGS_PER_TICK};
+use super::{is_usable, GossipStateMachine, MAX_PONGS_PER_TICK};
 use crate::cluster::subnet::is_public;
 use crate::cluster::ClockReading;
 
@@ -21,7 +21,7 @@ const MAX_UNVERIFIED_PROBES_PER_IP: usize = 2;
 /// Number of ticks between two sweeps for expired peers.
 const EXPIRY_INTERVAL_TICKS: u64 = 300;
 
-impl GossipProtocolState {
+impl GossipStateMachine {
     /// Pings `address` immediately, and retries a limited number of times until it responds.
     ///
     /// This node's own addresses are ignored, so all nodes can be given the same list. Fails if the address

@@ -27,7 +27,7 @@ fn identity(number: usize) -> GossipNodeIdentity {
 /// A cluster of gossip nodes on a simulated network. All times are milliseconds since the start of the
 /// simulation.
 struct SimulatedGossipCluster {
-    nodes: Vec<GossipProtocolState>,
+    nodes: Vec<GossipStateMachine>,
     /// The wall clock offset of each node, in milliseconds.
     skew: Vec<i64>,
     down: Vec<bool>,
@@ -54,7 +54,7 @@ impl SimulatedGossipCluster {
         };
         SimulatedGossipCluster {
             nodes: (0..size)
-                .map(|n| GossipProtocolState::new(identity(n), n as u64 + 7, start))
+                .map(|n| GossipStateMachine::new(identity(n), n as u64 + 7, start))
                 .collect(),
             skew: vec![0; size],
             down: vec![false; size],
@@ -201,7 +201,7 @@ fn dead_node_is_detected_within_20_seconds_and_rediscovered() {
     assert_eq!(cluster.nodes[0].peer_counts(now), (4, 1));
     // The node restarts with an empty peer table.
     let now = cluster.now(3);
-    cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
+    cluster.nodes[3] = GossipStateMachine::new(identity(3), 1, now);
     cluster.down[3] = false;
     cluster.run(Duration::from_secs(70));
     assert_eq!(cluster.alive_counts(), [4; 5]);
@@ -303,7 +303,7 @@ fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
     let forger: SocketAddr = "10.9.9.9:1".parse().unwrap();
     let now = cluster.now(0);
     let node = &mut cluster.nodes[0];
-    let mut impostor = GossipProtocolState::new(identity(1), 1, now);
+    let mut impostor = GossipStateMachine::new(identity(1), 1, now);
     impostor.tick(now);
     impostor.add_host(address(0), now).unwrap();
     let ping = impostor.take_output().0.remove(0).bytes;
@@ -327,7 +327,7 @@ fn flood_of_fake_nodes_does_not_evict_real_peers() {
     cluster.run(Duration::from_secs(20));
     let now = cluster.now(0);
     for number in 0..peers::MAX_PEERS + 500 {
-        let mut fake = GossipProtocolState::new(identity(number + 1000), 1, now);
+        let mut fake = GossipStateMachine::new(identity(number + 1000), 1, now);
         fake.add_host(address(0), now).unwrap();
         let packet = fake.take_output().0.remove(0).bytes;
         cluster.nodes[0].receive(address(number + 1000), &packet, now);
@@ -353,7 +353,7 @@ fn logs_duplicate_machine_id_and_ignores_other_clusters() {
         id: identity(0).id,
         ..identity(1)
     };
-    cluster.nodes[1] = GossipProtocolState::new(twin, 1, now);
+    cluster.nodes[1] = GossipStateMachine::new(twin, 1, now);
     cluster.join_all();
     cluster.run(Duration::from_secs(3));
     let text = &cluster.log.first().unwrap().1;
@@ -363,7 +363,7 @@ fn logs_duplicate_machine_id_and_ignores_other_clusters() {
         cluster: "other\n".into(),
         ..identity(1)
     };
-    cluster.nodes[1] = GossipProtocolState::new(other, 1, now);
+    cluster.nodes[1] = GossipStateMachine::new(other, 1, now);
     cluster.log.clear();
     cluster.join_all();
     cluster.run(Duration::from_secs(3));

@@ -7,14 +7,14 @@ use serde_derive::Serialize;
 
 use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
-use super::GossipProtocolState;
+use super::GossipStateMachine;
 use crate::cluster::ClockReading;
 use crate::cluster::MachineId;
 use crate::sys::time::{millis, MonotonicTime, UnixTime};
 
 /// A peer as the HTTP API reports it. All times are converted with this node's current clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct GossipPeerView<'a> {
+pub struct GossipPeerJson<'a> {
     pub id: MachineId,
     /// The time at which this node first learned of the peer.
     pub known_since: UnixTime,
@@ -41,7 +41,7 @@ pub struct GossipPeerView<'a> {
     /// round-trip time in milliseconds.
     pub random_peer_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
     /// The time and contents of the peer's latest status report, whether received directly or relayed.
-    pub report: Option<(UnixTime, GossipReportView)>,
+    pub report: Option<(UnixTime, GossipStatusReportJson)>,
     /// The time of the last packet received directly from the peer.
     pub last_report_direct: Option<UnixTime>,
     /// The time from `report`, for cantal 0.5 clients.
@@ -60,15 +60,15 @@ pub struct GossipPeerView<'a> {
 
 /// A peer's gossip status report as the HTTP API shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct GossipReportView {
+pub struct GossipStatusReportJson {
     peers: u32,
     has_remote: bool,
 }
 
-impl GossipProtocolState {
+impl GossipStateMachine {
     /// Returns the peers for the HTTP API. Peers whose names are still unknown are omitted, because clients
     /// require a name.
-    pub fn peer_views(&self, now: ClockReading) -> Vec<GossipPeerView<'_>> {
+    pub fn peer_views(&self, now: ClockReading) -> Vec<GossipPeerJson<'_>> {
         let named = self
             .peers
             .iter()
@@ -82,17 +82,17 @@ impl GossipProtocolState {
     }
 }
 
-fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerView<'_> {
+fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerJson<'_> {
     let roundtrip = |r: &RoundTripSample| (r.address, now.to_wall_time(r.at), millis(r.rtt));
     let report = |(at, report): (MonotonicTime, GossipStatusReport)| {
         let GossipStatusReport { peers, has_remote } = report;
-        (now.to_wall_time(at), GossipReportView { peers, has_remote })
+        (now.to_wall_time(at), GossipStatusReportJson { peers, has_remote })
     };
     let report = peer.report.map(report);
     let probe = peer
         .last_probe
         .map(|probe| (now.to_wall_time(probe.at), probe.to));
-    GossipPeerView {
+    GossipPeerJson {
         id,
         known_since: now.to_wall_time(peer.known_since),
         primary_addr: peer.primary,

@@ -6,8 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Value as Json};
 
-use super::access::ProcessListAccess;
-use super::gossip::{GossipPeerView, GossipProtocolState};
+use super::access::ProcessListAccessLevel;
+use super::gossip::{GossipPeerJson, GossipStateMachine};
 use super::scan::ProcessSnapshot;
 use super::state::MonitoringAgentState;
 use crate::cluster::ClockReading;
@@ -22,7 +22,7 @@ pub static SCHEMA: LazyLock<GraphqlSchema> =
 pub struct CantalGraphqlResolver<'a> {
     pub state: &'a MonitoringAgentState,
     /// The client's access level, which determines whether it may read command lines.
-    pub access: ProcessListAccess,
+    pub access: ProcessListAccessLevel,
     /// The time of the query.
     pub now: ClockReading,
 }
@@ -64,7 +64,7 @@ fn resolve_status(state: &MonitoringAgentState, now: ClockReading, selection: &S
         .gossip
         .as_ref()
         .map_or((0, 0), |gossip| gossip.peer_counts(now));
-    let identity = state.gossip.as_ref().map(GossipProtocolState::identity);
+    let identity = state.gossip.as_ref().map(GossipStateMachine::identity);
     let states = state.history.states().count();
     let wants_usage = selection.selects("selfReport") || selection.selects("threadsReport");
     let usage = if wants_usage {
@@ -94,7 +94,7 @@ fn resolve_status(state: &MonitoringAgentState, now: ClockReading, selection: &S
 
 fn resolve_local(
     state: &MonitoringAgentState,
-    access: ProcessListAccess,
+    access: ProcessListAccessLevel,
     selection: &SelectedGraphqlField,
 ) -> Json {
     let to_json = |info| process_json(&access.view(info));
@@ -136,7 +136,7 @@ fn process_json(process: &ProcessSnapshot) -> Json {
     })
 }
 
-fn peer_json(peer: GossipPeerView<'_>) -> Json {
+fn peer_json(peer: GossipPeerJson<'_>) -> Json {
     json!({
         "id": peer.id,
         "name": peer.name,

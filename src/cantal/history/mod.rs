@@ -96,7 +96,7 @@ pub struct CachedSeriesIndex(Option<(u32, u64)>);
 
 /// The current value of a state metric that an application publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApplicationStateSample {
+pub struct StateMetricSample {
     /// Time at which the state was entered, or 0 if the application is in no state.
     pub since: UnixTime,
     /// The state description that the application published.
@@ -105,7 +105,7 @@ pub struct ApplicationStateSample {
     pub last_seen: MonotonicTime,
 }
 
-impl ApplicationStateSample {
+impl StateMetricSample {
     /// Returns false if the application is in no state.
     pub fn is_set(&self) -> bool {
         self.since != UnixTime::ZERO
@@ -126,7 +126,7 @@ pub struct MetricHistory {
     series: Vec<(u64, Option<StoredTimeSeries>)>,
     free_indexes: Vec<u32>,
     index_by_key: HashMap<Rc<[u8]>, u32>,
-    states: HashMap<Rc<[u8]>, ApplicationStateSample>,
+    states: HashMap<Rc<[u8]>, StateMetricSample>,
     /// The predicted table index of the next series to be recorded.
     predicted_index: u32,
     key_buffer: Vec<u8>,
@@ -429,7 +429,7 @@ impl MetricHistory {
             .scan_times
             .back()
             .map_or(0, |at| u64::try_from(*at).unwrap_or(0));
-        let state = ApplicationStateSample {
+        let state = StateMetricSample {
             since: UnixTime::from_millis(since),
             text,
             last_seen: MonotonicTime::from_millis(seen),
@@ -481,7 +481,7 @@ impl MetricHistory {
     }
 
     /// Iterates over all application states and their keys.
-    pub fn states(&self) -> impl Iterator<Item = (TimeSeriesKey, &ApplicationStateSample)> {
+    pub fn states(&self) -> impl Iterator<Item = (TimeSeriesKey, &StateMetricSample)> {
         self.states
             .iter()
             .map(|(key, state)| (TimeSeriesKey(key.clone()), state))

@@ -42,15 +42,15 @@ const MAX_SCALABLE_FLOAT: f64 = 9e12;
 /// State of the delta encoder or decoder at one sample. It holds the raw bits of the sample, and the integer
 /// that the next delta is relative to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct DeltaCodecState {
+struct DeltaCodecPreviousSample {
     bits: u64,
     delta_base: i64,
 }
 
-impl DeltaCodecState {
-    fn new(kind: SampleNumericType, bits: u64) -> DeltaCodecState {
+impl DeltaCodecPreviousSample {
+    fn new(kind: SampleNumericType, bits: u64) -> DeltaCodecPreviousSample {
         let delta_base = to_integer(kind, bits).unwrap_or(0);
-        DeltaCodecState { bits, delta_base }
+        DeltaCodecPreviousSample { bits, delta_base }
     }
 }
 
@@ -58,8 +58,8 @@ impl DeltaCodecState {
 #[derive(Debug, Clone)]
 pub struct CompressedMetricSamples {
     bytes: BlockByteQueue,
-    first: DeltaCodecState,
-    last: DeltaCodecState,
+    first: DeltaCodecPreviousSample,
+    last: DeltaCodecPreviousSample,
     count: u32,
     kind: SampleNumericType,
     /// Whether the last byte is a run of repeated samples that can still be extended.
@@ -69,7 +69,7 @@ pub struct CompressedMetricSamples {
 impl CompressedMetricSamples {
     /// Creates a series whose first sample is `bits`.
     pub fn new(kind: SampleNumericType, bits: u64) -> CompressedMetricSamples {
-        let position = DeltaCodecState::new(kind, bits);
+        let position = DeltaCodecPreviousSample::new(kind, bits);
         CompressedMetricSamples {
             bytes: BlockByteQueue::default(),
             first: position,
@@ -123,7 +123,7 @@ impl CompressedMetricSamples {
         match to_integer(self.kind, bits) {
             Some(integer) => {
                 write_delta(&mut self.bytes, integer.wrapping_sub(self.last.delta_base));
-                self.last = DeltaCodecState {
+                self.last = DeltaCodecPreviousSample {
                     bits,
                     delta_base: integer,
                 };
@@ -188,7 +188,7 @@ impl CompressedMetricSamples {
         .into_iter()
         .nth(d.u8().ok()?.into())?;
         let count = d.u32().ok().filter(|count| u64::from(*count) <= max_count)?;
-        let first = DeltaCodecState {
+        let first = DeltaCodecPreviousSample {
             bits: d.u64().ok()?,
             delta_base: d.i64().ok()?,
         };
@@ -247,7 +247,7 @@ impl CompressedMetricSamples {
 
 struct MetricSampleDecoder<'a> {
     kind: SampleNumericType,
-    position: DeltaCodecState,
+    position: DeltaCodecPreviousSample,
     bytes: &'a [u8],
     /// Number of bytes consumed so far.
     offset: usize,
@@ -255,7 +255,11 @@ struct MetricSampleDecoder<'a> {
 
 impl MetricSampleDecoder<'_> {
     /// Creates a decoder positioned on the first sample.
-    fn new(kind: SampleNumericType, first: DeltaCodecState, bytes: &[u8]) -> MetricSampleDecoder<'_> {
+    fn new(
+        kind: SampleNumericType,
+        first: DeltaCodecPreviousSample,
+        bytes: &[u8],
+    ) -> MetricSampleDecoder<'_> {
         MetricSampleDecoder {
             kind,
             position: first,
@@ -288,7 +292,7 @@ impl MetricSampleDecoder<'_> {
                 }
                 let delta = (value >> 1) as i64 ^ -((value & 1) as i64);
                 let integer = self.position.delta_base.wrapping_add(delta);
-                self.position = DeltaCodecState {
+                self.position = DeltaCodecPreviousSample {
                     bits: from_integer(self.kind, integer),
                     delta_base: integer,
                 };

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use super::{render_metrics, ExpositionFormat, PrometheusScrapeContext};
+use super::{render_metrics, ExpositionFormat, PrometheusHostMetadata};
 use crate::cantal::history::{tests::LIMITS, MetricHistory};
 use crate::cantal::scan::MetricScanner;
 use crate::sys::fs::tests::TestTempDir;
@@ -44,7 +44,7 @@ pub fn render_scan_metrics(
     history: &MetricHistory,
     format: ExpositionFormat,
 ) -> String {
-    let context = PrometheusScrapeContext {
+    let context = PrometheusHostMetadata {
         host: "a",
         kernel: scan.kernel_release(),
         boot_time: 5,

@@ -6,8 +6,8 @@ use std::fs;
 use nix::sys::resource::{getrlimit, Resource};
 
 use super::families::MetricFamilies;
+use super::PrometheusHostMetadata;
 use super::PrometheusMetricType::{Counter, Gauge, Untyped};
-use super::PrometheusScrapeContext;
 use super::TICKS_PER_SECOND;
 use crate::cantal::history::MetricHistory;
 use crate::sys::calendar;
@@ -29,7 +29,7 @@ const OS_RELEASE_FIELDS: [&str; 12] = [
     "version_id",
 ];
 
-impl PrometheusScrapeContext<'_> {
+impl PrometheusHostMetadata<'_> {
     /// Adds the system information, scrape status, interrupt counts and agent process metrics to `families`.
     pub fn add_info_metrics(&self, families: &mut MetricFamilies) {
         let kernel = |name| fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();

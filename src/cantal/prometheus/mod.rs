@@ -78,7 +78,7 @@ impl ExpositionFormat {
 }
 
 /// Data for a Prometheus scrape that does not come from the metric history.
-pub struct PrometheusScrapeContext<'a> {
+pub struct PrometheusHostMetadata<'a> {
     /// Host name of this node.
     pub host: &'a str,
     /// Kernel release.
@@ -154,7 +154,7 @@ impl Hash for ExportedMetricKey<'_> {
 /// Renders the body of the `/metrics` response.
 pub fn render_metrics(
     history: &MetricHistory,
-    context: &PrometheusScrapeContext<'_>,
+    context: &PrometheusHostMetadata<'_>,
     format: ExpositionFormat,
 ) -> String {
     let (mut families, mut histograms) = (MetricFamilies::default(), HistogramFamilies::default());
@@ -171,7 +171,7 @@ pub fn render_metrics(
 
 fn add_series(
     history: &MetricHistory,
-    context: &PrometheusScrapeContext<'_>,
+    context: &PrometheusHostMetadata<'_>,
     families: &mut MetricFamilies,
     histograms: &mut HistogramFamilies,
 ) {

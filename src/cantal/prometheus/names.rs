@@ -151,18 +151,18 @@ uptime                            cantal_uptime_seconds                         
 
 /// A Prometheus metric name, its type, and the unit divisor. Dividing instead of multiplying keeps values
 /// such as 0.1 free of rounding noise.
-pub type PrometheusNameEntry = (&'static str, PrometheusMetricType, f64);
+pub type PrometheusMetricDefinition = (&'static str, PrometheusMetricType, f64);
 
 /// Looks up the Prometheus name of a cantal metric. Returns `None` if the metric is not in the table.
-pub fn find(metric: &str) -> Option<PrometheusNameEntry> {
-    static TABLE: OnceLock<HashMap<&str, PrometheusNameEntry>> = OnceLock::new();
+pub fn find(metric: &str) -> Option<PrometheusMetricDefinition> {
+    static TABLE: OnceLock<HashMap<&str, PrometheusMetricDefinition>> = OnceLock::new();
     TABLE
         .get_or_init(|| NAME_TABLE.lines().filter_map(parse_row).collect())
         .get(metric)
         .copied()
 }
 
-fn parse_row(parse_row: &'static str) -> Option<(&'static str, PrometheusNameEntry)> {
+fn parse_row(parse_row: &'static str) -> Option<(&'static str, PrometheusMetricDefinition)> {
     let mut words = parse_row.split_whitespace();
     let (cantal_name, prometheus_name) = (words.next()?, words.next()?);
     let kind = match words.next()? {
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn reference_docs_contain_name_table() {
         let lines = NAME_TABLE.lines().filter_map(parse_row);
-        let row = |(cantal_name, (prometheus_name, ..)): (&str, PrometheusNameEntry)| {
+        let row = |(cantal_name, (prometheus_name, ..)): (&str, PrometheusMetricDefinition)| {
             format!(
                 "| `{cantal_name}` | {} | `{prometheus_name}` |\n",
                 describe(cantal_name).unwrap()

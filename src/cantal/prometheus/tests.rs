@@ -11,7 +11,7 @@ fn render_series(format: ExpositionFormat, series: &[(&[(&str, &str)], MetricVal
     series
         .iter()
         .for_each(|(key, value)| history.record(key, value.clone()));
-    let context = PrometheusScrapeContext {
+    let context = PrometheusHostMetadata {
         host: "a\"b\\",
         kernel: "6.1",
         boot_time: 5,

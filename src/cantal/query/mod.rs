@@ -18,11 +18,10 @@ pub use budget::MetricQueryBudget;
 pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
 pub use rule::ParsedMetricQuery;
-use rule::{MetricQueryDataSource, QuerySampleSelector, SeriesTransformFunction};
+use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
 
 use super::history::{
-    ApplicationStateSample, GaugeBucketStatistic, MetricHistory, SampleNumericType, TimeSeriesKey,
-    TimeSeriesView,
+    GaugeBucketStatistic, MetricHistory, SampleNumericType, StateMetricSample, TimeSeriesKey, TimeSeriesView,
 };
 use crate::cluster::ClockReading;
 use crate::sys::time::UnixTime;
@@ -158,11 +157,7 @@ impl MetricSampleValue {
 
 impl LatestStateMetricValue {
     /// Converts a state stored in the history.
-    pub fn new(
-        key: TimeSeriesKey,
-        state: &ApplicationStateSample,
-        now: ClockReading,
-    ) -> LatestStateMetricValue {
+    pub fn new(key: TimeSeriesKey, state: &StateMetricSample, now: ClockReading) -> LatestStateMetricValue {
         LatestStateMetricValue {
             key,
             text: state.text.clone(),
@@ -181,10 +176,10 @@ impl ParsedMetricQuery {
         now: ClockReading,
         budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
-        if let MetricQueryDataSource::Day(statistic) = self.source {
+        if let QueriedMetricDataset::Day(statistic) = self.source {
             return self.evaluate_day(statistic, history, now, budget);
         }
-        if self.source == MetricQueryDataSource::States {
+        if self.source == QueriedMetricDataset::States {
             let found = self.filter_matching(history.states(), |(key, _)| key, budget)?;
             let states = found
                 .into_iter()

@@ -9,7 +9,7 @@ use crate::cantal::history::{MetricHistory, SampleNumericType};
 
 /// Summary of all series that have the same metric name.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub struct MetricSummary {
+pub struct MetricNameSeriesSummary {
     /// Description of a built-in metric. Application metrics have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     about: Option<&'static str>,
@@ -22,8 +22,8 @@ pub struct MetricSummary {
 }
 
 /// Returns a summary of each metric of the last hour, by metric name.
-pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricSummary> {
-    let mut summaries: BTreeMap<String, MetricSummary> = BTreeMap::new();
+pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricNameSeriesSummary> {
+    let mut summaries: BTreeMap<String, MetricNameSeriesSummary> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
         // Older client libraries publish some values without a `metric` label.

@@ -22,7 +22,7 @@ const MAX_REGEX_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct ParsedMetricQuery {
     /// The data set to query.
-    pub source: MetricQueryDataSource,
+    pub source: QueriedMetricDataset,
     /// The filter that selects series by their labels.
     pub condition: SeriesLabelFilter,
     /// The samples to take from each selected series.
@@ -33,7 +33,7 @@ pub struct ParsedMetricQuery {
 
 /// The data set that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MetricQueryDataSource {
+pub enum QueriedMetricDataset {
     /// Full-resolution metrics of the last hour.
     Fine,
     /// State metrics of applications.
@@ -83,11 +83,11 @@ impl ParsedMetricQuery {
     pub fn parse(json: &Json, budget: &MetricQueryBudget) -> Result<ParsedMetricQuery, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
         let source = match series.get("source").and_then(Json::as_str) {
-            Some("Fine") => MetricQueryDataSource::Fine,
-            Some("Tip") => MetricQueryDataSource::States,
-            Some("Day") => MetricQueryDataSource::Day(GaugeBucketStatistic::Mean),
-            Some("DayMin") => MetricQueryDataSource::Day(GaugeBucketStatistic::Min),
-            Some("DayMax") => MetricQueryDataSource::Day(GaugeBucketStatistic::Max),
+            Some("Fine") => QueriedMetricDataset::Fine,
+            Some("Tip") => QueriedMetricDataset::States,
+            Some("Day") => QueriedMetricDataset::Day(GaugeBucketStatistic::Mean),
+            Some("DayMin") => QueriedMetricDataset::Day(GaugeBucketStatistic::Min),
+            Some("DayMax") => QueriedMetricDataset::Day(GaugeBucketStatistic::Max),
             _ => return Err(
                 "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
                     .into(),

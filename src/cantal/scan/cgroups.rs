@@ -38,7 +38,7 @@ const UNLIMITED_THRESHOLD: u64 = 1 << 62;
 
 /// The location of a value within a cgroup file.
 #[derive(Debug, Clone, Copy)]
-enum CgroupValueLocation {
+enum CgroupFileValueLocation {
     /// The value does not exist in cgroup v1.
     Unavailable,
     /// The file contains only the value.
@@ -55,18 +55,18 @@ enum CgroupValueLocation {
     Pressure,
 }
 
-use CgroupValueLocation::{DeviceSum, Either, Line, Nanoseconds, Pressure, Unavailable, WholeFile};
+use CgroupFileValueLocation::{DeviceSum, Either, Line, Nanoseconds, Pressure, Unavailable, WholeFile};
 
 /// Definition of a cgroup metric: its name, whether it is a counter, its cgroup v1 source (controller, file,
 /// location) and its cgroup v2 source (file, location).
 type CgroupMetricSpec = (
     &'static str,
     bool,
-    (&'static str, &'static str, CgroupValueLocation),
-    (&'static str, CgroupValueLocation),
+    (&'static str, &'static str, CgroupFileValueLocation),
+    (&'static str, CgroupFileValueLocation),
 );
 
-const NOT_IN_V1: (&str, &str, CgroupValueLocation) = ("", "", Unavailable);
+const NOT_IN_V1: (&str, &str, CgroupFileValueLocation) = ("", "", Unavailable);
 const V1_IO_BYTES_FILE: &str = "blkio.throttle.io_service_bytes";
 const V1_IO_OPS_FILE: &str = "blkio.throttle.io_serviced";
 
@@ -97,7 +97,7 @@ const CGROUP_METRICS: [CgroupMetricSpec; 23] = [
     ("cgroup.io.pressure",        true,  NOT_IN_V1,                                                 ("io.pressure", Pressure)),
 ];
 
-impl CgroupValueLocation {
+impl CgroupFileValueLocation {
     /// Extracts the value from `text`. Returns `None` if it is missing or means "no limit".
     fn extract(self, text: &[u8]) -> Option<u64> {
         match self {
@@ -166,7 +166,7 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
 }
 
 #[derive(Default)]
-struct TrackedCgroup {
+struct CgroupStatsReader {
     files: Vec<CgroupStatFile>,
     /// Memory usage in bytes when `memory.stat` was last read.
     memory_at_last_stat: u64,
@@ -185,7 +185,7 @@ struct CgroupStatFile {
     is_slow: bool,
     metrics: Vec<(
         &'static CgroupMetricSpec,
-        CgroupValueLocation,
+        CgroupFileValueLocation,
         CachedSeriesIndex,
         Option<MetricValue>,
     )>,
@@ -227,7 +227,7 @@ impl CgroupStatFile {
 #[derive(Default)]
 pub struct CgroupCollector {
     mounts: Vec<CgroupMount>,
-    cgroups: BTreeMap<String, TrackedCgroup>,
+    cgroups: BTreeMap<String, CgroupStatsReader>,
     buffer: Vec<u8>,
 }
 
@@ -282,7 +282,7 @@ impl CgroupCollector {
         &self,
         metric_spec: &CgroupMetricSpec,
         all: &[CgroupMembership],
-    ) -> Option<(PathBuf, CgroupValueLocation)> {
+    ) -> Option<(PathBuf, CgroupFileValueLocation)> {
         let (_, _, (controller, v1, old), (v2, new)) = *metric_spec;
         let files = self.mounts.iter().filter_map(|mount| {
             let (file, location) = match mount.version {
@@ -352,7 +352,7 @@ impl CgroupCollector {
 #[cfg(test)]
 pub fn extract_metric(metric: &str, file: &str, line: &str, text: &[u8]) -> Option<u64> {
     let (_, _, (_, v1, old), (v2, new)) = CGROUP_METRICS.iter().find(|(name, ..)| *name == metric)?;
-    let fits = |location: &CgroupValueLocation| !matches!(location, Line(name) if *name != line);
+    let fits = |location: &CgroupFileValueLocation| !matches!(location, Line(name) if *name != line);
     let places = [(v1, old), (v2, new)].into_iter();
     places
         .filter(|(name, location)| **name == file && fits(location))

@@ -30,20 +30,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use applications::ApplicationMetricCollector;
 use cgroups::CgroupCollector;
-use helper::command_line::ProcessLaunchInfo;
+use helper::command_line::ProcessCmdlineAndEnv;
 pub use helper::{main as run_helper, HELPER_PROCESS_NAME};
 use helper::{ScanHelperClient, ScanHelperRequest};
 use host::attributes::SysfsCollector;
 use host::connections::TcpConnectionReport;
 use host::counter_correction::KernelCounterCorrector;
-use host::filesystems::FilesystemCollector;
-pub use host::filesystems::FilesystemUsage;
-use host::memory::MeminfoScope;
+use host::filesystems::FilesystemSpaceCollector;
+pub use host::filesystems::FilesystemSpaceSample;
+use host::memory::MeminfoHostOrContainer;
 use host::proc_files::ProcFileReader;
 use host::sockets::SocketStatsCollector;
 use host::{clock, kernel, raid, system};
 use processes::ProcessMetricCollector;
-pub use processes::{ExitedProcessUsage, ProcessSnapshot};
+pub use processes::{ExitedProcessCpuUsage, ProcessSnapshot};
 use scan_fmt::scan_fmt;
 use units::{system_units, ProcStatUnitConstants};
 
@@ -66,8 +66,8 @@ pub struct MetricScanner {
     proc: ProcfsReader,
     sources: ProcFileReader,
     estimates: KernelCounterCorrector,
-    memory: MeminfoScope,
-    filesystems: FilesystemCollector,
+    memory: MeminfoHostOrContainer,
+    filesystems: FilesystemSpaceCollector,
     degraded_arrays: Vec<(String, i64)>,
     attributes: SysfsCollector,
     sockets: SocketStatsCollector,
@@ -96,13 +96,13 @@ impl MetricScanner {
         let kernel = scan_fmt!(&version, "Linux version {}", String).unwrap_or_default();
         let mounts = proc.read_all("self/mountinfo").unwrap_or_default();
         let groups = CgroupCollector::new(mounts);
-        let memory = MeminfoScope::new(root, mounts);
+        let memory = MeminfoHostOrContainer::new(root, mounts);
         let attributes = SysfsCollector::new(root).excluding(&ProcFuseMounts::new(mounts));
         Ok(MetricScanner {
             sources: ProcFileReader::new(root),
             memory,
             estimates: KernelCounterCorrector::default(),
-            filesystems: FilesystemCollector::new(
+            filesystems: FilesystemSpaceCollector::new(
                 proc.open_file("self/mountinfo").ok(),
                 proc.open_file("1/mountinfo").ok(),
             ),
@@ -218,7 +218,7 @@ impl MetricScanner {
                 }
                 ScanHelperRequest::FuseProcFiles(_) => {}
                 ScanHelperRequest::CommandLine(program) => {
-                    let started = response.as_ref().map(ProcessLaunchInfo::new);
+                    let started = response.as_ref().map(ProcessCmdlineAndEnv::new);
                     let line = started.as_ref().map(|started| started.command_line);
                     match (
                         self.processes.handle_response(program, line.map_err(|e| *e)),
@@ -290,7 +290,7 @@ impl MetricScanner {
 
     /// Returns the CPU usage of the short-lived processes that exited between the last two scans, which no
     /// scan could measure directly.
-    pub fn exited_usage(&self) -> Option<ExitedProcessUsage<'_>> {
+    pub fn exited_usage(&self) -> Option<ExitedProcessCpuUsage<'_>> {
         self.processes.exited_usage.usage()
     }
 
@@ -306,7 +306,7 @@ impl MetricScanner {
     }
 
     /// Returns the file systems found by the last scan.
-    pub fn disks(&self) -> &[FilesystemUsage] {
+    pub fn disks(&self) -> &[FilesystemSpaceSample] {
         &self.filesystems.disks
     }
 

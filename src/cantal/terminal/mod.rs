@@ -19,7 +19,7 @@ use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::output::{print, print_stderr, redraw};
 use crate::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
-    PositionalArgArity, ShellCompletionSource,
+    PositionalArgArity, ShellCompletionKind,
 };
 use crate::sys::tty;
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
@@ -92,13 +92,13 @@ const METRIC_ARGS: &[PositionalArg] = &[
         name: "metric",
         arity: PositionalArgArity::Required,
         help: "Metric name, or a regular expression such as 'cpu.*'",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
     PositionalArg {
         name: "name=value",
         arity: PositionalArgArity::Rest,
         help: "Select only the series with this label, such as device=sda",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ];
 
@@ -106,13 +106,13 @@ const ADDRESS_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "addr",
     arity: PositionalArgArity::Required,
     help: "Address of the node's agent, such as 10.1.0.2:22682",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 }];
 const HOST_ARGS: &[PositionalArg] = &[PositionalArg {
     name: "host",
     arity: PositionalArgArity::Required,
     help: "Name, machine ID or address of the node",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 }];
 
 /// The command-line definition of `cantal`.
@@ -130,7 +130,7 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
             name: "show",
             about: "Print the metrics in a file or of a process, without an agent",
             flags: &[JSON_FLAG],
-            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArgArity::Rest, help: "A .values file or a process ID", completion: ShellCompletionSource::Files }],
+            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArgArity::Rest, help: "A .values file or a process ID", completion: ShellCompletionKind::Files }],
         },
     ],
     version_names: &["-V", "--version"],

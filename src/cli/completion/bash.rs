@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
+use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use super::quote;
 
 /// Returns a script that defines and registers a completion function `_NAME`.
@@ -56,13 +56,13 @@ fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProg
 
 /// Returns a bash command that fills `COMPREPLY`, followed by `; `. Returns an empty string if there is
 /// nothing to complete.
-fn compreply_command(completion: ShellCompletionSource) -> String {
+fn compreply_command(completion: ShellCompletionKind) -> String {
     let source = match completion {
-        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => return String::new(),
-        ShellCompletionSource::Files => "compgen -f -- \"$cur\"".to_string(),
-        ShellCompletionSource::Directories => "compgen -d -- \"$cur\"".to_string(),
-        ShellCompletionSource::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
-        ShellCompletionSource::NamesIn(dir, suffix) => format!(
+        ShellCompletionKind::Nothing | ShellCompletionKind::Dynamic(_) => return String::new(),
+        ShellCompletionKind::Files => "compgen -f -- \"$cur\"".to_string(),
+        ShellCompletionKind::Directories => "compgen -d -- \"$cur\"".to_string(),
+        ShellCompletionKind::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
+        ShellCompletionKind::NamesIn(dir, suffix) => format!(
             "cd {} 2>/dev/null && compgen -f -X {} -- \"$cur\" | sed s/{}\\$// | sort",
             quote(dir),
             quote(&format!("!*{suffix}")),

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
-use super::super::{CliOption, CliProgramSpec, ShellCompletionSource};
+use super::super::{CliOption, CliProgramSpec, ShellCompletionKind};
 
 /// Returns a script with one `complete` command for each option, subcommand and argument.
 pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
@@ -78,13 +78,13 @@ fn name_arguments(names: &[&str]) -> String {
     names.iter().map(format_name).collect::<Vec<_>>().join(" ")
 }
 
-fn completion_arguments(completion: ShellCompletionSource) -> Option<String> {
+fn completion_arguments(completion: ShellCompletionKind) -> Option<String> {
     match completion {
-        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => None,
-        ShellCompletionSource::Files => Some("-F".to_string()),
-        ShellCompletionSource::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
-        ShellCompletionSource::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
-        ShellCompletionSource::NamesIn(dir, suffix) => Some(format!(
+        ShellCompletionKind::Nothing | ShellCompletionKind::Dynamic(_) => None,
+        ShellCompletionKind::Files => Some("-F".to_string()),
+        ShellCompletionKind::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
+        ShellCompletionKind::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
+        ShellCompletionKind::NamesIn(dir, suffix) => Some(format!(
             "-a '(for f in {dir}/*{suffix}; basename $f {suffix}; end)'"
         )),
     }

@@ -5,7 +5,7 @@ mod bash;
 mod fish;
 mod zsh;
 
-use super::{CliOption, CliProgramSpec, OptionValueKind, ShellCompletionSource};
+use super::{CliOption, CliProgramSpec, OptionValueKind, ShellCompletionKind};
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, shell: &str) -> Option<String> {
@@ -20,7 +20,7 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, shell: &str) -> Opt
 impl<K: Copy + PartialEq> CliProgramSpec<K> {
     /// Returns the placeholder name and the completions for the value of `flag`, or `None` if it takes no
     /// value.
-    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, ShellCompletionSource)> {
+    fn value_completion(&self, flag: &CliOption<K>) -> Option<(&'static str, ShellCompletionKind)> {
         let (OptionValueKind::One(name) | OptionValueKind::Many(name)) = flag.value else {
             return None;
         };
@@ -30,7 +30,7 @@ impl<K: Copy + PartialEq> CliProgramSpec<K> {
             .find(|(value_name, _)| *value_name == name);
         Some((
             name,
-            entry.map_or(ShellCompletionSource::Nothing, |(_, completion)| *completion),
+            entry.map_or(ShellCompletionKind::Nothing, |(_, completion)| *completion),
         ))
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         for name in ["shop.yaml", "blog.yaml", "x.bak"] {
             std::fs::write(dir.join(name), "").unwrap();
         }
-        let completion = ShellCompletionSource::NamesIn(
+        let completion = ShellCompletionKind::NamesIn(
             Box::leak(dir.to_str().unwrap().to_string().into_boxed_str()),
             ".yaml",
         );

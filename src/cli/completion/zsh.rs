@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
-use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionSource};
+use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use super::quote;
 
 /// Returns the contents of the `#compdef` file for `tool`.
@@ -90,13 +90,13 @@ fn positional_spec(number: usize, positional: &PositionalArg) -> String {
     })
 }
 
-fn action(completion: ShellCompletionSource) -> String {
+fn action(completion: ShellCompletionKind) -> String {
     match completion {
-        ShellCompletionSource::Nothing | ShellCompletionSource::Dynamic(_) => " ".to_string(),
-        ShellCompletionSource::Files => "_files".to_string(),
-        ShellCompletionSource::Directories => "_files -/".to_string(),
-        ShellCompletionSource::Words(words) => format!("({})", words.join(" ")),
-        ShellCompletionSource::NamesIn(dir, suffix) => {
+        ShellCompletionKind::Nothing | ShellCompletionKind::Dynamic(_) => " ".to_string(),
+        ShellCompletionKind::Files => "_files".to_string(),
+        ShellCompletionKind::Directories => "_files -/".to_string(),
+        ShellCompletionKind::Words(words) => format!("({})", words.join(" ")),
+        ShellCompletionKind::NamesIn(dir, suffix) => {
             format!("($(cd {dir} 2>/dev/null && print -rl -- *{suffix}(N:r)))")
         }
     }

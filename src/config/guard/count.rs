@@ -36,7 +36,7 @@ enum YamlAnchorEndCondition {
     Dashes(usize),
 }
 
-struct OpenYamlAnchor<'a> {
+struct UnfinishedAnchoredYamlNode<'a> {
     name: &'a str,
     end: YamlAnchorEndCondition,
     /// Index of the first token of the anchored node.
@@ -66,7 +66,7 @@ struct YamlNodeCounter<'a> {
     /// Number of colons that are not the first colon on their line. Each such colon, as in `a: b: c`, nests a
     /// mapping without adding indentation.
     inline_colons: usize,
-    open_anchors: Vec<OpenYamlAnchor<'a>>,
+    open_anchors: Vec<UnfinishedAnchoredYamlNode<'a>>,
     anchor_costs: BTreeMap<&'a str, AliasExpansionCost>,
 }
 
@@ -118,7 +118,7 @@ impl<'a> YamlNodeCounter<'a> {
             YamlTokenKind::Colon if token.flow_depth == 0 && self.is_inline(index) => self.inline_colons += 1,
             YamlTokenKind::Anchor => {
                 let (first, end) = self.end_of(index);
-                let anchor = OpenYamlAnchor {
+                let anchor = UnfinishedAnchoredYamlNode {
                     name: self.name(token),
                     end,
                     first,

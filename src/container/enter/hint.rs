@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::container::plan::{MountOpSource, MountOperation};
+use crate::container::plan::{BindMountSource, MountOperation};
 
 /// Name resolution files that every container gets from the host, unless it is configured otherwise.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
@@ -86,7 +86,7 @@ fn is_mount_op(op: &MountOperation) -> bool {
 fn binds_resolver_file(op: &MountOperation) -> bool {
     match op {
         MountOperation::Bind {
-            source: MountOpSource::Host(path) | MountOpSource::Root(path),
+            source: BindMountSource::Host(path) | BindMountSource::Root(path),
             ..
         } => RESOLVER_FILES
             .iter()

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::stat::{umask, Mode};
 
-use super::plan::{FileOwnerOverride, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use super::plan::{BindMountSource, FileOwnerOverride, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileKind;
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
@@ -58,7 +58,7 @@ impl std::error::Error for MountOpError {}
 
 /// The host resource that a mount operation uses. All sources are opened before anything is mounted.
 #[derive(Debug)]
-enum OpenedMountSource {
+enum MountSourceHandle {
     Nothing,
     /// A detached mount.
     DetachedMount(OwnedFd),
@@ -116,7 +116,7 @@ impl MountPlan {
         &self,
         builder: &mut RootfsBuilder,
         n: usize,
-        input: &OpenedMountSource,
+        input: &MountSourceHandle,
     ) -> Result<(), MountOpError> {
         let (previous_ops, rest) = self.ops.split_at(n.min(self.ops.len()));
         let Some(op) = rest.first() else {
@@ -161,60 +161,60 @@ fn open_host(path: &Path) -> Result<OwnedFd, PathAndError> {
 }
 
 /// Opens a mount source on the host with `O_PATH`. An error includes the path of the source.
-fn open_source(source: &MountOpSource) -> Result<OwnedFd, PathAndError> {
+fn open_source(source: &BindMountSource) -> Result<OwnedFd, PathAndError> {
     match source {
-        MountOpSource::Host(path) => open_host(path),
+        BindMountSource::Host(path) => open_host(path),
         // The source is `dir` itself, which is a trusted path.
-        MountOpSource::Beneath { dir, path } if path.as_os_str().is_empty() => {
+        BindMountSource::Beneath { dir, path } if path.as_os_str().is_empty() => {
             let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
             nix::fcntl::open(dir, flags, Mode::empty()).map_err(|e| (dir.clone(), e.into()))
         }
-        MountOpSource::Beneath { dir, path } => ConfinedRootDir::open(dir)
+        BindMountSource::Beneath { dir, path } => ConfinedRootDir::open(dir)
             .and_then(|root| root.open_with(path, OFlag::O_PATH, 0))
             .map_err(with_path(dir.join(path.strip_prefix("/").unwrap_or(path)))),
         // A path inside the new root cannot be the base of that root.
-        MountOpSource::Root(path) => Err((path.clone(), io::ErrorKind::InvalidInput.into())),
+        BindMountSource::Root(path) => Err((path.clone(), io::ErrorKind::InvalidInput.into())),
         // A detached mount has no path that could be opened.
-        MountOpSource::Detached(_) => Err(("/".into(), io::ErrorKind::InvalidInput.into())),
+        BindMountSource::Detached(_) => Err(("/".into(), io::ErrorKind::InvalidInput.into())),
     }
 }
 
-fn open_input(op: &MountOperation) -> Result<OpenedMountSource, PathAndError> {
+fn open_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> {
     Ok(match op {
         MountOperation::Bind {
-            source: MountOpSource::Root(_),
+            source: BindMountSource::Root(_),
             ..
-        } => OpenedMountSource::Nothing,
+        } => MountSourceHandle::Nothing,
         MountOperation::Bind {
-            source: source @ MountOpSource::Host(path),
+            source: source @ BindMountSource::Host(path),
             write,
             ..
         } if contains_staging_dir(path) => {
             let fd = open_source(source)?;
             match mount::detached_private_bind(fd.as_fd(), access_flags(*write)) {
-                Ok(tree) => OpenedMountSource::DetachedMount(tree),
+                Ok(tree) => MountSourceHandle::DetachedMount(tree),
                 // Before Linux 5.12, a detached mount cannot be created. If the source is the host's `/`,
                 // fall back to a plain bind mount. Everything except the host's `/dev` is still usable in
                 // that mount.
-                Err(_) if path == Path::new("/") => OpenedMountSource::Path(fd),
+                Err(_) if path == Path::new("/") => MountSourceHandle::Path(fd),
                 Err(e) => return Err((path.clone(), e)),
             }
         }
         MountOperation::Bind { source, .. } | MountOperation::Volume { source, .. } => {
-            OpenedMountSource::Path(open_source(source)?)
+            MountSourceHandle::Path(open_source(source)?)
         }
         MountOperation::Snapshot {
             from: Some(source), ..
-        } => OpenedMountSource::Path(open_source(source)?),
+        } => MountSourceHandle::Path(open_source(source)?),
         MountOperation::Device {
             path,
             source,
             optional,
         } => match open_device(source.as_ref().unwrap_or(path)) {
-            Err((_, e)) if *optional && e.kind() == io::ErrorKind::NotFound => OpenedMountSource::Nothing,
+            Err((_, e)) if *optional && e.kind() == io::ErrorKind::NotFound => MountSourceHandle::Nothing,
             result => result?,
         },
-        _ => OpenedMountSource::Nothing,
+        _ => MountSourceHandle::Nothing,
     })
 }
 
@@ -225,10 +225,10 @@ fn contains_staging_dir(path: &Path) -> bool {
     Path::new(STAGING_DIR).starts_with(path)
 }
 
-fn open_device(path: &Path) -> Result<OpenedMountSource, PathAndError> {
+fn open_device(path: &Path) -> Result<MountSourceHandle, PathAndError> {
     match mount::detached_device(path).map_err(with_path(path))? {
-        Some(tree) => Ok(OpenedMountSource::DetachedMount(tree)),
-        None => open_host(path).map(OpenedMountSource::Path),
+        Some(tree) => Ok(MountSourceHandle::DetachedMount(tree)),
+        None => open_host(path).map(MountSourceHandle::Path),
     }
 }
 
@@ -283,7 +283,7 @@ struct RootfsBuilder {
 }
 
 impl RootfsBuilder {
-    fn run(&mut self, op: &MountOperation, input: &OpenedMountSource) -> Result<(), PathAndError> {
+    fn run(&mut self, op: &MountOperation, input: &MountSourceHandle) -> Result<(), PathAndError> {
         match op {
             MountOperation::Bind { .. }
             | MountOperation::Volume { .. }
@@ -322,7 +322,7 @@ impl RootfsBuilder {
         }
     }
 
-    fn mount(&mut self, op: &MountOperation, input: &OpenedMountSource) -> io::Result<()> {
+    fn mount(&mut self, op: &MountOperation, input: &MountSourceHandle) -> io::Result<()> {
         let root = &self.root;
         if self.strict {
             self.validate_target(op)?;
@@ -333,11 +333,11 @@ impl RootfsBuilder {
                 target,
                 flags,
             } => match input {
-                OpenedMountSource::Path(fd) => mount::bind(fd.as_fd(), root, target, true, *flags),
-                _ => self.attach(input, target, matches!(source, MountOpSource::Detached(_))),
+                MountSourceHandle::Path(fd) => mount::bind(fd.as_fd(), root, target, true, *flags),
+                _ => self.attach(input, target, matches!(source, BindMountSource::Detached(_))),
             },
             MountOperation::Sysfs { target, .. } => match input {
-                OpenedMountSource::DetachedMount(_) => self.attach(input, target, false),
+                MountSourceHandle::DetachedMount(_) => self.attach(input, target, false),
                 _ => mount::filesystem("sysfs", root, target, SYSFS_FLAGS, "".as_ref()),
             },
             MountOperation::Bind {
@@ -347,12 +347,12 @@ impl RootfsBuilder {
             } => {
                 let inside;
                 let (fd, recursive) = match (source, input) {
-                    (MountOpSource::Root(path), _) => {
+                    (BindMountSource::Root(path), _) => {
                         inside = root.open_with(path, OFlag::O_PATH, 0)?;
                         (&inside, false)
                     }
-                    (_, OpenedMountSource::Path(fd)) => (fd, true),
-                    (_, OpenedMountSource::DetachedMount(tree)) => {
+                    (_, MountSourceHandle::Path(fd)) => (fd, true),
+                    (_, MountSourceHandle::DetachedMount(tree)) => {
                         let mount_point = root.open_with(target, OFlag::O_PATH, 0)?;
                         return mount::attach(tree.as_fd(), mount_point.as_fd());
                     }
@@ -394,17 +394,17 @@ impl RootfsBuilder {
     /// Creates the missing mount point for `op`: an empty file if the source is a file, otherwise a
     /// directory. If the target of a file mount is a symlink (such as `/etc/resolv.conf` pointing into
     /// `/run`), the file is created at the symlink's destination.
-    fn create_mount_point(&self, op: &MountOperation, input: &OpenedMountSource) -> io::Result<()> {
+    fn create_mount_point(&self, op: &MountOperation, input: &MountSourceHandle) -> io::Result<()> {
         let target = op.target();
         let kind = match (op, input) {
             (
                 MountOperation::Bind {
-                    source: MountOpSource::Root(path),
+                    source: BindMountSource::Root(path),
                     ..
                 },
                 _,
             ) => self.root.stat(path)?.kind(),
-            (MountOperation::Bind { .. }, OpenedMountSource::Path(source)) => {
+            (MountOperation::Bind { .. }, MountSourceHandle::Path(source)) => {
                 crate::sys::at::fstat(source.as_fd())?.kind()
             }
             _ => FileKind::Dir,
@@ -486,15 +486,15 @@ impl RootfsBuilder {
         file.write_all(content)
     }
 
-    fn mount_device(&mut self, path: &Path, input: &OpenedMountSource) -> io::Result<()> {
+    fn mount_device(&mut self, path: &Path, input: &MountSourceHandle) -> io::Result<()> {
         match input {
-            OpenedMountSource::Nothing => Ok(()),
-            OpenedMountSource::DetachedMount(tree) => {
+            MountSourceHandle::Nothing => Ok(()),
+            MountSourceHandle::DetachedMount(tree) => {
                 let (dir, name) = self.open_parent(path)?;
                 dir.mknod(name, libc::S_IFREG | 0o666, 0)?;
                 mount::attach_at(tree.as_fd(), dir, name)
             }
-            OpenedMountSource::Path(source) => {
+            MountSourceHandle::Path(source) => {
                 let (dir, name) = self.open_parent(path)?;
                 let target = dir.create_new(name, 0o666)?;
                 mount::bind_device(source.as_fd(), dir, name, target.as_fd())

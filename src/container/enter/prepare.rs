@@ -14,10 +14,10 @@ use nix::sys::stat::Mode;
 use nix::sys::statfs::{fstatfs, FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC};
 
 use super::{
-    op_error, open_host, open_source, with_path, MountOpError, OpenedMountSource, PathAndError,
+    op_error, open_host, open_source, with_path, MountOpError, MountSourceHandle, PathAndError,
     RootfsBuilder, STAGING_DIR,
 };
-use crate::container::plan::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::plan::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileKind;
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
@@ -40,7 +40,7 @@ const NULL_DEVICE: (u32, u32) = (1, 3);
 pub struct PreparedMountPlan<'a> {
     plan: &'a MountPlan,
     base: OwnedFd,
-    inputs: Vec<OpenedMountSource>,
+    inputs: Vec<MountSourceHandle>,
     /// A detached mount of `/dev/null`, shared by all mask operations.
     null_mount: Option<OwnedFd>,
 }
@@ -142,10 +142,10 @@ fn attach_base(tree: OwnedFd) -> Result<ConfinedRootDir, PathAndError> {
     Ok(ConfinedRootDir::from_fd(tree, STAGING_DIR.into()))
 }
 
-fn detach_input(op: &MountOperation) -> Result<OpenedMountSource, PathAndError> {
+fn detach_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> {
     let tree = match op {
         MountOperation::Volume {
-            source: MountOpSource::Detached(number),
+            source: BindMountSource::Detached(number),
             ..
         } => open_host(Path::new(&format!("/proc/self/fd/{number}"))).map_err(|(_, e)| e),
         MountOperation::Volume { source, flags, .. } => {
@@ -159,10 +159,10 @@ fn detach_input(op: &MountOperation) -> Result<OpenedMountSource, PathAndError> 
         | MountOperation::Devpts { .. }
         | MountOperation::Empty { .. }
         | MountOperation::Sysfs { .. }
-        | MountOperation::Mask { .. } => return Ok(OpenedMountSource::Nothing),
+        | MountOperation::Mask { .. } => return Ok(MountSourceHandle::Nothing),
         _ => Err(io::ErrorKind::Unsupported.into()),
     };
-    tree.map(OpenedMountSource::DetachedMount)
+    tree.map(MountSourceHandle::DetachedMount)
         .map_err(with_path(op.target()))
 }
 
@@ -225,11 +225,11 @@ impl RootfsBuilder {
     /// target was chosen by an image.
     pub(super) fn attach(
         &self,
-        input: &OpenedMountSource,
+        input: &MountSourceHandle,
         target: &Path,
         is_trusted: bool,
     ) -> io::Result<()> {
-        let OpenedMountSource::DetachedMount(tree) = input else {
+        let MountSourceHandle::DetachedMount(tree) = input else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let mount_point = if is_trusted && target == Path::new(CGROUP_MOUNT_POINT) {

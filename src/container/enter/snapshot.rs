@@ -10,7 +10,7 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::OpenedMountSource;
+use super::MountSourceHandle;
 use crate::container::plan::FileOwnerOverride;
 use crate::sys::fs::{copy_tree, xattr, DirTreeCopyOptions, FileStatMetadata};
 use crate::sys::mount::{self, MountFlags};
@@ -29,12 +29,12 @@ const PROBE_XATTR: &str = "user.overlay.vagga";
 pub(super) fn mount(
     root: &ConfinedRootDir,
     target: &Path,
-    input: &OpenedMountSource,
+    input: &MountSourceHandle,
     size: u64,
     owner: FileOwnerOverride,
 ) -> io::Result<()> {
     let source = match input {
-        OpenedMountSource::Path(fd) => {
+        MountSourceHandle::Path(fd) => {
             ConfinedRootDir::from_fd(fd.try_clone()?, "/".into()).subroot(target)?
         }
         _ => root.subroot(target)?,

@@ -32,7 +32,7 @@ fn create_fixture() -> Option<PathBuf> {
 fn plan(dir: &Path, ops: Vec<MountOperation>) -> MountPlan {
     MountPlan {
         base: RootfsBaseFilesystem::Bind {
-            source: MountOpSource::Host(dir.join("root")),
+            source: BindMountSource::Host(dir.join("root")),
             write: false,
         },
         ops,
@@ -41,7 +41,7 @@ fn plan(dir: &Path, ops: Vec<MountOperation>) -> MountPlan {
 
 fn bind_beneath(dir: &Path, path: &str, target: &str) -> MountOperation {
     MountOperation::Bind {
-        source: MountOpSource::Beneath {
+        source: BindMountSource::Beneath {
             dir: dir.join("host"),
             path: path.into(),
         },
@@ -208,7 +208,7 @@ fn check_dangling_symlink_target() {
     let ops = vec![
         tmpfs("/tmp"),
         MountOperation::Bind {
-            source: MountOpSource::Host(dir.join("host/d/f")),
+            source: BindMountSource::Host(dir.join("host/d/f")),
             target: "/etc/resolv.conf".into(),
             write: false,
         },
@@ -235,7 +235,7 @@ fn check_prepared_plans() {
     symlink("/tmp", root.join("sys")).unwrap();
     symlink("/proc/sys", root.join("into-proc")).unwrap();
     let volume = |target: &str, flags| MountOperation::Volume {
-        source: MountOpSource::Host(dir.join("host/d")),
+        source: BindMountSource::Host(dir.join("host/d")),
         target: target.into(),
         flags,
     };
@@ -290,16 +290,18 @@ fn check_prepared_plans() {
 /// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
     use crate::sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
-    use crate::sys::process::{exit_now, fork, pipe, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{
+        exit_now, fork, pipe, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
+    };
     let (go, release) = pipe().unwrap();
     let ns = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID;
     match fork(ns).unwrap() {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(release);
             let _ = io::Read::read(&mut fs::File::from(go), &mut [0]);
             exit_now(if test() { 0 } else { 1 })
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             let map = UserNamespaceIdMap::parse("0 100000 1000").unwrap();
             write_maps(child.pid, &map, &map, &IdMapWriteMethod::Direct).unwrap();
             drop(release);

@@ -26,7 +26,7 @@ use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
 use super::output::{HttpOutputQueue, HttpOutputSegment};
-use super::request::{find_end_of_head, parse, HttpRequest, HttpResponseNegotiation};
+use super::request::{find_end_of_head, parse, HttpRequest, NegotiatedResponseOptions};
 use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
 use super::{HttpLimits, HttpRejection, HttpResponse};
 use crate::sys::calendar::format_http_date;
@@ -67,7 +67,7 @@ pub enum HttpConnectionIoInterest {
 }
 
 #[derive(Debug)]
-enum HttpConnectionState {
+enum HttpConnectionPhase {
     ReadingHead,
     ReadingBody(Box<HttpRequest>, HttpBodyDecoder),
     AwaitingResponse,
@@ -80,12 +80,12 @@ enum HttpConnectionState {
 #[derive(Debug)]
 pub struct HttpServerConnection {
     limits: HttpLimits,
-    state: HttpConnectionState,
+    state: HttpConnectionPhase,
     input: HttpInputBuffer,
     /// The number of input bytes that were already searched for the end of the request head.
     scanned_bytes: usize,
     output: HttpOutputQueue,
-    negotiation: HttpResponseNegotiation,
+    negotiation: NegotiatedResponseOptions,
     deadline: MonotonicTime,
     /// The number of bytes written since the deadline was last extended.
     written: u64,
@@ -106,11 +106,11 @@ impl HttpServerConnection {
     pub fn new(limits: HttpLimits, now: MonotonicTime) -> HttpServerConnection {
         HttpServerConnection {
             limits,
-            state: HttpConnectionState::ReadingHead,
+            state: HttpConnectionPhase::ReadingHead,
             input: HttpInputBuffer::default(),
             scanned_bytes: 0,
             output: HttpOutputQueue::default(),
-            negotiation: HttpResponseNegotiation::default(),
+            negotiation: NegotiatedResponseOptions::default(),
             deadline: now + limits.head_timeout,
             written: 0,
             idle_since: now,
@@ -129,11 +129,11 @@ impl HttpServerConnection {
     /// Buffers bytes received from the client. Afterwards, call `next_event` until it returns `None`.
     pub fn receive(&mut self, bytes: &[u8], now: MonotonicTime) {
         match self.state {
-            HttpConnectionState::Closing { .. } => return,
-            HttpConnectionState::ReadingHead if self.input.is_empty() => {
+            HttpConnectionPhase::Closing { .. } => return,
+            HttpConnectionPhase::ReadingHead if self.input.is_empty() => {
                 self.deadline = self.deadline.min(now + self.limits.head_timeout);
             }
-            HttpConnectionState::WebSocket(_) => {
+            HttpConnectionPhase::WebSocket(_) => {
                 self.unanswered_pings = 0;
                 self.deadline = now + self.limits.ping_interval;
             }
@@ -145,9 +145,9 @@ impl HttpServerConnection {
     /// Parses the buffered input and returns the next event, if there is one.
     pub fn next_event(&mut self, now: MonotonicTime) -> Option<HttpServerEvent> {
         let step = match &mut self.state {
-            HttpConnectionState::ReadingHead => self.read_head(now),
-            HttpConnectionState::ReadingBody(..) => self.read_body(),
-            HttpConnectionState::WebSocket(_) | HttpConnectionState::Closing { .. } => {
+            HttpConnectionPhase::ReadingHead => self.read_head(now),
+            HttpConnectionPhase::ReadingBody(..) => self.read_body(),
+            HttpConnectionPhase::WebSocket(_) | HttpConnectionPhase::Closing { .. } => {
                 return self.read_websocket_event(now)
             }
             _ => return None,
@@ -155,7 +155,7 @@ impl HttpServerConnection {
         match step {
             Ok(None) => None,
             Ok(Some(request)) => {
-                self.state = HttpConnectionState::AwaitingResponse;
+                self.state = HttpConnectionPhase::AwaitingResponse;
                 self.notify_on_close = true;
                 self.deadline = now + self.limits.response_timeout;
                 Some(HttpServerEvent::Request(request))
@@ -207,12 +207,12 @@ impl HttpServerConnection {
             Some(_) => {}
         }
         self.deadline = now + self.limits.body_timeout;
-        self.state = HttpConnectionState::ReadingBody(Box::new(request), body);
+        self.state = HttpConnectionPhase::ReadingBody(Box::new(request), body);
         self.read_body()
     }
 
     fn read_body(&mut self) -> Result<Option<HttpRequest>, HttpRejection> {
-        let HttpConnectionState::ReadingBody(_, body) = &mut self.state else {
+        let HttpConnectionPhase::ReadingBody(_, body) = &mut self.state else {
             return Ok(None);
         };
         let used = body.decode(self.input.remaining())?;
@@ -220,8 +220,8 @@ impl HttpServerConnection {
         if !body.is_complete() {
             return Ok(None);
         }
-        match std::mem::replace(&mut self.state, HttpConnectionState::AwaitingResponse) {
-            HttpConnectionState::ReadingBody(request, body) => Ok(Some(HttpRequest {
+        match std::mem::replace(&mut self.state, HttpConnectionPhase::AwaitingResponse) {
+            HttpConnectionPhase::ReadingBody(request, body) => Ok(Some(HttpRequest {
                 body: body.into_bytes(),
                 ..*request
             })),
@@ -231,12 +231,12 @@ impl HttpServerConnection {
 
     /// Queues the response to the pending request. Returns `false` if no request is pending.
     pub fn respond(&mut self, response: HttpResponse, now: MonotonicTime) -> bool {
-        if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
+        if !matches!(self.state, HttpConnectionPhase::AwaitingResponse) {
             return false;
         }
         self.queue_response(response);
         self.notify_on_close = false;
-        self.state = HttpConnectionState::WritingResponse;
+        self.state = HttpConnectionPhase::WritingResponse;
         self.deadline = now + self.limits.write_timeout;
         self.written = 0;
         true
@@ -248,7 +248,7 @@ impl HttpServerConnection {
     /// Returns `false` if no request is pending, or if the request is not a valid handshake. In the second
     /// case, a 400 response is sent.
     pub fn upgrade(&mut self, protocol: Option<&str>, now: MonotonicTime) -> bool {
-        if !matches!(self.state, HttpConnectionState::AwaitingResponse) {
+        if !matches!(self.state, HttpConnectionPhase::AwaitingResponse) {
             return false;
         }
         let Some(key) = self.negotiation.websocket_key.take() else {
@@ -268,7 +268,7 @@ impl HttpServerConnection {
             response = response.header("Sec-WebSocket-Protocol", protocol);
         }
         self.queue_response(response);
-        self.state = HttpConnectionState::WebSocket(websocket::WebSocketDecoder::default());
+        self.state = HttpConnectionPhase::WebSocket(websocket::WebSocketDecoder::default());
         self.deadline = now + self.limits.ping_interval;
         true
     }
@@ -276,7 +276,7 @@ impl HttpServerConnection {
     /// Queues a WebSocket message. Returns `false` if the connection is not a WebSocket, or if the client
     /// reads too slowly and is disconnected.
     pub fn send(&mut self, message: &WebSocketMessage) -> bool {
-        if !matches!(self.state, HttpConnectionState::WebSocket(_)) {
+        if !matches!(self.state, HttpConnectionPhase::WebSocket(_)) {
             return false;
         }
         let (opcode, payload) = match message {
@@ -288,7 +288,7 @@ impl HttpServerConnection {
 
     /// Closes the WebSocket with the close code `code`.
     pub fn close(&mut self, code: u16, now: MonotonicTime) {
-        if matches!(self.state, HttpConnectionState::WebSocket(_)) {
+        if matches!(self.state, HttpConnectionPhase::WebSocket(_)) {
             self.notify_on_close = false;
             self.send_close_frame(code, now);
         }
@@ -307,7 +307,7 @@ impl HttpServerConnection {
     }
 
     fn read_websocket_event(&mut self, now: MonotonicTime) -> Option<HttpServerEvent> {
-        while let HttpConnectionState::WebSocket(reader) = &mut self.state {
+        while let HttpConnectionPhase::WebSocket(reader) = &mut self.state {
             match reader.next(&mut self.input, self.limits.max_body_bytes) {
                 Ok(None) => return None,
                 Ok(Some(IncomingWebSocketEvent::Message(message))) => {
@@ -347,7 +347,7 @@ impl HttpServerConnection {
 
     /// Starts closing the connection. The queued output is still sent, and further input is discarded.
     fn begin_close(&mut self, now: MonotonicTime) {
-        self.state = HttpConnectionState::Closing { linger: true };
+        self.state = HttpConnectionPhase::Closing { linger: true };
         self.input = HttpInputBuffer::default();
         self.deadline = now + LINGER_TIMEOUT;
     }
@@ -366,7 +366,7 @@ impl HttpServerConnection {
     pub fn mark_sent(&mut self, count: u64, now: MonotonicTime) {
         self.output.mark_sent(count);
         self.written += count;
-        if !matches!(self.state, HttpConnectionState::WritingResponse) {
+        if !matches!(self.state, HttpConnectionPhase::WritingResponse) {
             return;
         }
         if self.written >= WRITE_PROGRESS_BYTES {
@@ -378,14 +378,14 @@ impl HttpServerConnection {
         }
         if !self.negotiation.keep_alive {
             let linger = !self.input.is_empty();
-            self.state = HttpConnectionState::Closing { linger };
+            self.state = HttpConnectionPhase::Closing { linger };
             self.deadline = now + LINGER_TIMEOUT;
             return;
         }
-        self.state = HttpConnectionState::ReadingHead;
+        self.state = HttpConnectionPhase::ReadingHead;
         // Reset the negotiated options. They must not apply to the next request, which may be rejected before
         // it is parsed.
-        self.negotiation = HttpResponseNegotiation::default();
+        self.negotiation = NegotiatedResponseOptions::default();
         self.idle_since = now;
         let time = if self.input.is_empty() {
             self.limits.idle_timeout
@@ -398,14 +398,14 @@ impl HttpServerConnection {
     /// Returns the I/O that the connection needs next.
     pub fn interest(&self) -> HttpConnectionIoInterest {
         match (&self.state, self.output.is_empty()) {
-            (HttpConnectionState::Closing { linger: false }, true) => HttpConnectionIoInterest::Close,
-            (HttpConnectionState::Closing { linger: true }, true) => HttpConnectionIoInterest::Linger,
-            (HttpConnectionState::ReadingHead | HttpConnectionState::ReadingBody(..), true)
-            | (HttpConnectionState::WebSocket(_), true) => HttpConnectionIoInterest::Read,
-            (HttpConnectionState::WebSocket(_), false) => HttpConnectionIoInterest::Both,
-            (HttpConnectionState::AwaitingResponse, true) => HttpConnectionIoInterest::Wait,
+            (HttpConnectionPhase::Closing { linger: false }, true) => HttpConnectionIoInterest::Close,
+            (HttpConnectionPhase::Closing { linger: true }, true) => HttpConnectionIoInterest::Linger,
+            (HttpConnectionPhase::ReadingHead | HttpConnectionPhase::ReadingBody(..), true)
+            | (HttpConnectionPhase::WebSocket(_), true) => HttpConnectionIoInterest::Read,
+            (HttpConnectionPhase::WebSocket(_), false) => HttpConnectionIoInterest::Both,
+            (HttpConnectionPhase::AwaitingResponse, true) => HttpConnectionIoInterest::Wait,
             (_, false) => HttpConnectionIoInterest::Write,
-            (HttpConnectionState::WritingResponse, true) => HttpConnectionIoInterest::Wait,
+            (HttpConnectionPhase::WritingResponse, true) => HttpConnectionIoInterest::Wait,
         }
     }
 
@@ -418,11 +418,11 @@ impl HttpServerConnection {
     /// connection.
     pub fn handle_timeout(&mut self, now: MonotonicTime) {
         match self.state {
-            HttpConnectionState::AwaitingResponse => self.reject(
+            HttpConnectionPhase::AwaitingResponse => self.reject(
                 HttpRejection(503, "the server timed out while handling the request; try again"),
                 now,
             ),
-            HttpConnectionState::WebSocket(_) if self.unanswered_pings < 2 => {
+            HttpConnectionPhase::WebSocket(_) if self.unanswered_pings < 2 => {
                 self.unanswered_pings += 1;
                 self.deadline = now + self.limits.ping_interval;
                 self.queue_frame(WebSocketOpcode::Ping, b"");
@@ -433,7 +433,7 @@ impl HttpServerConnection {
 
     /// Closes the connection immediately and discards all buffered input and output.
     pub fn abort(&mut self) {
-        self.state = HttpConnectionState::Closing { linger: false };
+        self.state = HttpConnectionPhase::Closing { linger: false };
         self.input = HttpInputBuffer::default();
         self.output = HttpOutputQueue::default();
     }
@@ -441,7 +441,7 @@ impl HttpServerConnection {
     /// Returns the time at which the connection became idle, or `None` if it is busy. An idle connection is
     /// between requests and can be closed safely.
     pub fn idle_since(&self) -> Option<MonotonicTime> {
-        let idle = matches!(self.state, HttpConnectionState::ReadingHead) && self.input.is_empty();
+        let idle = matches!(self.state, HttpConnectionPhase::ReadingHead) && self.input.is_empty();
         idle.then_some(self.idle_since)
     }
 }

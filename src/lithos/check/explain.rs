@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::lithos::config::{
-    self, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry, SandboxConfig,
+    self, ConfiguredProcess, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig,
 };
 use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::lithos::knot::planning::load;
@@ -60,14 +60,14 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
 pub fn container_name(
     sandbox: &str,
     process: &str,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     index: u32,
 ) -> ContainerInstanceName {
     match entry.kind {
-        ProcessEntryKind::Daemon | ProcessEntryKind::Job => {
+        ConfiguredProcessKind::Daemon | ConfiguredProcessKind::Job => {
             ContainerInstanceName::daemon(sandbox, process, index)
         }
-        ProcessEntryKind::Command => {
+        ConfiguredProcessKind::Command => {
             ContainerInstanceName::command(sandbox, process, PLACEHOLDER_COMMAND_PID)
         }
     }
@@ -79,7 +79,7 @@ pub fn container_name(
 fn find_process<'a>(
     processes: &'a ProcessesFileConfig,
     name: &str,
-) -> Option<(&'a str, &'a ProcessesFileEntry, u32)> {
+) -> Option<(&'a str, &'a ConfiguredProcess, u32)> {
     if let Some((key, entry)) = processes.get_key_value(name) {
         return Some((key, entry, 0));
     }
@@ -93,7 +93,7 @@ fn find_process<'a>(
 fn describe_host_settings(
     loaded: &load::LoadedContainerConfig,
     name: &ContainerInstanceName,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
 ) -> String {
     let (master, container) = (&loaded.master, &loaded.container);
     let mut text = format!(
@@ -109,14 +109,16 @@ fn describe_host_settings(
         None => writeln!(text, "cgroup none"),
     };
     let _ = match entry.kind {
-        ProcessEntryKind::Daemon => writeln!(
+        ConfiguredProcessKind::Daemon => writeln!(
             text,
             "instances {} restart-timeout {:?}",
             entry.instances,
             Duration::from_millis(container.restart_timeout)
         ),
-        ProcessEntryKind::Job => writeln!(text, "run once when the entry appears or changes"),
-        ProcessEntryKind::Command => writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process),
+        ConfiguredProcessKind::Job => writeln!(text, "run once when the entry appears or changes"),
+        ConfiguredProcessKind::Command => {
+            writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process)
+        }
     };
     let names: Vec<&str> = container.secret_environ.keys().map(String::as_str).collect();
     if !names.is_empty() {

@@ -14,8 +14,8 @@ use self::flags::{LithosCheckFlag, TOOL};
 use self::simulated_root::ContainerSetupProblem;
 use super::config::master::DEFAULT_PATH;
 use super::config::{
-    self, sandboxes, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig,
-    ProcessesFileEntry, SandboxConfig,
+    self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
+    ProcessesFileConfig, SandboxConfig,
 };
 use super::image::trust::{self, ImageVerificationMode};
 use super::image::OpenedImage;
@@ -23,7 +23,7 @@ use super::instance::origin::ContainerConfigFingerprints;
 use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::planning::load::LoadedContainerConfig;
 use super::knot::setup::decryption;
-use super::policy::{BridgeAddress, BridgeAddressRegistry, OutputLogOwners};
+use super::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
 use super::tree::{self, StartBlockingContainer};
 use super::{image, policy};
 use crate::cli::output::{print, print_stderr};
@@ -192,7 +192,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
         report.error(format!("sandbox {name:?} not found in {}", dir.display()));
     }
-    let mut claims = ExclusiveResourceClaims::default();
+    let mut claims = SandboxAddressLogClaims::default();
     for file in &files {
         report.is_lenient = !is_selected(&file.name);
         match config::read::<SandboxConfig>(&file.path) {
@@ -276,7 +276,7 @@ fn check_sandbox(
     master: &LithosMasterConfig,
     sandbox: &SandboxConfig,
     processes: &Path,
-    claims: &mut ExclusiveResourceClaims,
+    claims: &mut SandboxAddressLogClaims,
     report: &mut ConfigCheckReport,
 ) {
     for (key, empty) in [
@@ -327,9 +327,9 @@ fn check_sandbox(
 
 /// The resources that only one sandbox may use at a time: bridge addresses and output log files.
 #[derive(Debug, Default)]
-struct ExclusiveResourceClaims {
+struct SandboxAddressLogClaims {
     addresses: BridgeAddressRegistry,
-    logs: OutputLogOwners,
+    logs: SandboxesByLogFile,
 }
 
 struct SandboxChecker<'a> {
@@ -350,14 +350,14 @@ impl SandboxChecker<'_> {
     fn check_entry(
         &mut self,
         process: &str,
-        check_entry: &ProcessesFileEntry,
+        check_entry: &ConfiguredProcess,
         report: &mut ConfigCheckReport,
     ) {
         let location = format!("{}/{process}", self.sandbox_name);
         if check_entry.standby.is_some() {
             report.warning(&format!("{location}: standby {OBSOLETE_KEY_MESSAGE}"));
         }
-        if check_entry.kind != ProcessEntryKind::Command && check_entry.instances == 0 {
+        if check_entry.kind != ConfiguredProcessKind::Command && check_entry.instances == 0 {
             // With zero instances nothing runs, so the image does not have to exist.
             return;
         }
@@ -369,7 +369,7 @@ impl SandboxChecker<'_> {
                 .iter()
                 .for_each(|v| report.error(format!("{location}: {v}")));
         }
-        if check_entry.kind == ProcessEntryKind::Command && !is_command_name(process) {
+        if check_entry.kind == ConfiguredProcessKind::Command && !is_command_name(process) {
             report.error(format!(
                 "{location}: a command name may contain only letters, digits, - and _"
             ));
@@ -388,16 +388,17 @@ impl SandboxChecker<'_> {
         let count = match check_entry.kind {
             // Surge instances of a rolling update are numbered after the regular ones, and need addresses
             // too.
-            ProcessEntryKind::Daemon => check_entry
+            ConfiguredProcessKind::Daemon => check_entry
                 .instances
                 .saturating_add(check_entry.max_surge)
                 .min(policy::MAX_INSTANCES),
-            ProcessEntryKind::Job => 1,
+            ConfiguredProcessKind::Job => 1,
             // A command may take any of its addresses.
-            ProcessEntryKind::Command => check_entry
+            ConfiguredProcessKind::Command => check_entry
                 .ip_addresses
                 .len()
-                .clamp(1, policy::MAX_INSTANCES as usize) as u32,
+                .clamp(1, policy::MAX_INSTANCES as usize)
+                as u32,
         };
         for index in 0..count {
             let name = ContainerInstanceName::daemon(self.sandbox_name, process, index);
@@ -439,7 +440,7 @@ impl SandboxChecker<'_> {
         }
     }
 
-    fn container(&mut self, entry: &ProcessesFileEntry) -> &Result<LithosContainerConfig, String> {
+    fn container(&mut self, entry: &ConfiguredProcess) -> &Result<LithosContainerConfig, String> {
         let key = (entry.image.clone(), entry.config.clone());
         if !self.containers.contains_key(&key) {
             let image = self.open_image(&entry.image);
@@ -465,7 +466,7 @@ impl SandboxChecker<'_> {
     fn dry_run_start(
         &mut self,
         process: &str,
-        entry: &ProcessesFileEntry,
+        entry: &ConfiguredProcess,
         container: LithosContainerConfig,
     ) -> Vec<ContainerSetupProblem> {
         let error = |reason: String| vec![ContainerSetupProblem::Error(reason)];

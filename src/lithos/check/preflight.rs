@@ -10,7 +10,7 @@ use nix::fcntl::OFlag;
 use super::simulated_root::{
     ContainerSetupProblem, ResolvedContainerPath, SimulatedMountContents, SimulatedRootfs,
 };
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::lithos::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
 use crate::lithos::policy;
 use crate::sys::at;
@@ -136,12 +136,12 @@ fn simulate_mount(
 /// Inspects the source of a volume on the host. `planned_dirs` lists the directories that `lithos_knot` would
 /// create.
 fn inspect_volume_source(
-    source: &MountOpSource,
+    source: &BindMountSource,
     planned_dirs: &[VolumeDirectorySpec],
 ) -> Result<SimulatedMountContents, ContainerSetupProblem> {
     let (dir, path) = match source {
-        MountOpSource::Beneath { dir, path } => (dir, path),
-        MountOpSource::Host(dir) => match ConfinedRootDir::open(dir) {
+        BindMountSource::Beneath { dir, path } => (dir, path),
+        BindMountSource::Host(dir) => match ConfinedRootDir::open(dir) {
             Ok(root) => return Ok(SimulatedMountContents::Directory(root)),
             // This mount source is the device directory. If it is missing, the host check already reports
             // that.
@@ -257,7 +257,7 @@ fn check_volume_writable(
 ) -> Option<ContainerSetupProblem> {
     let ids = &spec.ids;
     let MountOperation::Volume {
-        source: MountOpSource::Beneath { dir, path },
+        source: BindMountSource::Beneath { dir, path },
         target,
         flags,
     } = op

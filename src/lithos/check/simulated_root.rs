@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};
 
-use crate::lithos::knot::planning::spec::ContainerCredentials;
+use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
 use crate::sys::at;
 use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::mount::MountFlags;
@@ -56,7 +56,7 @@ struct SimulatedMount {
 #[derive(Debug)]
 pub struct SimulatedRootfs<'a> {
     mounts: Vec<SimulatedMount>,
-    ids: &'a ContainerCredentials,
+    ids: &'a ContainerUidGidSettings,
 }
 
 /// An existing path in a `SimulatedRootfs`.
@@ -126,7 +126,7 @@ impl ResolvedContainerPath<'_> {
 impl<'a> SimulatedRootfs<'a> {
     /// Creates a root file system that contains only `image`. Permission checks use the user and group in
     /// `ids`.
-    pub fn new(image: ConfinedRootDir, name: &str, ids: &'a ContainerCredentials) -> SimulatedRootfs<'a> {
+    pub fn new(image: ConfinedRootDir, name: &str, ids: &'a ContainerUidGidSettings) -> SimulatedRootfs<'a> {
         let image = SimulatedMount {
             point: "/".into(),
             contents: SimulatedMountContents::Directory(image),
@@ -394,7 +394,7 @@ mod tests {
         symlink("usr/bin", t.0.join("image/bin")).unwrap();
         symlink("/../../../bin/sh", t.0.join("image/app/run")).unwrap();
         symlink("round", t.0.join("image/round")).unwrap();
-        let ids = ContainerCredentials {
+        let ids = ContainerUidGidSettings {
             uid: 12_345,
             gid: 12_345,
             uid_map: Default::default(),

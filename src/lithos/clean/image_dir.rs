@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// An image directory and the images in it that are in use. Several sandboxes may share one directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ImageDirUsage {
+pub struct ImageDirKeepList {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     /// Number of path components in an image name (`image-dir-levels`).
@@ -27,7 +27,7 @@ pub struct ImageDirUsage {
     pub unneeded_logs: Vec<PathBuf>,
 }
 
-impl ImageDirUsage {
+impl ImageDirKeepList {
     /// Returns `true` if the directory may be cleaned, or `false` if `auto-clean` is off.
     ///
     /// Set `has_explicit_names` if the caller names the images to delete. Such a caller keeps its own record
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn names_are_compared_by_component() {
-        let mut image_dir = ImageDirUsage::default();
+        let mut image_dir = ImageDirKeepList::default();
         image_dir.mark_used("./a//b/");
         image_dir.mark_used("img.v1");
         for (dir, used) in [
@@ -103,16 +103,16 @@ mod tests {
 
     #[test]
     fn conflicting_settings_and_errors_prevent_cleaning() {
-        let image_dir = |clean: &[bool], levels: &[usize]| ImageDirUsage {
+        let image_dir = |clean: &[bool], levels: &[usize]| ImageDirKeepList {
             auto_clean: clean.iter().copied().collect(),
             all_levels: levels.iter().copied().collect(),
-            ..ImageDirUsage::default()
+            ..ImageDirKeepList::default()
         };
         assert_eq!(image_dir(&[true], &[1]).should_clean(false), Ok(true));
         assert_eq!(image_dir(&[false], &[1]).should_clean(false), Ok(false));
         assert!(image_dir(&[true, false], &[1]).should_clean(false).is_err());
         assert!(image_dir(&[true], &[1, 2]).should_clean(false).is_err());
-        let with_error = ImageDirUsage {
+        let with_error = ImageDirKeepList {
             errors: vec!["x".to_string()],
             ..image_dir(&[true], &[1])
         };

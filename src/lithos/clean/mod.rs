@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use self::flags::{LithosCleanFlag, TOOL};
-use self::image_dir::ImageDirUsage;
+use self::image_dir::ImageDirKeepList;
 use self::protected::CleanupProtectedPaths;
 use self::retention::ImageRetentionPolicy;
 use crate::cli::output::{print, print_stderr};
@@ -114,7 +114,7 @@ fn parse_number(
 fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
     let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), Some(&options.rules))?;
     let mut exit = 0;
-    let is_selected = |image_dir: &&ImageDirUsage| {
+    let is_selected = |image_dir: &&ImageDirKeepList| {
         options.only.is_empty() || options.only.iter().any(|name| image_dir.dir.join(name).exists())
     };
     for image_dir in image_dirs.iter().filter(is_selected) {
@@ -130,7 +130,11 @@ fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
     Ok(exit)
 }
 
-fn clean(options: &ImageCleanupOptions, image_dir: &ImageDirUsage, protected: &CleanupProtectedPaths) -> i32 {
+fn clean(
+    options: &ImageCleanupOptions,
+    image_dir: &ImageDirKeepList,
+    protected: &CleanupProtectedPaths,
+) -> i32 {
     let result = match options.action {
         ImageCleanupAction::ListUsed => image_dir
             .used
@@ -151,7 +155,7 @@ fn clean(options: &ImageCleanupOptions, image_dir: &ImageDirUsage, protected: &C
 
 fn list_or_delete_unused(
     options: &ImageCleanupOptions,
-    image_dir: &ImageDirUsage,
+    image_dir: &ImageDirKeepList,
     protected: &CleanupProtectedPaths,
 ) -> Result<(), String> {
     let root = ConfinedRootDir::open(&image_dir.dir)
@@ -183,12 +187,12 @@ fn list_or_delete_unused(
 
 fn is_still_unused(
     options: &ImageCleanupOptions,
-    image_dir: &ImageDirUsage,
+    image_dir: &ImageDirKeepList,
     image: &Path,
 ) -> Result<bool, String> {
     let (image_dirs, protected) = usage::scan_image_dirs(Path::new(&options.master), None)?;
     let current = image_dirs.iter().find(|current| current.dir == image_dir.dir);
-    let is_unused = |current: &ImageDirUsage| {
+    let is_unused = |current: &ImageDirKeepList| {
         current.should_clean(!options.only.is_empty()) == Ok(true) && !current.uses(image)
     };
     Ok(current.is_some_and(is_unused) && !protected.protects(&image_dir.dir, image))
@@ -196,7 +200,7 @@ fn is_still_unused(
 
 /// Deletes an image and its signature file. The signature is deleted first. If the image were deleted first
 /// and the process were then interrupted, no later run would find the leftover signature.
-fn delete(root: &ConfinedRootDir, image_dir: &ImageDirUsage, image: &Path) -> io::Result<()> {
+fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) -> io::Result<()> {
     let mut signature = image.as_os_str().to_os_string();
     signature.push(".sig");
     if !image_dir.uses(Path::new(&signature)) {
@@ -228,7 +232,7 @@ fn delete(root: &ConfinedRootDir, image_dir: &ImageDirUsage, image: &Path) -> io
 
 /// Lists or deletes the rotated deployment history files that contain no version that the retention policy
 /// keeps.
-fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirUsage) -> Result<(), String> {
+fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirKeepList) -> Result<(), String> {
     if !options.clean_logs || options.action == ImageCleanupAction::ListUsed {
         return Ok(());
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::lithos::history::{DeploymentHistory, HistoryLineContent};
+use crate::lithos::history::{DeploymentHistory, ParsedDeploymentHistoryLine};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
@@ -47,14 +47,14 @@ pub fn select(
         let recent = since.is_some_and(|since| end.is_none_or(|end| end > since));
         let should_keep = (position == 0 || position < rules.min || recent) && position < rules.max;
         match &record.content {
-            HistoryLineContent::Corrupt(line) if should_keep => return Err((record.file, *line)),
-            HistoryLineContent::Version(_, images) if should_keep => {
+            ParsedDeploymentHistoryLine::Corrupt(line) if should_keep => return Err((record.file, *line)),
+            ParsedDeploymentHistoryLine::Version(_, images) if should_keep => {
                 retained.images.extend(images.iter().cloned());
                 retained.oldest_file = retained.oldest_file.max(record.file);
             }
             _ => {}
         }
-        if let HistoryLineContent::Version(begin, _) = record.content {
+        if let ParsedDeploymentHistoryLine::Version(begin, _) = record.content {
             end = Some(begin);
         }
     }
@@ -71,7 +71,7 @@ mod tests {
     fn version(file: u32, days_ago: i64, image: &str) -> DeploymentHistoryRecord {
         DeploymentHistoryRecord {
             file,
-            content: HistoryLineContent::Version(
+            content: ParsedDeploymentHistoryLine::Version(
                 NOW - days_ago * SECONDS_PER_DAY,
                 BTreeSet::from([image.to_string()]),
             ),
@@ -128,7 +128,7 @@ mod tests {
     fn corrupt_line_fails_only_if_it_would_be_retained() {
         let damaged = DeploymentHistoryRecord {
             file: 1,
-            content: HistoryLineContent::Corrupt(7),
+            content: ParsedDeploymentHistoryLine::Corrupt(7),
         };
         let all = history(vec![
             version(1, 90, "a"),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::Deserialize;
 
-use super::image_dir::{normalize_name, ImageDirUsage};
+use super::image_dir::{normalize_name, ImageDirKeepList};
 use super::protected::CleanupProtectedPaths;
 use super::retention::{self, ImageRetentionPolicy};
 use crate::cli::output::print_stderr;
@@ -30,7 +30,7 @@ struct ContainerRecordInstanceField {
 }
 
 /// Host-wide inputs for determining which images are in use.
-struct ImageUsageScanner<'a> {
+struct InUseImageFinder<'a> {
     master: LithosMasterConfig,
     path: &'a Path,
     rules: Option<&'a ImageRetentionPolicy>,
@@ -54,20 +54,20 @@ struct ContainerImageRef {
 pub fn scan_image_dirs(
     path: &Path,
     rules: Option<&ImageRetentionPolicy>,
-) -> Result<(Vec<ImageDirUsage>, CleanupProtectedPaths), String> {
+) -> Result<(Vec<ImageDirKeepList>, CleanupProtectedPaths), String> {
     let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
     let master: LithosMasterConfig = config::read(&path).map_err(|e| e.to_string())?;
     let dir = master.sandboxes_dir(&path);
     let files = sandboxes::list(&dir).map_err(|e| format!("cannot list {dir:?}: {e}"))?;
     let mut protected = CleanupProtectedPaths::default();
     let containers = find_containers(&master.runtime_dir, &mut protected)?;
-    let host = ImageUsageScanner {
+    let host = InUseImageFinder {
         master,
         path: &path,
         rules,
         containers,
     };
-    let mut image_dirs: Vec<ImageDirUsage> = Vec::new();
+    let mut image_dirs: Vec<ImageDirKeepList> = Vec::new();
     for file in &files {
         let sandbox: SandboxConfig = config::read(&file.path).map_err(|e| e.to_string())?;
         host.add_sandbox(
@@ -188,29 +188,29 @@ fn list_dir(dir: &Path) -> Result<Vec<PathBuf>, String> {
 /// Returns the entry for the sandbox's image directory, adding it if necessary. Different paths to the same
 /// directory share one entry.
 fn find_or_insert_image_dir<'a>(
-    image_dirs: &'a mut Vec<ImageDirUsage>,
+    image_dirs: &'a mut Vec<ImageDirKeepList>,
     sandbox: &SandboxConfig,
-) -> &'a mut ImageDirUsage {
+) -> &'a mut ImageDirKeepList {
     let dir = sandbox
         .image_dir
         .canonicalize()
         .unwrap_or(sandbox.image_dir.clone());
     let index = image_dirs.iter().position(|a| a.dir == dir).unwrap_or_else(|| {
-        image_dirs.push(ImageDirUsage {
+        image_dirs.push(ImageDirKeepList {
             dir,
             levels: sandbox.image_dir_levels,
-            ..ImageDirUsage::default()
+            ..ImageDirKeepList::default()
         });
         image_dirs.len() - 1
     });
     &mut image_dirs[index]
 }
 
-impl ImageUsageScanner<'_> {
+impl InUseImageFinder<'_> {
     /// Marks the images that `sandbox` uses in `image_dir`.
     fn add_sandbox(
         &self,
-        image_dir: &mut ImageDirUsage,
+        image_dir: &mut ImageDirKeepList,
         file: &SandboxConfigFileRef,
         sandbox: &SandboxConfig,
     ) -> Result<(), String> {
@@ -245,7 +245,7 @@ impl ImageUsageScanner<'_> {
         Ok(())
     }
 
-    fn add_history(&self, image_dir: &mut ImageDirUsage, name: &str, rules: &ImageRetentionPolicy) {
+    fn add_history(&self, image_dir: &mut ImageDirKeepList, name: &str, rules: &ImageRetentionPolicy) {
         let Some(dir) = &self.master.config_log_dir else {
             let reason = format!("cannot determine which images sandbox {name} uses; set config-log-dir in the master file, or \
              used-images-list in the sandbox");
@@ -292,7 +292,7 @@ impl ImageUsageScanner<'_> {
 
 /// Marks the images in the file `list`, one name per line, as used. Names with the wrong number of path
 /// components are reported on stderr and ignored.
-fn add_list(image_dir: &mut ImageDirUsage, list: &Path) {
+fn add_list(image_dir: &mut ImageDirKeepList, list: &Path) {
     let text = match std::fs::read_to_string(list) {
         Ok(text) => text,
         Err(e) => {

@@ -2,7 +2,7 @@
 //! options go to the command.
 
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::lithos::options;
 
@@ -39,13 +39,13 @@ pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
             name: "name",
             arity: PositionalArgArity::Required,
             help: "Name of an entry with kind: Command in the processes file",
-            completion: ShellCompletionSource::Nothing,
+            completion: ShellCompletionKind::Nothing,
         },
         PositionalArg {
             name: "args",
             arity: PositionalArgArity::Rest,
             help: "Additional arguments for the program",
-            completion: ShellCompletionSource::Nothing,
+            completion: ShellCompletionKind::Nothing,
         },
     ],
     stop_at_first_positional: true,

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use self::flags::{LithosCmdFlag, TOOL};
-use super::config::{self, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig, SandboxConfig};
+use super::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::message::{
     self, ContainerExitStatus, KnotStartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
@@ -29,7 +29,7 @@ use crate::daemon::executable;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::fs::FileLock;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// Exit code when the command could not be run or has no usable exit status.
 const EXIT_FAILURE: i32 = 1;
@@ -68,11 +68,11 @@ fn listed_command(file: &Path, name: &str) -> Result<(ContainerInstanceConfig, V
     let processes: ProcessesFileConfig = config::read(file).map_err(|e| e.to_string())?;
     let file = file.display();
     match processes.get(name) {
-        Some(entry) if entry.kind == ProcessEntryKind::Command => Ok((
+        Some(entry) if entry.kind == ConfiguredProcessKind::Command => Ok((
             ContainerInstanceConfig::from_entry(entry, 0),
             entry.ip_addresses.clone(),
         )),
-        Some(entry) if entry.kind == ProcessEntryKind::Job => Err(format!(
+        Some(entry) if entry.kind == ConfiguredProcessKind::Job => Err(format!(
             "{file}: {name} is a job: to run it again, change its `revision`"
         )),
         Some(_) => Err(format!(
@@ -205,8 +205,8 @@ impl OneOffCommand {
     fn start(&self) -> io::Result<FdPassingSocket> {
         let (parent_end, child_end) = FdPassingSocket::pair()?;
         match process::fork(NamespaceFlags::empty())? {
-            ForkOutcome::Parent(_) => Ok(parent_end),
-            ForkOutcome::Child => {
+            ForkParentOrChild::Parent(_) => Ok(parent_end),
+            ForkParentOrChild::Child => {
                 let arranged =
                     crate::sys::descriptors::remap_for_exec(&[(child_end.as_fd(), START_CHANNEL_FD)]);
                 let mut env: Vec<(OsString, OsString)> =

@@ -53,7 +53,7 @@ keys! {
         /// Group ID of the process inside the container. Defaults to the sandbox's `default-group`.
         group_id: Option<u32> as ID,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.
-        kind: ContainerRunMode,
+        kind: DaemonOrCommandMode,
         /// Connects a command to the standard input and output of its caller.
         interactive: bool,
         /// File inside the container that receives stdout and stderr. By default they go to the output log.
@@ -132,7 +132,7 @@ keys! {
 
 keys! {
     /// How a container may be run: as a supervised daemon, as a one-off command, or as either.
-    pub enum ContainerRunMode = Daemon | Command | CommandOrDaemon;
+    pub enum DaemonOrCommandMode = Daemon | Command | CommandOrDaemon;
 }
 
 keys! {

@@ -27,13 +27,13 @@ use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, Ya
 
 pub use crate::lithos_config::sandboxes;
 pub use container::{
-    ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
+    DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };
 pub use ids::{is_within, AllowedIdRange, IdMappingConfig};
 pub use io::{IoLimitsByPath, IoRateLimits};
 pub use master::LithosMasterConfig;
 pub use network::BridgedNetworkConfig;
-pub use processes::{ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry};
+pub use processes::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
 pub use sandbox::SandboxConfig;
 
 /// Reads and validates a configuration file on the host. An empty file is an empty mapping.

@@ -13,18 +13,18 @@ const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_0
 
 keys! {
     /// Whether an entry is a supervised daemon, a one-off command for `lithos cmd`, or a job that runs once.
-    pub enum ProcessEntryKind = Daemon | Command | Job;
+    pub enum ConfiguredProcessKind = Daemon | Command | Job;
 }
 
 keys! {
     /// An entry in the processes file, which selects a container to run.
-    pub struct ProcessesFileEntry {
+    pub struct ConfiguredProcess {
         /// Image name, relative to `image-dir`. An image is a directory or, with `image-files`, a file.
         image: String,
         /// Absolute path of the container file inside the image.
         config: String,
         /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`. A `Job` runs once when its entry appears or changes.
-        kind: ProcessEntryKind,
+        kind: ConfiguredProcessKind,
         /// Any text. Changing it replaces the instances of a daemon and runs a job again.
         revision: Option<String>,
         /// Number of instances (replicas) to run.
@@ -46,7 +46,7 @@ keys! {
 }
 
 /// A parsed processes file: process entries by name.
-pub type ProcessesFileConfig = BTreeMap<String, ProcessesFileEntry>;
+pub type ProcessesFileConfig = BTreeMap<String, ConfiguredProcess>;
 
 impl LithosConfigFileKind for ProcessesFileConfig {
     const KIND: ConfigValueSchema = <ProcessesFileConfig as HasConfigSchema>::KIND;

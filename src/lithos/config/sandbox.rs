@@ -103,7 +103,7 @@ keys! {
         /// Disk I/O limits per container, by block device or by a path on the disk.
         max_io: IoLimitsByPath,
         /// Whether the sandbox has one output log for all processes, or one per process.
-        output_log: OutputLogScope,
+        output_log: OutputLogSharingMode,
         /// Line format of the output log.
         output_format: OutputLogFormat,
         /// Rotates the output log when it exceeds this size, in bytes.
@@ -133,14 +133,14 @@ impl HasConfigSchema for SeccompMode {
 /// The set of processes that share one output log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum OutputLogScope {
+pub enum OutputLogSharingMode {
     /// One file for all processes of the sandbox.
     Sandbox,
     /// One file per process entry, shared by its instances.
     Process,
 }
 
-impl HasConfigSchema for OutputLogScope {
+impl HasConfigSchema for OutputLogSharingMode {
     const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["sandbox", "process"]);
     const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("sandbox");
 }
@@ -163,10 +163,10 @@ impl HasConfigSchema for OutputLogFormat {
 }
 
 /// Returns the file name of a process entry's output log within `stdio-log-dir`.
-pub fn output_log_name(scope: OutputLogScope, sandbox: &str, process: &str) -> String {
+pub fn output_log_name(scope: OutputLogSharingMode, sandbox: &str, process: &str) -> String {
     match scope {
-        OutputLogScope::Sandbox => format!("{sandbox}.log"),
-        OutputLogScope::Process => format!("{sandbox}.{process}.log"),
+        OutputLogSharingMode::Sandbox => format!("{sandbox}.log"),
+        OutputLogSharingMode::Process => format!("{sandbox}.{process}.log"),
     }
 }
 

@@ -16,7 +16,7 @@ fn only_executable_is_required() {
     let c = container("executable: /bin/x").unwrap();
     assert_eq!(
         (c.kind, c.memory_limit, c.fileno_limit),
-        (ContainerRunMode::Daemon, i64::MAX as u64, None)
+        (DaemonOrCommandMode::Daemon, i64::MAX as u64, None)
     );
     assert_eq!(
         (c.restart_timeout, c.kill_timeout, c.cpu_shares),
@@ -184,7 +184,7 @@ fn parses_processes_file() {
     let web = &processes["web"];
     assert_eq!(
         (web.instances, web.kind, web.variables["port"].as_str()),
-        (3, ProcessEntryKind::Daemon, "80")
+        (3, ConfiguredProcessKind::Daemon, "80")
     );
     for bad in [
         "w: {image: a, config: /c, kind: CommandOrDaemon}",

@@ -2,7 +2,7 @@
 
 use crate::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
-    ShellCompletionSource,
+    ShellCompletionKind,
 };
 
 /// A command-line option of `lithos_crypt`.
@@ -51,7 +51,7 @@ const IMAGE: PositionalArg = PositionalArg {
     name: "IMAGE",
     arity: PositionalArgArity::Required,
     help: "Image directory, or a squashfs or erofs image file",
-    completion: ShellCompletionSource::Files,
+    completion: ShellCompletionKind::Files,
 };
 
 /// Command-line definition and manual page of `lithos_crypt`.
@@ -90,7 +90,7 @@ pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
     ],
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[("PUB", ShellCompletionSource::Files), ("PRIV", ShellCompletionSource::Files)],
+    value_completions: &[("PUB", ShellCompletionKind::Files), ("PRIV", ShellCompletionKind::Files)],
     usage_exit: 1,
     manual: ManPageContent {
         section: 1,

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::config::{ProcessEntryKind, ProcessesFileConfig, ProcessesFileEntry};
+use super::config::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
 use crate::sys::calendar::UtcDateTime;
 
 #[cfg(test)]
 pub use read::DeploymentHistoryRecord;
-pub use read::{read, DeploymentHistory, HistoryLineContent};
+pub use read::{read, DeploymentHistory, ParsedDeploymentHistoryLine};
 pub use write::append;
 
 /// A history file larger than this is rotated before the next line is appended.
@@ -29,7 +29,7 @@ pub const MAX_ROTATED_FILES: u32 = 100;
 /// A daemon or command from a processes file, as recorded in the deployment history. The field order
 /// determines the JSON key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryProcessEntry {
+pub struct DeploymentHistoryProcess {
     /// Number of instances to run.
     pub instances: u32,
     /// Image name, relative to `image-dir`.
@@ -46,12 +46,12 @@ pub struct HistoryProcessEntry {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ip_addresses: Vec<String>,
     /// Whether the entry is a daemon or a one-off command.
-    pub kind: ProcessEntryKind,
+    pub kind: ConfiguredProcessKind,
 }
 
-impl HistoryProcessEntry {
-    fn new(entry: &ProcessesFileEntry) -> HistoryProcessEntry {
-        HistoryProcessEntry {
+impl DeploymentHistoryProcess {
+    fn new(entry: &ConfiguredProcess) -> DeploymentHistoryProcess {
+        DeploymentHistoryProcess {
             instances: entry.instances,
             image: entry.image.clone(),
             config: entry.config.clone(),
@@ -64,13 +64,13 @@ impl HistoryProcessEntry {
 }
 
 /// The process entries of one history line, by name.
-pub type ProcessEntriesSnapshot = BTreeMap<String, HistoryProcessEntry>;
+pub type DeploymentHistoryProcessMap = BTreeMap<String, DeploymentHistoryProcess>;
 
 /// Formats `processes` as a history line, including the trailing newline.
 pub fn format_line(now: UtcDateTime, processes: &ProcessesFileConfig) -> String {
-    let entries: ProcessEntriesSnapshot = processes
+    let entries: DeploymentHistoryProcessMap = processes
         .iter()
-        .map(|(n, e)| (n.clone(), HistoryProcessEntry::new(e)))
+        .map(|(n, e)| (n.clone(), DeploymentHistoryProcess::new(e)))
         .collect();
     // Serializing strings, numbers and maps with string keys cannot fail.
     let json = serde_json::to_string(&entries).unwrap_or_default();
@@ -79,7 +79,7 @@ pub fn format_line(now: UtcDateTime, processes: &ProcessesFileConfig) -> String 
 
 /// Parses a history line, without its newline, into a timestamp and process entries. Returns `None` if the
 /// line is corrupt.
-pub fn parse(line: &str) -> Option<(UtcDateTime, ProcessEntriesSnapshot)> {
+pub fn parse(line: &str) -> Option<(UtcDateTime, DeploymentHistoryProcessMap)> {
     let (date, json) = line.split_once(' ')?;
     Some((UtcDateTime::parse(date)?, serde_json::from_str(json).ok()?))
 }

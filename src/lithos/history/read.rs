@@ -5,14 +5,14 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use super::{parse, ProcessEntriesSnapshot, MAX_ROTATED_FILES};
+use super::{parse, DeploymentHistoryProcessMap, MAX_ROTATED_FILES};
 
 /// Lines are truncated at this length and then count as corrupt. No processes file is this large.
 const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// The parsed content of a line in the deployment history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HistoryLineContent {
+pub enum ParsedDeploymentHistoryLine {
     /// A configuration that differs from the previous one. Holds its start time in seconds since the Unix
     /// epoch, and its images.
     Version(i64, BTreeSet<String>),
@@ -25,7 +25,7 @@ pub enum HistoryLineContent {
 pub struct DeploymentHistoryRecord {
     /// Rotation number of the file: 0 is `SANDBOX.log` and `n` is `SANDBOX.log.n`.
     pub file: u32,
-    pub content: HistoryLineContent,
+    pub content: ParsedDeploymentHistoryLine,
 }
 
 /// The deployment history of a sandbox. Lines that repeat the previous configuration are omitted.
@@ -65,7 +65,7 @@ pub fn read(dir: &Path, sandbox: &str) -> io::Result<DeploymentHistory> {
 fn read_file(
     number: u32,
     file: File,
-    last: &mut Option<ProcessEntriesSnapshot>,
+    last: &mut Option<DeploymentHistoryProcessMap>,
     records: &mut Vec<DeploymentHistoryRecord>,
 ) -> io::Result<()> {
     let mut reader = BufReader::new(file);
@@ -110,18 +110,18 @@ fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> 
 fn parse_if_changed(
     line: &[u8],
     number: usize,
-    last: &mut Option<ProcessEntriesSnapshot>,
-) -> Option<HistoryLineContent> {
+    last: &mut Option<DeploymentHistoryProcessMap>,
+) -> Option<ParsedDeploymentHistoryLine> {
     let parsed = std::str::from_utf8(line).ok().and_then(parse);
     let Some((date, entries)) = parsed else {
-        return Some(HistoryLineContent::Corrupt(number));
+        return Some(ParsedDeploymentHistoryLine::Corrupt(number));
     };
     if last.as_ref() == Some(&entries) {
         return None;
     }
     let images = entries.values().map(|e| e.image.clone()).collect();
     *last = Some(entries);
-    Some(HistoryLineContent::Version(date.to_seconds(), images))
+    Some(ParsedDeploymentHistoryLine::Version(date.to_seconds(), images))
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
     fn version(file: u32, second: i64, image: &str) -> DeploymentHistoryRecord {
         DeploymentHistoryRecord {
             file,
-            content: HistoryLineContent::Version(second, BTreeSet::from([image.to_string()])),
+            content: ParsedDeploymentHistoryLine::Version(second, BTreeSet::from([image.to_string()])),
         }
     }
 
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(history.files, [0, 2, 100]);
         let corrupt = |file, n| DeploymentHistoryRecord {
             file,
-            content: HistoryLineContent::Corrupt(n),
+            content: ParsedDeploymentHistoryLine::Corrupt(n),
         };
         assert_eq!(
             history.records,

@@ -16,7 +16,7 @@ use self::trust::ImageVerificationMode;
 use super::config::{self, LithosConfigFileKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::image::content_digest;
 use crate::sys::at;
-use crate::sys::fs::{identity, FileIdentity, FileStatMetadata};
+use crate::sys::fs::{identity, FileStatMetadata, InodeAndBirthTime};
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
 
@@ -78,7 +78,7 @@ impl AsFd for ImageDirOrFile {
 pub struct OpenedImage {
     /// Identity of the directory or file that the image name resolved to. `None` if the file system cannot
     /// provide it.
-    pub identity: Option<FileIdentity>,
+    pub identity: Option<InodeAndBirthTime>,
     /// The image's root directory. The file system in an image file stays mounted while this is open.
     pub root: ConfinedRootDir,
     is_file: bool,

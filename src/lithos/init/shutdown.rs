@@ -169,10 +169,11 @@ mod tests {
     /// Runs in a separate PID namespace, so that the signals cannot reach unrelated processes.
     #[test]
     fn container_init_exits_after_all_other_processes() {
-        use crate::sys::process::{fork, ChildWaitStatus, ForkOutcome, NamespaceFlags};
-        let ForkOutcome::Parent(first) = fork(NamespaceFlags::USER | NamespaceFlags::PID).unwrap() else {
+        use crate::sys::process::{fork, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+        let ForkParentOrChild::Parent(first) = fork(NamespaceFlags::USER | NamespaceFlags::PID).unwrap()
+        else {
             for _ in 0..3 {
-                if let Ok(ForkOutcome::Child) = fork(NamespaceFlags::empty()) {
+                if let Ok(ForkParentOrChild::Child) = fork(NamespaceFlags::empty()) {
                     std::thread::sleep(Duration::from_secs(60));
                     exit_now(1);
                 }

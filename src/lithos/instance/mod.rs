@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::config::{ProcessEntryKind, ProcessesFileEntry};
+use crate::lithos::config::{ConfiguredProcess, ConfiguredProcessKind};
 
 pub use effective::{socket_activation_fds, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
@@ -43,16 +43,16 @@ pub struct ContainerInstanceConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// Whether the instance is a daemon, a one-off command or a job.
-    pub kind: ProcessEntryKind,
+    pub kind: ConfiguredProcessKind,
 }
 
 impl ContainerInstanceConfig {
     /// Returns the configuration of instance `index` of `entry`. For a command, `index` selects one of its addresses.
-    pub fn from_entry(entry: &ProcessesFileEntry, index: u32) -> ContainerInstanceConfig {
+    pub fn from_entry(entry: &ConfiguredProcess, index: u32) -> ContainerInstanceConfig {
         let fallback_address = entry
             .ip_addresses
             .first()
-            .filter(|_| entry.kind == ProcessEntryKind::Command);
+            .filter(|_| entry.kind == ConfiguredProcessKind::Command);
         ContainerInstanceConfig {
             instances: 1,
             image: entry.image.clone(),
@@ -80,7 +80,7 @@ impl ContainerInstanceConfig {
             extra_secrets_namespaces: Vec::new(),
             ip_address: None,
             revision: None,
-            kind: ProcessEntryKind::Command,
+            kind: ConfiguredProcessKind::Command,
         }
     }
 
@@ -100,7 +100,7 @@ impl ContainerInstanceConfig {
 
     /// Returns whether `json` describes a job.
     pub fn is_job(json: &str) -> bool {
-        ContainerInstanceConfig::parse(json).is_ok_and(|instance| instance.kind == ProcessEntryKind::Job)
+        ContainerInstanceConfig::parse(json).is_ok_and(|instance| instance.kind == ConfiguredProcessKind::Job)
     }
 
     /// Parses JSON that `to_json` wrote in this or an older release.
@@ -117,7 +117,7 @@ mod tests {
     use crate::lithos::config::{parse, ProcessesFileConfig};
     use proptest::prelude::*;
 
-    fn entry(text: &str) -> ProcessesFileEntry {
+    fn entry(text: &str) -> ConfiguredProcess {
         let text = format!("web: {{image: img.v1, config: /config/web.yaml, {text}}}");
         parse::<ProcessesFileConfig>("p", text.as_bytes()).unwrap()["web"].clone()
     }

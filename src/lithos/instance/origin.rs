@@ -5,7 +5,7 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 
 /// Fingerprints of the configuration files and image that a container was started from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct ContainerConfigFingerprints {
     pub master: u64,
     /// Identity of the directory or file that the image name resolved to, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<FileIdentity>,
+    pub image: Option<InodeAndBirthTime>,
 }
 
 impl ContainerConfigFingerprints {

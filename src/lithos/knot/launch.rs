@@ -14,11 +14,11 @@ use log::Level;
 
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
-use crate::container::{MountOpSource, MountOperation, MountPlan, PreparedMountPlan};
+use crate::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::syslog::SyslogClient;
 use crate::lithos;
-use crate::lithos::config::ProcessEntryKind;
+use crate::lithos::config::ConfiguredProcessKind;
 use crate::lithos::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
 use crate::lithos::knot::planning::load::{load, LoadedContainerConfig};
@@ -39,7 +39,7 @@ use crate::lithos::knot::supervision::oom::OomKillMonitor;
 use crate::lithos::knot::supervision::record::ExitRecordWriter;
 use crate::lithos::knot::supervision::standalone;
 use crate::lithos::log::lines::OutputLineFormatter;
-use crate::lithos::log::reopen::LogFileReceiver;
+use crate::lithos::log::reopen::ReopenedLogFdReceiver;
 use crate::lithos::log::umask;
 use crate::lithos::network::PendingIpAnnouncement;
 use crate::sys::cgroup::ContainerCgroup;
@@ -48,7 +48,7 @@ use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::listen;
 use crate::sys::mount::MountFlags;
 use crate::sys::namespace::{write_maps, IdMapWriteMethod};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
@@ -121,7 +121,7 @@ struct ContainerLauncher {
     /// stderr.
     inherits_output: [bool; 2],
     /// Receives reopened log files from `lithos_tree`.
-    log_receiver: Option<LogFileReceiver>,
+    log_receiver: Option<ReopenedLogFdReceiver>,
 }
 
 impl ContainerLauncher {
@@ -185,11 +185,11 @@ impl ContainerLauncher {
         // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
         let log_receiver = loaded
             .is_supervised_by_tree(channel)
-            .then(|| LogFileReceiver::new(loaded.output_log(), log));
+            .then(|| ReopenedLogFdReceiver::new(loaded.output_log(), log));
         let log_receiver = log_receiver.transpose().map_err(|e| log_error(e.to_string()))?;
         let mut keep = report.fds();
         keep.push(loaded.image.root.as_fd());
-        keep.extend(log_receiver.iter().flat_map(LogFileReceiver::fds));
+        keep.extend(log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));
         let sockets = Self::collect_sockets(&spec, &keep, channel).map_err(log_error)?;
         Ok(ContainerLauncher {
             loaded,
@@ -292,7 +292,7 @@ impl ContainerLauncher {
                 ),
                 true,
             ),
-            Ok((ForkOutcome::Child, read, write)) => {
+            Ok((ForkParentOrChild::Child, read, write)) => {
                 drop(write);
                 if !wait_for_release(read.as_fd()) {
                     return (exit::SETUP, false);
@@ -300,7 +300,7 @@ impl ContainerLauncher {
                 drop(read);
                 self.into_init_setup(channel, resources).run(root)
             }
-            Ok((ForkOutcome::Parent(child), _, write)) => {
+            Ok((ForkParentOrChild::Parent(child), _, write)) => {
                 // Do not close the descriptors of `root` one by one. They are closed when this process or the
                 // container exits.
                 std::mem::forget(root);
@@ -359,7 +359,7 @@ impl ContainerLauncher {
     }
 
     /// Creates the host resources that must exist before the root file system is prepared.
-    fn create_host_resources(&mut self, has_tree: bool) -> Result<ContainerHostResources, String> {
+    fn create_host_resources(&mut self, has_tree: bool) -> Result<ContainerCgroupAndFds, String> {
         let master = &self.loaded.master;
         let name = &self.spec.name;
         let state = state::create(&master.state_dir(), name).map_err(|e| {
@@ -376,7 +376,7 @@ impl ContainerLauncher {
             let fd = state::write_file(&state, file).map_err(|e| format!("{file}: {e}"))?;
             if let Some(target) = &file.target {
                 self.spec.root.ops.push(MountOperation::Volume {
-                    source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
+                    source: BindMountSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
                     target: target.clone(),
                     flags: MountFlags::READ_ONLY
                         | MountFlags::NOSUID
@@ -410,8 +410,8 @@ impl ContainerLauncher {
                 ),
             }
         }
-        let runtime_state = message::RunningContainerState {
-            logs: self.log_receiver.as_ref().map(LogFileReceiver::logs),
+        let runtime_state = message::RunningContainerStatusRecord {
+            logs: self.log_receiver.as_ref().map(ReopenedLogFdReceiver::logs),
             ..self.spec.supervision.initial_runtime_state()
         };
         let record = ExitRecordWriter::new(
@@ -422,7 +422,7 @@ impl ContainerLauncher {
             },
             runtime_state,
         );
-        Ok(ContainerHostResources { files, scope, record })
+        Ok(ContainerCgroupAndFds { files, scope, record })
     }
 
     /// Creates the container's exit record file.
@@ -450,7 +450,7 @@ impl ContainerLauncher {
     fn into_init_setup(
         self,
         channel: Option<FdPassingSocket>,
-        resources: ContainerHostResources,
+        resources: ContainerCgroupAndFds,
     ) -> ContainerInitSetup {
         // Keep the descriptors open until the root is assembled. A detached mount disappears with its last
         // descriptor, and the host process may have exited by then.
@@ -477,7 +477,7 @@ impl ContainerLauncher {
                 ids,
                 process,
                 supervision,
-                daemon: self.loaded.instance.kind == ProcessEntryKind::Daemon,
+                daemon: self.loaded.instance.kind == ConfiguredProcessKind::Daemon,
                 report: self.report,
                 relay: None,
                 inherits_output: self.inherits_output,
@@ -579,7 +579,7 @@ impl ContainerLauncher {
 }
 
 /// Host resources that are created for a container before its root file system is prepared.
-struct ContainerHostResources {
+struct ContainerCgroupAndFds {
     /// Descriptors of the generated files and detached file systems to mount.
     files: Vec<OwnedFd>,
     scope: Option<ContainerCgroup>,

@@ -144,7 +144,7 @@ impl ContainerExitStatus {
 /// The state of a running container, stored as the last line of its exit record file. If the process was
 /// restarted in the same container, this line follows the exit status of the previous process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunningContainerState {
+pub struct RunningContainerStatusRecord {
     /// Grace period between a stop request and SIGKILL.
     #[serde(with = "crate::sys::time::duration_as_millis")]
     pub kill_timeout: Duration,
@@ -161,10 +161,10 @@ pub struct RunningContainerState {
     pub earlier_oom_kills: Option<u64>,
 }
 
-impl RunningContainerState {
+impl RunningContainerStatusRecord {
     /// Parses the last line of an exit record. Returns `None` if the container has exited or its
     /// `lithos_knot` is too old to record this state.
-    pub fn parse(text: &str) -> Option<RunningContainerState> {
+    pub fn parse(text: &str) -> Option<RunningContainerStatusRecord> {
         serde_json::from_str(text.lines().last()?).ok()
     }
 
@@ -285,7 +285,7 @@ mod tests {
         );
         assert_eq!(ContainerExitStatus::parse(""), None);
         assert_eq!(ContainerExitStatus::parse("{\"code\":300}"), None);
-        let state = RunningContainerState {
+        let state = RunningContainerStatusRecord {
             kill_timeout: Duration::from_millis(250),
             ready: Some(true),
             stops_until: None,
@@ -304,7 +304,7 @@ mod tests {
             (state.to_line(), Some(state.clone())),
             (line + &state.to_line(), Some(state)),
         ] {
-            assert_eq!(RunningContainerState::parse(&text), expected, "{text}");
+            assert_eq!(RunningContainerStatusRecord::parse(&text), expected, "{text}");
         }
     }
 

@@ -2,7 +2,7 @@
 //! `lithos_tree`.
 
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::lithos::options;
 
@@ -39,7 +39,7 @@ pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Additional arguments for the program",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     }],
     value_completions: options::VALUE_COMPLETIONS,
     manual: ManPageContent {

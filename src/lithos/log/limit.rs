@@ -30,12 +30,12 @@ const EXTERNAL_ROTATION_MAX_AGE: Duration = Duration::from_secs(40 * 86_400);
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LogSizeLimiter {
     /// The last observed state of each log, or `None` before its first check.
-    logs: BTreeMap<PathBuf, Option<LogFileSnapshot>>,
+    logs: BTreeMap<PathBuf, Option<LogFileSizeSample>>,
 }
 
 /// The state of a log file at the last size check.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-struct LogFileSnapshot {
+struct LogFileSizeSample {
     inode: u64,
     size: u64,
     /// The log's size in bytes at the last rotation attempt. If that attempt did not rotate the log, the next
@@ -103,7 +103,7 @@ impl LogSizeLimiter {
                     previous_size: before,
                 });
             }
-            *last = Some(LogFileSnapshot { inode, size, tried });
+            *last = Some(LogFileSizeSample { inode, size, tried });
         }
         due
     }

@@ -44,7 +44,7 @@ pub enum ContainerLogKind {
 
 /// Receives reopened log files from `lithos_tree` inside `lithos_knot`.
 #[derive(Debug)]
-pub struct LogFileReceiver {
+pub struct ReopenedLogFdReceiver {
     receiver: FdPassingSocket,
     /// The socket end that `lithos_tree` duplicates to send files.
     sender: FdPassingSocket,
@@ -52,11 +52,11 @@ pub struct LogFileReceiver {
     sandbox_log: PathBuf,
 }
 
-impl LogFileReceiver {
+impl ReopenedLogFdReceiver {
     /// Creates a receiver for the logs at the given paths. Fails if no file descriptors are available.
-    pub fn new(output: PathBuf, sandbox_log: PathBuf) -> io::Result<LogFileReceiver> {
+    pub fn new(output: PathBuf, sandbox_log: PathBuf) -> io::Result<ReopenedLogFdReceiver> {
         let (receiver, sender) = FdPassingSocket::pair()?;
-        Ok(LogFileReceiver {
+        Ok(ReopenedLogFdReceiver {
             receiver,
             sender,
             output,
@@ -166,7 +166,7 @@ mod tests {
             open_for_append(&output).unwrap(),
             open_for_append(&sandbox_log).unwrap(),
         ];
-        let receiver = LogFileReceiver::new(output.clone(), sandbox_log).unwrap();
+        let receiver = ReopenedLogFdReceiver::new(output.clone(), sandbox_log).unwrap();
         let pid = std::process::id() as i32;
         reopen_logs(pid, &receiver.logs()).unwrap();
         fs::rename(&output, t.0.join("out.1")).unwrap();

@@ -53,7 +53,7 @@ impl LogRotationRule {
 
 /// Tracks the output logs of all sandboxes to decide when each must be rotated.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct LogRotationTracker {
+pub struct LogRotationScheduler {
     #[serde(skip)]
     rules: BTreeMap<PathBuf, LogRotationRule>,
     /// The time at which each log was created or last rotated.
@@ -63,7 +63,7 @@ pub struct LogRotationTracker {
     existing: BTreeSet<PathBuf>,
 }
 
-impl LogRotationTracker {
+impl LogRotationScheduler {
     /// Replaces the set of tracked logs and their rules.
     pub fn set_rules(&mut self, rules: BTreeMap<PathBuf, LogRotationRule>) {
         self.since.retain(|path, _| rules.contains_key(path));
@@ -72,7 +72,7 @@ impl LogRotationTracker {
 
     /// Takes over the log ages and the set of existing logs from `copy`, a clone of this tracker that checked
     /// the logs in a forked process. The ages of logs that are no longer tracked are dropped.
-    pub fn merge_from(&mut self, copy: LogRotationTracker) {
+    pub fn merge_from(&mut self, copy: LogRotationScheduler) {
         (self.since, self.existing) = (copy.since, copy.existing);
         self.since.retain(|path, _| self.rules.contains_key(path));
     }
@@ -318,14 +318,14 @@ mod tests {
 
     const NOW: fn() -> SystemTime = SystemTime::now;
 
-    fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> LogRotationTracker {
-        let mut rotation = LogRotationTracker::default();
+    fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> LogRotationScheduler {
+        let mut rotation = LogRotationScheduler::default();
         let files = BTreeMap::from([(path.to_path_buf(), LogRotationRule { size, age, keep })]);
         rotation.set_rules(files);
         rotation
     }
 
-    fn rotate_due(rotation: &mut LogRotationTracker, now: SystemTime) -> Vec<String> {
+    fn rotate_due(rotation: &mut LogRotationScheduler, now: SystemTime) -> Vec<String> {
         rotate_all(&rotation.take_due(now))
     }
 

@@ -1,6 +1,6 @@
 //! Command-line definition of `lithos_mkdev`.
 
-use crate::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 /// The command-line options of `lithos_mkdev`, of which there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub const TOOL: CliProgramSpec<LithosMkdevFlag> = CliProgramSpec {
         name: "dir",
         arity: PositionalArgArity::Required,
         help: "Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)",
-        completion: ShellCompletionSource::Directories,
+        completion: ShellCompletionKind::Directories,
     }],
     usage_exit: 1,
     manual: ManPageContent {

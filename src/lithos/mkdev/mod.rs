@@ -70,7 +70,7 @@ fn create_entries(dir: &Path) -> Result<Vec<String>, String> {
             dir.join(name)
         ));
     }
-    let mut created: Vec<&nodes::DevDirEntry> = Vec::new();
+    let mut created: Vec<&nodes::ContainerDevNode> = Vec::new();
     for node in nodes::DEV_ENTRIES {
         if let Err(e) = node.create(&root) {
             created.iter().rev().for_each(|node| node.remove(&root));
@@ -92,14 +92,14 @@ fn hint(error: &io::Error) -> &'static str {
     }
 }
 
-impl nodes::DevDirEntry {
+impl nodes::ContainerDevNode {
     fn create(&self, root: &ConfinedRootDir) -> io::Result<()> {
         let created = match self.kind {
-            nodes::DevEntryKind::Device(major, minor) => {
+            nodes::DevNodeKind::Device(major, minor) => {
                 root.mknod(self.name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))
             }
-            nodes::DevEntryKind::Dir(mode) => root.mkdir(self.name, mode),
-            nodes::DevEntryKind::Link(target) => return root.symlink(target, self.name),
+            nodes::DevNodeKind::Dir(mode) => root.mkdir(self.name, mode),
+            nodes::DevNodeKind::Link(target) => return root.symlink(target, self.name),
         };
         // Restore the permission bits that the caller's umask cleared.
         let chmod = created.and_then(|()| root.chmod(self.name, self.mode()));

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 /// The type of an entry in a container's `/dev`.
-pub enum DevEntryKind {
+pub enum DevNodeKind {
     /// A character device with this major and minor number, accessible to all users.
     Device(u32, u32),
     /// A directory with this mode.
@@ -14,19 +14,19 @@ pub enum DevEntryKind {
 }
 
 /// An entry in a container's `/dev`.
-pub struct DevDirEntry {
+pub struct ContainerDevNode {
     /// The file name.
     pub name: &'static str,
-    pub kind: DevEntryKind,
+    pub kind: DevNodeKind,
 }
 
-impl DevDirEntry {
+impl ContainerDevNode {
     /// Returns the entry's permission bits, which have no effect for a symlink.
     pub fn mode(&self) -> u32 {
         match self.kind {
-            DevEntryKind::Device(..) => 0o666,
-            DevEntryKind::Dir(mode) => mode,
-            DevEntryKind::Link(_) => 0o777,
+            DevNodeKind::Device(..) => 0o666,
+            DevNodeKind::Dir(mode) => mode,
+            DevNodeKind::Link(_) => 0o777,
         }
     }
 
@@ -35,30 +35,30 @@ impl DevDirEntry {
         let path = dir.join(self.name);
         let path = path.display();
         match self.kind {
-            DevEntryKind::Device(major, minor) => format!("mknod -m 0666 {path} c {major} {minor}"),
-            DevEntryKind::Dir(mode) => format!("mkdir -m {mode:04o} {path}"),
-            DevEntryKind::Link(target) => format!("ln -s {target} {path}"),
+            DevNodeKind::Device(major, minor) => format!("mknod -m 0666 {path} c {major} {minor}"),
+            DevNodeKind::Dir(mode) => format!("mkdir -m {mode:04o} {path}"),
+            DevNodeKind::Link(target) => format!("ln -s {target} {path}"),
         }
     }
 }
 
-const fn node(name: &'static str, kind: DevEntryKind) -> DevDirEntry {
-    DevDirEntry { name, kind }
+const fn node(name: &'static str, kind: DevNodeKind) -> ContainerDevNode {
+    ContainerDevNode { name, kind }
 }
 
 /// All entries, in creation order.
-pub const DEV_ENTRIES: &[DevDirEntry] = &[
-    node("null", DevEntryKind::Device(1, 3)),
-    node("zero", DevEntryKind::Device(1, 5)),
-    node("full", DevEntryKind::Device(1, 7)),
-    node("random", DevEntryKind::Device(1, 8)),
-    node("urandom", DevEntryKind::Device(1, 9)),
-    node("tty", DevEntryKind::Device(5, 0)),
-    node("pts", DevEntryKind::Dir(0o755)),
-    node("shm", DevEntryKind::Dir(0o1777)),
-    node("ptmx", DevEntryKind::Link("pts/ptmx")),
-    node("fd", DevEntryKind::Link("/proc/self/fd")),
-    node("stdin", DevEntryKind::Link("/proc/self/fd/0")),
-    node("stdout", DevEntryKind::Link("/proc/self/fd/1")),
-    node("stderr", DevEntryKind::Link("/proc/self/fd/2")),
+pub const DEV_ENTRIES: &[ContainerDevNode] = &[
+    node("null", DevNodeKind::Device(1, 3)),
+    node("zero", DevNodeKind::Device(1, 5)),
+    node("full", DevNodeKind::Device(1, 7)),
+    node("random", DevNodeKind::Device(1, 8)),
+    node("urandom", DevNodeKind::Device(1, 9)),
+    node("tty", DevNodeKind::Device(5, 0)),
+    node("pts", DevNodeKind::Dir(0o755)),
+    node("shm", DevNodeKind::Dir(0o1777)),
+    node("ptmx", DevNodeKind::Link("pts/ptmx")),
+    node("fd", DevNodeKind::Link("/proc/self/fd")),
+    node("stdin", DevNodeKind::Link("/proc/self/fd/0")),
+    node("stdout", DevNodeKind::Link("/proc/self/fd/1")),
+    node("stderr", DevNodeKind::Link("/proc/self/fd/2")),
 ];

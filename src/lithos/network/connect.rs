@@ -89,7 +89,7 @@ mod tests {
     use crate::lithos::network::frames;
     use crate::sys::namespace::unshare;
     use crate::sys::netlink::CidrAddress;
-    use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome};
+    use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
@@ -98,7 +98,8 @@ mod tests {
     /// Runs `test` in a private network namespace that simulates the host. Its bridge `br0` has the gateway's
     /// address.
     fn with_simulated_host(test: impl FnOnce(&mut NetlinkSocket) -> io::Result<()>) {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap()
+        else {
             let result = NetlinkSocket::route().and_then(|mut host| {
                 host.add_link("br0", NetworkDeviceKind::Bridge)?;
                 host.add_address("br0", address(ROUTER, 24))?;

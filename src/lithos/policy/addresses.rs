@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use serde_derive::{Deserialize, Serialize};
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{ProcessEntryKind, SandboxConfig};
+use crate::lithos::config::{ConfiguredProcessKind, SandboxConfig};
 use crate::lithos::instance::ContainerInstanceConfig;
 
 /// An IP address on a specific network bridge.
@@ -34,7 +34,7 @@ impl BridgeAddress {
 
 /// A map from each bridge address to the name and kind of the instance that uses it.
 #[derive(Debug, Default)]
-pub struct BridgeAddressRegistry(BTreeMap<BridgeAddress, (String, ProcessEntryKind)>);
+pub struct BridgeAddressRegistry(BTreeMap<BridgeAddress, (String, ConfiguredProcessKind)>);
 
 impl BridgeAddressRegistry {
     /// Reserves each requested address for the named instance. Either all addresses are reserved or none.
@@ -43,7 +43,7 @@ impl BridgeAddressRegistry {
     /// address that belongs to another instance.
     pub fn reserve<'a>(
         &mut self,
-        kind: ProcessEntryKind,
+        kind: ConfiguredProcessKind,
         requested: impl Iterator<Item = (&'a BridgeAddress, &'a str)>,
     ) -> Result<(), SandboxPolicyViolation> {
         let mut reserved = Vec::new();
@@ -55,7 +55,7 @@ impl BridgeAddressRegistry {
                 }
                 Entry::Occupied(existing) if existing.get().0 == name => {}
                 Entry::Occupied(existing)
-                    if kind == ProcessEntryKind::Command && existing.get().1 == kind => {}
+                    if kind == ConfiguredProcessKind::Command && existing.get().1 == kind => {}
                 Entry::Occupied(existing) => {
                     let (BridgeAddress { bridge, ip }, (other, _)) = (address, existing.get());
                     let text = format!("{ip} is assigned to both {name} and {other} on bridge {bridge}; give each instance its own address");
@@ -84,7 +84,7 @@ mod tests {
         let mut registry = BridgeAddressRegistry::default();
         let mut reserve =
             |kind, requested: &[(&BridgeAddress, &str)]| registry.reserve(kind, requested.iter().copied());
-        let daemon = ProcessEntryKind::Daemon;
+        let daemon = ConfiguredProcessKind::Daemon;
         reserve(daemon, &[(&one, "app/web.0"), (&elsewhere, "app/web.1")]).unwrap();
         reserve(daemon, &[(&one, "app/web.0")]).unwrap();
         let error = reserve(daemon, &[(&two, "b/job.0"), (&one, "b/job.1")]).unwrap_err();
@@ -93,7 +93,7 @@ mod tests {
             "ip-addresses: 10.0.0.1 is assigned to both b/job.1 and app/web.0 on bridge br0; \
              give each instance its own address"
         );
-        let command = ProcessEntryKind::Command;
+        let command = ConfiguredProcessKind::Command;
         reserve(command, &[(&two, "b/sh.0")]).expect("it was not taken by halves");
         reserve(command, &[(&two, "b/report.0")]).unwrap();
         reserve(command, &[(&one, "b/report.0")]).unwrap_err();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{effective_ids, state_dir_permissions, SandboxPolicyViolation};
 use crate::daemon::http_check::HttpCheckTarget;
 use crate::lithos::config::{
-    ContainerRunMode, LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig,
+    ConfiguredProcess, DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, SandboxConfig,
 };
 use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe};
 
@@ -29,7 +29,7 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyVi
     if let Some(violation) = check_probe("health", health.http.as_deref(), health.command.as_deref()) {
         return Some(violation);
     }
-    if container.kind == ContainerRunMode::Command {
+    if container.kind == DaemonOrCommandMode::Command {
         return Some(SandboxPolicyViolation::new(
             "health",
             "applies only to daemons, because a command is never restarted; remove it",
@@ -141,7 +141,7 @@ pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -
 /// and a program can share its port with `SO_REUSEPORT` (see socket(7)).
 pub fn readiness_warning(
     sandbox: &SandboxConfig,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     effective: &SubstitutedContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
     let http_port = effective
@@ -220,7 +220,7 @@ pub(super) fn check_port(effective: &SubstitutedContainerConfig) -> Option<Sandb
 /// The check could reach the wrong instance, so one unhealthy instance could get the others killed.
 pub(super) fn check_shared_port(
     sandbox: &SandboxConfig,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     container: &LithosContainerConfig,
 ) -> Option<SandboxPolicyViolation> {
     let health = container.health.as_ref()?;

@@ -19,7 +19,7 @@ pub const DEFAULT_HARD_FILENO_LIMIT: u64 = 524_288;
 /// The effective resource limits of a container: the values from its container file, or the sandbox maximums
 /// where it sets none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EffectiveResourceLimits {
+pub struct EffectiveContainerLimits {
     /// The memory limit in bytes, or `None` for unlimited.
     pub memory: Option<u64>,
     /// The CPU quota, in percent of one CPU.
@@ -38,7 +38,7 @@ pub struct EffectiveResourceLimits {
 pub fn effective_limits(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-) -> EffectiveResourceLimits {
+) -> EffectiveContainerLimits {
     let lower = |requested: Option<u64>, max: Option<u64>| requested.into_iter().chain(max).min();
     let memory = (container.memory_limit < NO_MEMORY_LIMIT).then_some(container.memory_limit);
     let max_fileno = sandbox.max_fileno.unwrap_or(u64::MAX);
@@ -46,7 +46,7 @@ pub fn effective_limits(
         .fileno_limit
         .unwrap_or(DEFAULT_SOFT_FILENO_LIMIT)
         .min(max_fileno);
-    EffectiveResourceLimits {
+    EffectiveContainerLimits {
         memory: lower(memory, sandbox.max_memory),
         cpu: lower(container.cpu_quota, sandbox.max_cpu),
         pids: lower(container.pids_limit, sandbox.max_pids),

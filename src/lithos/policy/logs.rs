@@ -3,20 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::sandbox::{output_log_name, OutputLogScope};
+use crate::lithos::config::sandbox::{output_log_name, OutputLogSharingMode};
 use crate::lithos::config::{ProcessesFileConfig, SandboxConfig};
 
 /// A map from each output log file name to the sandbox that writes to it.
 #[derive(Debug, Default)]
-pub struct OutputLogOwners(BTreeMap<String, OutputLogOwner>);
+pub struct SandboxesByLogFile(BTreeMap<String, LogOwningSandbox>);
 
 #[derive(Debug)]
-struct OutputLogOwner {
+struct LogOwningSandbox {
     sandbox: String,
     description: String,
 }
 
-impl OutputLogOwners {
+impl SandboxesByLogFile {
     /// Records the output logs of a sandbox and returns a warning for each log that another sandbox also
     /// uses. A shared log is not an error.
     pub fn register(
@@ -29,10 +29,10 @@ impl OutputLogOwners {
         for process in processes.keys() {
             let log = output_log_name(sandbox.output_log, name, process);
             let description = match sandbox.output_log {
-                OutputLogScope::Sandbox => format!("sandbox {name}"),
-                OutputLogScope::Process => format!("process {process} of sandbox {name}"),
+                OutputLogSharingMode::Sandbox => format!("sandbox {name}"),
+                OutputLogSharingMode::Process => format!("process {process} of sandbox {name}"),
             };
-            let writer = OutputLogOwner {
+            let writer = LogOwningSandbox {
                 sandbox: name.into(),
                 description,
             };
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn warns_once_about_log_shared_by_two_sandboxes() {
-        let mut logs = OutputLogOwners::default();
+        let mut logs = SandboxesByLogFile::default();
         let mut register = |name: &str, mode: &str, processes: &[&str]| {
             let sandbox: SandboxConfig =
                 config::parse("s", format!("output-log: {mode}").as_bytes()).unwrap();

@@ -19,7 +19,7 @@ mod volumes;
 
 use std::fmt;
 
-use crate::lithos::config::{LithosContainerConfig, ProcessEntryKind, ProcessesFileEntry, SandboxConfig};
+use crate::lithos::config::{ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
 use crate::lithos::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
 };
@@ -31,7 +31,7 @@ pub use health::{
 pub use ids::{effective_ids, id_maps, to_host_id, to_kernel_id_map, ContainerUidAndGid};
 pub use image::check_image;
 pub use limits::{effective_limits, DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT};
-pub use logs::OutputLogOwners;
+pub use logs::SandboxesByLogFile;
 pub use secrets::SECRETS_DIR;
 pub use surge::concurrent_writer_warning;
 pub use variables::check_declarations;
@@ -110,8 +110,8 @@ pub const MAX_INSTANCES: u32 = 10_000;
 
 /// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many. A job has
 /// at most one instance.
-pub fn check_instance_count(entry: &ProcessesFileEntry) -> Option<SandboxPolicyViolation> {
-    if entry.kind == ProcessEntryKind::Job && (entry.instances > 1 || entry.max_surge > 0) {
+pub fn check_instance_count(entry: &ConfiguredProcess) -> Option<SandboxPolicyViolation> {
+    if entry.kind == ConfiguredProcessKind::Job && (entry.instances > 1 || entry.max_surge > 0) {
         let text = "a job runs in one container; remove `instances` and `max-surge`";
         return Some(SandboxPolicyViolation::new("instances", text));
     }
@@ -122,7 +122,7 @@ pub fn check_instance_count(entry: &ProcessesFileEntry) -> Option<SandboxPolicyV
 /// Checks the rules that concern all instances of `entry` together, such as a shared health check port.
 pub fn check_entry(
     sandbox: &SandboxConfig,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     container: &LithosContainerConfig,
 ) -> Vec<SandboxPolicyViolation> {
     health::check_shared_port(sandbox, entry, container)

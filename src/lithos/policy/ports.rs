@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{SandboxPolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
-use crate::lithos::config::{is_within, LithosContainerConfig, ProcessEntryKind, SandboxConfig};
+use crate::lithos::config::{is_within, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
 use crate::lithos::instance::{
     ContainerInstanceConfig, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec,
 };
@@ -61,7 +61,7 @@ pub(super) fn check_address(
         return Vec::new();
     };
     let text = match instance.ip_address {
-        None if instance.kind != ProcessEntryKind::Command => {
+        None if instance.kind != ConfiguredProcessKind::Command => {
             format!("no address for {name}; list one address per instance in the processes file")
         }
         Some(ip) if !bridged.network.contains(ip) => {

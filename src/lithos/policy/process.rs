@@ -1,7 +1,7 @@
 //! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{ContainerRunMode, LithosContainerConfig, ProcessEntryKind};
+use crate::lithos::config::{ConfiguredProcessKind, DaemonOrCommandMode, LithosContainerConfig};
 use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::sys::process::signal_by_name;
 
@@ -16,13 +16,13 @@ pub(super) fn check(
     let mut violations = Vec::new();
     let mut add = |object: &str, text: String| violations.push(SandboxPolicyViolation::new(object, text));
     match (container.kind, instance.kind) {
-        (ContainerRunMode::Daemon, ProcessEntryKind::Command) => {
+        (DaemonOrCommandMode::Daemon, ConfiguredProcessKind::Command) => {
             add(
                 "kind",
                 "the container file has `kind: Daemon`, but the processes file has `kind: Command`".into(),
             );
         }
-        (ContainerRunMode::Command, ProcessEntryKind::Daemon) => {
+        (DaemonOrCommandMode::Command, ConfiguredProcessKind::Daemon) => {
             add(
                 "kind",
                 "the container file has `kind: Command`, but the processes file has `kind: Daemon`".into(),

@@ -1,13 +1,13 @@
 //! Warns when `max-surge` could corrupt data in a persistent volume.
 
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry};
+use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig};
 
 /// Returns a warning if a rolling update would run two containers on the persistent volume of a
 /// single-instance service.
 ///
 /// Services with several instances get no warning, because they always have several writers.
 pub fn concurrent_writer_warning(
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     container: &LithosContainerConfig,
 ) -> Option<String> {
     let volumes = container.volumes.values();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_derive::Serialize;
 
 use super::super::running::{
-    ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
+    ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
 use super::status::{ContainerConfigDrift, LithosSupervisorStatus};
 use crate::metrics::job::JobStatusMap;
@@ -40,7 +40,7 @@ struct ContainerJson {
     name: String,
     pid: u32,
     ok: bool,
-    processes: Vec<ProcessUsageJson>,
+    processes: Vec<ProcessCpuMemoryJson>,
     /// The restart count, summed over all instances of the same processes file entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     restarts: Option<u64>,
@@ -55,7 +55,7 @@ struct ContainerJson {
 /// Resource usage of a container process and its descendants. Memory is in bytes and CPU times are in clock
 /// ticks.
 #[derive(Serialize)]
-struct ProcessUsageJson {
+struct ProcessCpuMemoryJson {
     pid: u32,
     processes: u64,
     threads: u64,
@@ -114,9 +114,9 @@ fn container_json(knot: &RunningContainer, status: &LithosSupervisorStatus, boot
     }
 }
 
-fn process_json(head: &ProcessSubtreeUsage, boot_time: u64) -> ProcessUsageJson {
+fn process_json(head: &ProcessTreeCpuMemory, boot_time: u64) -> ProcessCpuMemoryJson {
     let [user_time, system_time, child_user_time, child_system_time] = head.cpu_times;
-    ProcessUsageJson {
+    ProcessCpuMemoryJson {
         pid: head.pid,
         processes: head.processes,
         threads: head.threads,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::running::{
-    self, ProcessSubtreeUsage, ProcessTableSnapshot, RunningContainer, RunningSupervisor,
+    self, ProcessTableSnapshot, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor,
 };
 use super::status::LithosSupervisorStatus;
 use crate::cli::columns::aligned_table;
@@ -93,7 +93,7 @@ fn render_table(
     aligned_table([Right, Left, Right, Right, Right, Right, Right, Left], &lines)
 }
 
-fn total(knot: &RunningContainer, f: fn(&ProcessSubtreeUsage) -> u64) -> u64 {
+fn total(knot: &RunningContainer, f: fn(&ProcessTreeCpuMemory) -> u64) -> u64 {
     knot.main_processes.iter().map(f).sum()
 }
 
@@ -105,7 +105,7 @@ fn memory_bytes(knot: &RunningContainer) -> u64 {
 /// sample are ignored.
 fn cpu_ticks_since(knot: &RunningContainer, previous: &CpuTicksByProcess) -> u64 {
     let name = knot.full_name();
-    let since = |head: &ProcessSubtreeUsage| {
+    let since = |head: &ProcessTreeCpuMemory| {
         let total_ticks: u64 = head.cpu_times.iter().sum();
         Some(total_ticks.saturating_sub(*previous.get(&(name.clone(), head.pid))?))
     };

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::super::running::{
-    ProcessSubtreeUsage, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
+    ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
 };
 use super::status::LithosSupervisorStatus;
 use crate::cli::units;
@@ -40,7 +40,7 @@ impl TextColorizer {
 
     /// Sums the resource usage of the process subtrees in `heads` and formats it as `[PROCESSES/THREADS]
     /// MEMORY`.
-    fn format_totals<'a>(self, heads: impl Iterator<Item = &'a ProcessSubtreeUsage>) -> String {
+    fn format_totals<'a>(self, heads: impl Iterator<Item = &'a ProcessTreeCpuMemory>) -> String {
         let (mut processes, mut threads, mut bytes) = (0, 0, 0);
         for head in heads {
             processes += head.processes;
@@ -59,7 +59,7 @@ impl TextColorizer {
 
 /// The data needed to render the containers of one supervisor.
 #[derive(Clone, Copy)]
-struct PsRenderContext<'a> {
+struct ContainerListRenderSettings<'a> {
     colors: TextColorizer,
     /// The host's uptime in clock ticks.
     now: u64,
@@ -71,7 +71,7 @@ pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], now: u64,
     let colors = TextColorizer(color);
     let mut text = String::new();
     for (tree, status) in trees {
-        let view = PsRenderContext { colors, now, status };
+        let view = ContainerListRenderSettings { colors, now, status };
         let heads = tree.knots.iter().flat_map(|k| &k.main_processes);
         let kind = if tree.pid == 0 { "no tree" } else { "tree" };
         let _ = writeln!(
@@ -110,7 +110,7 @@ fn write_branches<'a>(
 
 fn write_sandbox(
     text: &mut String,
-    view: PsRenderContext<'_>,
+    view: ContainerListRenderSettings<'_>,
     knots: &[RunningContainer],
     child_indent: &str,
 ) {
@@ -131,7 +131,7 @@ fn write_sandbox(
 /// separate line for the entry.
 fn write_process(
     text: &mut String,
-    view: PsRenderContext<'_>,
+    view: ContainerListRenderSettings<'_>,
     knots: &[RunningContainer],
     child_indent: &str,
 ) {
@@ -151,7 +151,7 @@ fn write_process(
 }
 
 /// Returns the suffix ` restarts:N`, or an empty string if the restart count is zero or unknown.
-fn restarts_suffix(view: PsRenderContext<'_>, knots: &[RunningContainer]) -> String {
+fn restarts_suffix(view: ContainerListRenderSettings<'_>, knots: &[RunningContainer]) -> String {
     match knots.first().and_then(|knot| view.status.restarts(knot)) {
         Some(count) if count > 0 => format!(" restarts:{}", view.colors.blue(&count.to_string())),
         _ => String::new(),
@@ -169,8 +169,13 @@ fn format_job(colors: TextColorizer, job: &JobStatus) -> String {
     }
 }
 
-fn write_instance(text: &mut String, view: PsRenderContext<'_>, knot: &RunningContainer, end: &str) {
-    let PsRenderContext { colors, now, status } = view;
+fn write_instance(
+    text: &mut String,
+    view: ContainerListRenderSettings<'_>,
+    knot: &RunningContainer,
+    end: &str,
+) {
+    let ContainerListRenderSettings { colors, now, status } = view;
     let name = knot.full_name();
     let crash = status
         .crashes()

@@ -32,12 +32,12 @@ pub struct RunningContainer {
     /// missing.
     pub instance: String,
     /// The direct children of `lithos_knot`. A healthy container has exactly one.
-    pub main_processes: Vec<ProcessSubtreeUsage>,
+    pub main_processes: Vec<ProcessTreeCpuMemory>,
 }
 
 /// A direct child of `lithos_knot`, with resource usage summed over the child and all its descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ProcessSubtreeUsage {
+pub struct ProcessTreeCpuMemory {
     /// The PID of the subtree's root process.
     pub pid: u32,
     /// The start time of the subtree's root process, in clock ticks since boot.
@@ -204,11 +204,11 @@ fn subtree_usage(
     all: &BTreeMap<u32, ScannedProcess>,
     children: &BTreeMap<u32, Vec<u32>>,
     head: u32,
-) -> ProcessSubtreeUsage {
-    let mut sum = ProcessSubtreeUsage {
+) -> ProcessTreeCpuMemory {
+    let mut sum = ProcessTreeCpuMemory {
         pid: head,
         start: all.get(&head).map_or(0, |p| p.start),
-        ..ProcessSubtreeUsage::default()
+        ..ProcessTreeCpuMemory::default()
     };
     let mut seen = BTreeSet::new();
     let mut pending = vec![head];

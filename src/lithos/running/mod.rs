@@ -10,7 +10,7 @@ mod scan;
 #[cfg(test)]
 pub(crate) use hierarchy::samples;
 pub use hierarchy::{
-    group_by_supervisor, instances, knot_pids, sort_containers, ProcessSubtreeUsage, RunningContainer,
+    group_by_supervisor, instances, knot_pids, sort_containers, ProcessTreeCpuMemory, RunningContainer,
     RunningSupervisor,
 };
 pub use scan::{scan, ProcessTableSnapshot, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};

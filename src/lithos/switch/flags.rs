@@ -1,7 +1,7 @@
 //! Command-line options and manual page of `lithos_switch`.
 
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
@@ -42,7 +42,7 @@ pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
             name: "new_config",
             arity: PositionalArgArity::Required,
             help: "The new processes file; it is copied, not moved",
-            completion: ShellCompletionSource::Files,
+            completion: ShellCompletionKind::Files,
         },
     ],
     value_completions: options::VALUE_COMPLETIONS,

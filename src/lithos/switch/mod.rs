@@ -15,7 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use self::flags::{LithosSwitchFlag, TOOL};
-use self::wait_ready::SandboxSwitchWaiter;
+use self::wait_ready::SandboxConfigRolloutWaiter;
 use super::config::master::DEFAULT_PATH;
 use super::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use super::instance::origin::ContainerConfigFingerprints;
@@ -81,7 +81,8 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
             "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
         )));
     }
-    let arrival = SandboxSwitchWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
+    let arrival =
+        SandboxConfigRolloutWaiter::new(name, &processes, &master.runtime_dir, &master_path, timeout);
     let arrival = parsed.has(LithosSwitchFlag::Wait).then_some(arrival);
     if parsed.has(LithosSwitchFlag::Verbose) {
         print_stderr(&format!("lithos_switch: replaced {}\n", target.display()));

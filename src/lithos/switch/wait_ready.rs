@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use crate::cli::output::print_stderr;
 use crate::daemon::executable;
-use crate::lithos::config::{ProcessEntryKind, ProcessesFileConfig};
+use crate::lithos::config::{ConfiguredProcessKind, ProcessesFileConfig};
 use crate::lithos::instance;
 use crate::lithos::running::KNOT_PROCESS_NAME;
 use crate::lithos::tree::configuration::last_good;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
-use crate::lithos::tree::lifecycle::{DesiredProcessEntry, DiscoveredContainer};
-use crate::lithos::tree::takeover::adoption::{scan_containers, ContainerScanResult};
+use crate::lithos::tree::lifecycle::{DesiredDaemonConfig, DiscoveredContainer};
+use crate::lithos::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{self, reader};
 use crate::sys::poll::wait;
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until the running containers of a sandbox match a new processes file.
 #[derive(Debug)]
-pub struct SandboxSwitchWaiter {
+pub struct SandboxConfigRolloutWaiter {
     /// The sandbox name.
     pub sandbox: String,
     /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
@@ -41,7 +41,7 @@ pub struct SandboxSwitchWaiter {
 
 /// The progress of a sandbox's containers towards the new processes file.
 #[derive(Debug, PartialEq, Eq)]
-enum SandboxSwitchProgress {
+enum SandboxConfigRolloutProgress {
     /// All containers match the processes file.
     Done,
     /// The switch is still in progress. Each message describes one unmet condition.
@@ -50,7 +50,7 @@ enum SandboxSwitchProgress {
     Failed(String),
 }
 
-impl SandboxSwitchWaiter {
+impl SandboxConfigRolloutWaiter {
     /// Creates a waiter for the daemons in `processes`. `master` is the path of the master file.
     pub fn new(
         sandbox: &str,
@@ -58,17 +58,17 @@ impl SandboxSwitchWaiter {
         runtime: &Path,
         master: &Path,
         timeout: Duration,
-    ) -> SandboxSwitchWaiter {
+    ) -> SandboxConfigRolloutWaiter {
         let daemons = processes
             .iter()
-            .filter(|(_, entry)| entry.kind == ProcessEntryKind::Daemon);
+            .filter(|(_, entry)| entry.kind == ConfiguredProcessKind::Daemon);
         let desired = daemons.flat_map(|(process, entry)| {
             (0..entry.instances).map(move |index| {
                 let json = instance::ContainerInstanceConfig::from_entry(entry, index).to_json();
                 (format!("{sandbox}/{process}.{index}"), json)
             })
         });
-        SandboxSwitchWaiter {
+        SandboxConfigRolloutWaiter {
             sandbox: sandbox.to_string(),
             desired: desired.collect(),
             runtime: runtime.to_path_buf(),
@@ -98,9 +98,9 @@ impl SandboxSwitchWaiter {
                 }
             };
             let missing = match self.progress(&findings, &active_config, since) {
-                SandboxSwitchProgress::Done => return 0,
-                SandboxSwitchProgress::Failed(reason) => return report_not_ready(&reason),
-                SandboxSwitchProgress::Pending(missing) => missing,
+                SandboxConfigRolloutProgress::Done => return 0,
+                SandboxConfigRolloutProgress::Failed(reason) => return report_not_ready(&reason),
+                SandboxConfigRolloutProgress::Pending(missing) => missing,
             };
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 let (timeout, missing) = (self.timeout, missing.join(", "));
@@ -136,8 +136,8 @@ impl SandboxSwitchWaiter {
     /// configured daemons and no running containers.
     pub fn exit_code_without_supervisor(&self) -> i32 {
         match self.progress(&self.find_containers(), &BTreeMap::new(), MonotonicTime::ZERO) {
-            SandboxSwitchProgress::Done if self.desired.is_empty() => 0,
-            SandboxSwitchProgress::Pending(missing) => report_not_ready(&format!(
+            SandboxConfigRolloutProgress::Done if self.desired.is_empty() => 0,
+            SandboxConfigRolloutProgress::Pending(missing) => report_not_ready(&format!(
                 "the supervisor is not running, and {}",
                 missing.join(", ")
             )),
@@ -146,7 +146,7 @@ impl SandboxSwitchWaiter {
     }
 
     /// Lists the running containers except jobs, for which a switch never waits.
-    fn find_containers(&self) -> ContainerScanResult {
+    fn find_containers(&self) -> RunningContainerSearchResult {
         let knot = executable::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
         let mut found = scan_containers(
             &ContainerRecordStore::new(&self.runtime),
@@ -162,7 +162,7 @@ impl SandboxSwitchWaiter {
 
     /// Returns whether the supervisor's active configuration still matches the processes file that this
     /// switch installed. A later switch may have replaced that file.
-    fn is_active(&self, active_config: &BTreeMap<String, DesiredProcessEntry>) -> bool {
+    fn is_active(&self, active_config: &BTreeMap<String, DesiredDaemonConfig>) -> bool {
         let instances = active_config
             .values()
             .filter(|entry| !entry.is_job)
@@ -180,12 +180,12 @@ impl SandboxSwitchWaiter {
 
     fn progress(
         &self,
-        findings: &ContainerScanResult,
-        active_config: &BTreeMap<String, DesiredProcessEntry>,
+        findings: &RunningContainerSearchResult,
+        active_config: &BTreeMap<String, DesiredDaemonConfig>,
         since: MonotonicTime,
-    ) -> SandboxSwitchProgress {
+    ) -> SandboxConfigRolloutProgress {
         if let Some(reason) = &findings.incomplete_reason {
-            return SandboxSwitchProgress::Failed(format!(
+            return SandboxConfigRolloutProgress::Failed(format!(
                 "the running containers cannot be listed: {reason}"
             ));
         }
@@ -201,9 +201,9 @@ impl SandboxSwitchWaiter {
             since,
             MonotonicTime::now(),
         ) {
-            SandboxSwitchProgress::Pending(missing) => missing,
-            SandboxSwitchProgress::Done => Vec::new(),
-            failed @ SandboxSwitchProgress::Failed(_) => return failed,
+            SandboxConfigRolloutProgress::Pending(missing) => missing,
+            SandboxConfigRolloutProgress::Done => Vec::new(),
+            failed @ SandboxConfigRolloutProgress::Failed(_) => return failed,
         };
         let in_setup = findings.in_setup.iter().filter(|(name, json)| {
             // Early in the setup, a container's name is briefly unknown.
@@ -217,9 +217,9 @@ impl SandboxSwitchWaiter {
         missing
             .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
         if missing.is_empty() {
-            SandboxSwitchProgress::Done
+            SandboxConfigRolloutProgress::Done
         } else {
-            SandboxSwitchProgress::Pending(missing)
+            SandboxConfigRolloutProgress::Pending(missing)
         }
     }
 
@@ -251,11 +251,11 @@ impl SandboxSwitchWaiter {
     fn evaluate(
         &self,
         found: &[&DiscoveredContainer],
-        active_config: &BTreeMap<String, DesiredProcessEntry>,
+        active_config: &BTreeMap<String, DesiredDaemonConfig>,
         completed: &BTreeSet<String>,
         since: MonotonicTime,
         now: MonotonicTime,
-    ) -> SandboxSwitchProgress {
+    ) -> SandboxConfigRolloutProgress {
         let mut missing = Vec::new();
         for container in found
             .iter()
@@ -281,7 +281,7 @@ impl SandboxSwitchWaiter {
             let uptime = now.duration_since(container.started.unwrap_or(now));
             match container.ready {
                 Some(false) => {
-                    return SandboxSwitchProgress::Failed(format!(
+                    return SandboxConfigRolloutProgress::Failed(format!(
                         "{name} did not become ready within its readiness timeout"
                     ))
                 }
@@ -298,9 +298,9 @@ impl SandboxSwitchWaiter {
             .filter(|name| !is_running(name) && !completed.contains(*name));
         missing.extend(absent.map(|name| format!("{name} is not running")));
         if missing.is_empty() {
-            SandboxSwitchProgress::Done
+            SandboxConfigRolloutProgress::Done
         } else {
-            SandboxSwitchProgress::Pending(missing)
+            SandboxConfigRolloutProgress::Pending(missing)
         }
     }
 }
@@ -320,9 +320,9 @@ mod tests {
     const SINCE: MonotonicTime = MonotonicTime::from_millis(10_000);
     const EARLIER: MonotonicTime = MonotonicTime::from_millis(1);
 
-    fn waiter(text: &str) -> SandboxSwitchWaiter {
+    fn waiter(text: &str) -> SandboxConfigRolloutWaiter {
         let processes: ProcessesFileConfig = parse("p", text.as_bytes()).unwrap();
-        SandboxSwitchWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
+        SandboxConfigRolloutWaiter::new("app", &processes, Path::new("/"), Path::new("/m"), POLL_INTERVAL)
     }
 
     fn found(name: &str, image: &str, started: MonotonicTime, ready: Option<bool>) -> DiscoveredContainer {
@@ -354,7 +354,7 @@ mod tests {
             )
         };
         let missing = |messages: &[&str]| {
-            SandboxSwitchProgress::Pending(messages.iter().map(ToString::to_string).collect())
+            SandboxConfigRolloutProgress::Pending(messages.iter().map(ToString::to_string).collect())
         };
         let ready = found("app/web.0", "new", SINCE, Some(true));
         assert_eq!(evaluate(&[]), missing(&["app/web.0 is not running"]));
@@ -364,7 +364,7 @@ mod tests {
         assert_eq!(evaluate(&[starting]), missing(&["app/web.0 is not ready"]));
         assert_eq!(
             evaluate(std::slice::from_ref(&ready)),
-            SandboxSwitchProgress::Done
+            SandboxConfigRolloutProgress::Done
         );
         let gone = found("app/gone.0", "new", EARLIER, Some(true));
         assert_eq!(
@@ -377,10 +377,17 @@ mod tests {
             missing(&["app/web.1 has not exited"])
         );
         let other = found("app.eu/gone.0", "new", EARLIER, None);
-        assert_eq!(evaluate(&[ready, other]), SandboxSwitchProgress::Done);
+        assert_eq!(evaluate(&[ready, other]), SandboxConfigRolloutProgress::Done);
         let never = found("app/web.0", "new", SINCE, Some(false));
-        assert!(matches!(evaluate(&[never]), SandboxSwitchProgress::Failed(_)));
+        assert!(matches!(
+            evaluate(&[never]),
+            SandboxConfigRolloutProgress::Failed(_)
+        ));
         let stays = found("app/web.0", "new", EARLIER, Some(false));
-        assert_eq!(evaluate(&[stays]), SandboxSwitchProgress::Done, "it ran before");
+        assert_eq!(
+            evaluate(&[stays]),
+            SandboxConfigRolloutProgress::Done,
+            "it ran before"
+        );
     }
 }

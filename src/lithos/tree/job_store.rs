@@ -10,7 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::containers::container_handle::container_exit;
 use super::containers::records::ContainerRecordStore;
-use super::lifecycle::{ContainerExitDetails, ContainerStateEvent};
+use super::lifecycle::{ContainerExitDetails, ContainerLifecycleEvent};
 use crate::lithos::instance::ContainerInstanceConfig;
 use crate::lithos::knot::message::ContainerExitStatus;
 use crate::metrics::instance::InstanceExitCause;
@@ -91,13 +91,15 @@ impl JobRunStore {
     }
 
     /// Records the result if `event` ends the running job `key`.
-    pub fn record_event(&mut self, key: &str, event: &ContainerStateEvent, is_stop_requested: bool) {
+    pub fn record_event(&mut self, key: &str, event: &ContainerLifecycleEvent, is_stop_requested: bool) {
         let result = match event {
-            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if is_stop_requested => {
+            ContainerLifecycleEvent::Exited(_) | ContainerLifecycleEvent::Failed { .. }
+                if is_stop_requested =>
+            {
                 (JobState::Interrupted, None)
             }
-            ContainerStateEvent::Exited(exit) => job_result(exit),
-            ContainerStateEvent::Failed { .. } => (JobState::Failed, None),
+            ContainerLifecycleEvent::Exited(exit) => job_result(exit),
+            ContainerLifecycleEvent::Failed { .. } => (JobState::Failed, None),
             _ => return,
         };
         if let Some(run) = self
@@ -196,7 +198,7 @@ mod tests {
                 stop_requested,
                 ..container_exit(normal, None, None)
             };
-            store.record_event("app/job", &ContainerStateEvent::Exited(exit), false);
+            store.record_event("app/job", &ContainerLifecycleEvent::Exited(exit), false);
             store.save().unwrap();
             let status = &JobRunStore::open(&dir.0).statuses()["app/job"];
             assert_eq!(

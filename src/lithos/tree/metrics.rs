@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use super::lifecycle::counters::{ContainerCounters, SupervisorCounters};
+use super::lifecycle::counters::{ContainerStartExitCounters, SupervisorCounters};
 use crate::metrics::instance::InstanceStateMetric;
 use crate::metrics::job::{self, JobStatusMap};
 use crate::metrics::meta::MAX_FIELDS;
@@ -56,7 +56,7 @@ const EXTRA_CONTAINER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 2] =
     [gauge("unknown", |f| f.unknown), gauge("standbys", |_| 0)];
 
 /// The metrics of the `containers` group and of each `processes.SANDBOX.PROCESS` group.
-const COUNTER_METRICS: [CounterMetricAccessor<ContainerCounters>; 7] = [
+const COUNTER_METRICS: [CounterMetricAccessor<ContainerStartExitCounters>; 7] = [
     counter("started", |c| c.started, |c, v| c.started = v),
     counter("deaths", |c| c.deaths, |c, v| c.deaths = v),
     counter("failures", |c| c.failures, |c, v| c.failures = v),
@@ -78,7 +78,7 @@ const METRICS_PER_PROCESS: usize = COUNTER_METRICS.len() + 1;
 /// An instance's `SANDBOX/PROCESS` key and index.
 pub type IndexedInstanceName = (String, u32);
 /// An instance's status and the time of its last start or exit.
-type TimedInstanceStatus = (InstanceStateMetric, MonotonicTime);
+type TimestampedInstanceStatus = (InstanceStateMetric, MonotonicTime);
 
 /// Writes the supervisor's counters and instance statuses to its metrics files.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ pub struct SupervisorMetricsPublisher {
     /// The published processes file entries in file order, each with its cached last start time.
     entries: Vec<(String, CachedStartTime)>,
     /// The published instances, each with the status that was last written.
-    instances: Vec<(IndexedInstanceName, Option<TimedInstanceStatus>)>,
+    instances: Vec<(IndexedInstanceName, Option<TimestampedInstanceStatus>)>,
     /// The job statuses that were last written.
     jobs: Option<JobStatusMap>,
 }
@@ -125,7 +125,7 @@ impl SupervisorMetricsPublisher {
         for (index, field) in MASTER_METRICS.iter().enumerate() {
             (field.set)(figures, (field.get)(figures) + writer.get(index));
         }
-        let add = |counts: &mut ContainerCounters, first: usize| {
+        let add = |counts: &mut ContainerStartExitCounters, first: usize| {
             for (index, field) in COUNTER_METRICS.iter().enumerate() {
                 (field.set)(counts, (field.get)(counts) + writer.get(first + index));
             }
@@ -145,14 +145,14 @@ impl SupervisorMetricsPublisher {
     pub fn publish<'a>(
         &mut self,
         figures: &SupervisorCounters,
-        instances: impl Iterator<Item = (&'a str, u32, TimedInstanceStatus)> + Clone,
+        instances: impl Iterator<Item = (&'a str, u32, TimestampedInstanceStatus)> + Clone,
         now: MonotonicTime,
     ) -> Result<(), String> {
         if self.is_outdated(figures, instances.clone()) {
             self.open(figures, instance_names(instances.clone()))?;
         }
         let Some(writer) = &self.writer else { return Ok(()) };
-        let counts = |first: usize, counts: &ContainerCounters| {
+        let counts = |first: usize, counts: &ContainerStartExitCounters| {
             for (index, field) in COUNTER_METRICS.iter().enumerate() {
                 writer.set(first + index, (field.get)(counts) as i64);
             }
@@ -219,7 +219,7 @@ impl SupervisorMetricsPublisher {
     fn is_outdated<'a>(
         &self,
         figures: &SupervisorCounters,
-        instances: impl Iterator<Item = (&'a str, u32, TimedInstanceStatus)>,
+        instances: impl Iterator<Item = (&'a str, u32, TimestampedInstanceStatus)>,
     ) -> bool {
         let published = self.entries.iter().map(|(key, _)| key);
         if !self.open_attempted || !figures.entries.keys().eq(published) {
@@ -279,7 +279,7 @@ fn to_unix_time(moment: MonotonicTime, now: MonotonicTime) -> UnixTime {
 
 /// Collects the instance names in the form that `restore_counters` expects.
 pub fn instance_names<'a>(
-    instances: impl Iterator<Item = (&'a str, u32, TimedInstanceStatus)>,
+    instances: impl Iterator<Item = (&'a str, u32, TimestampedInstanceStatus)>,
 ) -> Vec<IndexedInstanceName> {
     instances
         .map(|(key, index, _)| (key.to_string(), index))
@@ -400,7 +400,7 @@ mod tests {
             .unwrap();
         let mut next = SupervisorCounters::default();
         next.entries
-            .insert("app/web".into(), ContainerCounters::default());
+            .insert("app/web".into(), ContainerStartExitCounters::default());
         let mut publisher = SupervisorMetricsPublisher::new(dir.0.join("m"));
         publisher.restore_counters(&mut next, Vec::new()).unwrap();
         assert_eq!((next.restarts, next.containers, next.total.started), (1, 0, 3));
@@ -416,7 +416,7 @@ mod tests {
         publisher.publish(&figures, empty(), at(0)).unwrap();
         figures
             .entries
-            .insert("app/mail".into(), ContainerCounters::default());
+            .insert("app/mail".into(), ContainerStartExitCounters::default());
         publisher.publish(&figures, empty(), at(0)).unwrap();
         assert_eq!(
             value(&read(&dir), "processes.app.mail", "started"),

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::takeover::handover::SupervisorHandoverState;
+use super::takeover::handover::SupervisorReexecSnapshot;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use crate::config::document::read_limited;
 use crate::lithos::config::{self, LithosConfigFileKind, LithosMasterConfig};
@@ -122,7 +122,7 @@ pub struct LoadedMasterConfigFile {
 /// file has become invalid.
 pub fn load(
     parsed: &ParsedArgs<LithosTreeFlag>,
-    state: Option<&SupervisorHandoverState>,
+    state: Option<&SupervisorReexecSnapshot>,
 ) -> Result<LoadedMasterConfigFile, String> {
     let configured_path = parsed
         .last(LithosTreeFlag::Config)

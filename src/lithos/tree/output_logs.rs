@@ -15,11 +15,11 @@ use super::HELPER_PROCESS_NAME;
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::LithosMasterConfig;
-use crate::lithos::knot::message::RunningContainerState;
+use crate::lithos::knot::message::RunningContainerStatusRecord;
 use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
 use crate::lithos::log::reopen;
 use crate::lithos::log::rotation::{
-    self, LogRotationRule, LogRotationTracker, PendingLogRotation, RotationRulesBySandbox,
+    self, LogRotationRule, LogRotationScheduler, PendingLogRotation, RotationRulesBySandbox,
 };
 use crate::lithos::log::write_watcher::LogWriteWatcher;
 
@@ -31,7 +31,7 @@ const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct LogMaintenanceScheduler {
     /// The logs whose sandbox configures rotation.
-    rotation: LogRotationTracker,
+    rotation: LogRotationScheduler,
     /// The time of the next rotation check, or `None` if no log has a rotation rule.
     next_rotation_check: Option<Instant>,
     /// The logs without a rotation rule, which are subject to the default size limit.
@@ -55,7 +55,7 @@ struct LogMaintenanceReport {
     #[serde(rename = "remarks")]
     warnings: Vec<String>,
     /// The rotation state, updated with the helper's observations.
-    rotation: LogRotationTracker,
+    rotation: LogRotationScheduler,
     limits: LogSizeLimiter,
     /// Whether some log directories could not be watched, so that logs may grow unnoticed.
     #[serde(rename = "is_blind")]
@@ -224,7 +224,7 @@ fn maintain_logs(
 fn reopen_container_logs(
     name: &str,
     pid: i32,
-    knot_status: Option<RunningContainerState>,
+    knot_status: Option<RunningContainerStatusRecord>,
     dir: &Path,
 ) -> Option<String> {
     let lost = format!("{name}: output is lost until the container's next restart");

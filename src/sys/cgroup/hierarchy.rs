@@ -5,7 +5,10 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use super::layout::{self, CgroupMount, SUPERVISOR_CGROUP};
-use super::{control, invalid_input, CgroupOptions, CgroupProcInfo, CgroupVersion, DEFAULT_CONTROLLERS};
+use super::{
+    control, invalid_input, CgroupDetectionOptions, CgroupVersion, ProcfsCgroupFileContents,
+    DEFAULT_CONTROLLERS,
+};
 use crate::sys::fs::with_path_context;
 use crate::sys::path::ConfinedRootDir;
 
@@ -31,8 +34,8 @@ pub struct CgroupHierarchy {
 /// Returns the hierarchies that provide the requested controllers, and the controllers that no hierarchy
 /// provides.
 pub fn select(
-    options: &CgroupOptions<'_>,
-    sources: &CgroupProcInfo,
+    options: &CgroupDetectionOptions<'_>,
+    sources: &ProcfsCgroupFileContents,
 ) -> io::Result<(Vec<CgroupHierarchy>, Vec<String>)> {
     let mounts = layout::parse_mounts(&sources.mountinfo);
     let mut hierarchies = Vec::new();
@@ -63,7 +66,7 @@ pub fn select(
 
 /// Fails if no hierarchy was found or if an explicitly configured controller is missing.
 fn validate_selection(
-    options: &CgroupOptions<'_>,
+    options: &CgroupDetectionOptions<'_>,
     hierarchies: Vec<CgroupHierarchy>,
     remaining: Vec<String>,
 ) -> io::Result<(Vec<CgroupHierarchy>, Vec<String>)> {
@@ -106,8 +109,8 @@ impl CgroupHierarchy {
     fn v1(
         mount: &CgroupMount,
         provided: Vec<String>,
-        options: &CgroupOptions<'_>,
-        sources: &CgroupProcInfo,
+        options: &CgroupDetectionOptions<'_>,
+        sources: &ProcfsCgroupFileContents,
     ) -> io::Result<CgroupHierarchy> {
         let path = layout::cgroup_path_in(&sources.init_cgroups, mount).unwrap_or("/");
         let init_cgroup =
@@ -134,8 +137,8 @@ impl CgroupHierarchy {
     fn v2(
         mount: &CgroupMount,
         remaining: &mut Vec<String>,
-        options: &CgroupOptions<'_>,
-        sources: &CgroupProcInfo,
+        options: &CgroupDetectionOptions<'_>,
+        sources: &ProcfsCgroupFileContents,
     ) -> io::Result<CgroupHierarchy> {
         let mut branch = CgroupHierarchy {
             tracks_resources: false,
@@ -167,7 +170,7 @@ impl CgroupHierarchy {
     /// 1. If the process is already in the slice or in a `supervisor` cgroup, the cgroup that contains them.
     /// 2. If the process is alone in its cgroup and PID 1 is not systemd, that cgroup.
     /// 3. The root cgroup of the host or container.
-    fn base_v2(&self, mount: &CgroupMount, sources: &CgroupProcInfo) -> io::Result<PathBuf> {
+    fn base_v2(&self, mount: &CgroupMount, sources: &ProcfsCgroupFileContents) -> io::Result<PathBuf> {
         let path = layout::cgroup_path_in(&sources.process_cgroups, mount).unwrap_or("/");
         let process_cgroup =
             layout::relative_to_mount(mount, path).ok_or_else(|| outside_mount_error(mount, path))?;

@@ -48,7 +48,7 @@ pub const DEFAULT_CONTROLLERS: [&str; 6] = ["name", "cpu", "cpuacct", "memory", 
 
 /// Options that select the slice and the controllers for `CgroupManager::detect`.
 #[derive(Debug, Clone, Copy)]
-pub struct CgroupOptions<'a> {
+pub struct CgroupDetectionOptions<'a> {
     /// Name of the slice cgroup, a single path component.
     pub name: &'a str,
     /// Controllers by their v1 names, such as `name`, `name=systemd`, `cpu`, `cpuacct`, `memory`, `blkio` and
@@ -60,7 +60,7 @@ pub struct CgroupOptions<'a> {
 }
 
 /// The data from `/proc` that is needed to locate the cgroup hierarchies and the slice.
-struct CgroupProcInfo {
+struct ProcfsCgroupFileContents {
     mountinfo: Vec<u8>,
     process_cgroups: Vec<CgroupMembership>,
     init_cgroups: Vec<CgroupMembership>,
@@ -80,11 +80,14 @@ impl CgroupManager {
     ///
     /// Fails if no hierarchy is mounted, a configured controller does not exist, or `/proc` cannot be read.
     /// The error message suggests a fix.
-    pub fn detect(options: &CgroupOptions<'_>) -> io::Result<CgroupManager> {
-        CgroupManager::from_proc_info(options, &CgroupProcInfo::read(options.tree_pid)?)
+    pub fn detect(options: &CgroupDetectionOptions<'_>) -> io::Result<CgroupManager> {
+        CgroupManager::from_proc_info(options, &ProcfsCgroupFileContents::read(options.tree_pid)?)
     }
 
-    fn from_proc_info(options: &CgroupOptions<'_>, sources: &CgroupProcInfo) -> io::Result<CgroupManager> {
+    fn from_proc_info(
+        options: &CgroupDetectionOptions<'_>,
+        sources: &ProcfsCgroupFileContents,
+    ) -> io::Result<CgroupManager> {
         if options.name.is_empty() || options.name.starts_with('.') || options.name.contains(['/', '\0']) {
             return Err(invalid_input(format!(
                 "cgroup-name {:?} must be a single directory name that contains no slash and does not start \
@@ -174,8 +177,8 @@ impl CgroupManager {
     }
 }
 
-impl CgroupProcInfo {
-    fn read(tree_pid: Option<i32>) -> io::Result<CgroupProcInfo> {
+impl ProcfsCgroupFileContents {
+    fn read(tree_pid: Option<i32>) -> io::Result<ProcfsCgroupFileContents> {
         let cgroup_file = match tree_pid {
             Some(pid) => format!("/proc/{pid}/cgroup"),
             None => "/proc/self/cgroup".to_string(),
@@ -189,7 +192,7 @@ impl CgroupProcInfo {
         };
         let groups =
             |path: &str| read(path).map(|text| layout::parse_memberships(&String::from_utf8_lossy(&text)));
-        Ok(CgroupProcInfo {
+        Ok(ProcfsCgroupFileContents {
             mountinfo: read("/proc/self/mountinfo")?,
             process_cgroups: groups(&cgroup_file)?,
             init_cgroups: groups("/proc/1/cgroup")?,

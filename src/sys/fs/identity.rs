@@ -9,10 +9,10 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 ///
 /// The birth time is needed because inode numbers are often reused immediately. The device number is omitted
 /// because it can change when the file system is mounted again.
-pub type FileIdentity = (u64, i64);
+pub type InodeAndBirthTime = (u64, i64);
 
 /// Returns the identity of the open file `fd`. An `O_PATH` descriptor is sufficient.
-pub fn identity(fd: BorrowedFd<'_>) -> io::Result<FileIdentity> {
+pub fn identity(fd: BorrowedFd<'_>) -> io::Result<InodeAndBirthTime> {
     // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
     let mut metadata: libc::statx = unsafe { mem::zeroed() };
     let mask = libc::STATX_INO | libc::STATX_BTIME;

@@ -241,7 +241,7 @@ mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::process::{
-        exit_now, fork, kill, set_ids, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags,
+        exit_now, fork, kill, set_ids, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
     };
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
             top.chown(path, 4711, 4711).unwrap();
         }
         let dirs = ["d", "d/e"].map(|path| top.open_dir(path).unwrap());
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let _ = set_ids(4711, 4711, Some(&[]));
             for n in 0.. {
                 let name = OsString::from(format!("{n}"));

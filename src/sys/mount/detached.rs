@@ -13,7 +13,7 @@ use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::namespace::unshare;
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 /// The directory on which the helper process of `clone_tree` creates its temporary bind mount. `/proc` is
 /// known to exist, because mounting with `mount(2)` needs `/proc/self/fd` anyway.
@@ -82,14 +82,14 @@ pub fn attach_to_path(tree: BorrowedFd<'_>, target: &str) -> io::Result<()> {
 fn clone_tree_in_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     let (parent_end, child_end) = FdPassingSocket::pair()?;
     match process::fork(NamespaceFlags::empty())? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             let sent = match bind_in_new_namespace(source) {
                 Ok(top) => child_end.send(b"0", &[top.as_fd()]),
                 Err(e) => child_end.send(e.raw_os_error().unwrap_or(libc::EIO).to_string().as_bytes(), &[]),
             };
             process::exit_now(sent.is_err().into())
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             drop(child_end);
             let response = parent_end.receive();
             process::wait(Some(child.pid), ChildWaitOptions::default())?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::sys::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkParentOrChild, NamespaceFlags,
 };
 
 /// Locks all current mounts by entering a nested user and mount namespace in which every ID maps to itself.
@@ -33,12 +33,12 @@ pub fn lock(uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap, method: &IdMapWr
     // namespace alive until this process has opened it.
     let (read_end, write_end) = process::pipe()?;
     match process::fork(NamespaceFlags::USER)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(write_end);
             let _ = File::from(read_end).read(&mut [0]);
             process::exit_now(0)
         }
-        ForkOutcome::Parent(helper) => {
+        ForkParentOrChild::Parent(helper) => {
             drop(read_end);
             let user = namespace::write_maps(helper.pid, &uid, &gid, &IdMapWriteMethod::Direct)
                 .and_then(|()| File::open(format!("/proc/{}/ns/user", helper.pid)));

@@ -30,7 +30,7 @@ const MAX_DEVICE_NAME_BYTES: usize = 15;
 
 /// A network device as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NetworkDeviceInfo {
+pub struct NetworkDeviceAttributes {
     /// Interface index within the network namespace.
     pub index: u32,
     /// Interface name, such as `eth0`.
@@ -174,7 +174,7 @@ impl NetlinkSocket {
     }
 
     /// Looks up a device by name. Fails with `NotFound` if it does not exist.
-    pub fn link(&mut self, name: &str) -> io::Result<NetworkDeviceInfo> {
+    pub fn link(&mut self, name: &str) -> io::Result<NetworkDeviceAttributes> {
         let operation = format!("find device {name}");
         let m = link_message(libc::RTM_GETLINK, name, 0)?;
         let links = self.query(&operation, m, read_link)?;
@@ -239,13 +239,13 @@ fn check_name(name: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn read_link(body: &[u8]) -> Option<NetworkDeviceInfo> {
+fn read_link(body: &[u8]) -> Option<NetworkDeviceAttributes> {
     let rest = body.get(IFINFOMSG_BYTES..)?;
     // The device type is read only to check that the `ifinfomsg` header is complete.
     read_u16(body, 2)?;
     let string_attribute = |kind| attribute(rest, kind).map(read_string).unwrap_or_default();
     let info = attribute(rest, IFLA_LINKINFO).unwrap_or_default();
-    Some(NetworkDeviceInfo {
+    Some(NetworkDeviceAttributes {
         index: read_u32(body, 4)?,
         name: string_attribute(IFLA_IFNAME),
         up: read_u32(body, 8)? & libc::IFF_UP as u32 != 0,

@@ -13,7 +13,7 @@ use super::nftables::{
 use super::*;
 use crate::sys::namespace::{setns, unshare};
 use crate::sys::process::{
-    exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 
 const BRIDGE_IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 1);
@@ -21,7 +21,7 @@ const PEER_IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 2);
 
 /// Runs `test` in a child process with new user and network namespaces.
 fn run_in_new_namespaces(test: impl FnOnce() -> io::Result<()>) {
-    let ForkOutcome::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
+    let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER | NamespaceFlags::NET).unwrap() else {
         let result = test();
         if let Err(e) = &result {
             eprintln!("{e}");

@@ -177,7 +177,7 @@ fn works_when_new_syscalls_return_eperm() {
 }
 
 /// An entry of a random tree: its path, its target if it is a symlink, and whether it is a directory.
-type RandomTreeEntry = (String, Option<String>, bool);
+type RandomTestTreePath = (String, Option<String>, bool);
 
 fn name() -> impl Strategy<Value = &'static str> {
     prop::sample::select(vec!["a", "b", "c", "."])
@@ -196,7 +196,7 @@ fn path() -> impl Strategy<Value = String> {
         })
 }
 
-fn create_tree(root: &Path, seeds: &[RandomTreeEntry]) {
+fn create_tree(root: &Path, seeds: &[RandomTestTreePath]) {
     fs::create_dir(root).unwrap();
     let root = ConfinedRootDir::open(root).unwrap();
     for (path, link, dir) in seeds {

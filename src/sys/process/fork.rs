@@ -14,7 +14,7 @@ use crate::sys::pidfd;
 
 /// The result of [`fork`], which distinguishes the parent from the child.
 #[derive(Debug)]
-pub enum ForkOutcome {
+pub enum ForkParentOrChild {
     /// Returned in the parent, with a handle to the new child.
     Parent(ChildProcess),
     /// Returned in the new child process.
@@ -78,7 +78,7 @@ static SIGCHLD_IS_DEFAULT: AtomicBool = AtomicBool::new(false);
 /// * `EBUSY`: the cgroup enables controllers for its children, so it cannot contain processes.
 /// * `ENODEV`: the cgroup has been removed.
 /// * `EACCES` or `EOPNOTSUPP`.
-pub fn fork<'a>(options: impl Into<ForkOptions<'a>>) -> io::Result<ForkOutcome> {
+pub fn fork<'a>(options: impl Into<ForkOptions<'a>>) -> io::Result<ForkParentOrChild> {
     let options = options.into();
     ensure_default_sigchld()?;
     // A child in a different PID namespace cannot see its parent's PID.
@@ -107,7 +107,7 @@ pub fn fork<'a>(options: impl Into<ForkOptions<'a>>) -> io::Result<ForkOutcome> 
     };
     let old = set_mask(u64::MAX)?;
     let result = clone_process(&options);
-    if let Ok(ForkOutcome::Child) = result {
+    if let Ok(ForkParentOrChild::Child) = result {
         init_child_state(if in_other_pid_ns { 0 } else { parent }, watch);
         set_mask(signal_mask(options.blocked_signals))?;
     } else {
@@ -133,7 +133,7 @@ pub(super) fn clear_sigchld_flag() {
 }
 
 /// Creates the child with clone3(2), falling back to clone(2).
-fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
+fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkParentOrChild> {
     #[cfg(test)]
     if options.namespaces.bits() == 0 && !options.clone_parent && options.cgroup.is_none() {
         return fork_with_libc();
@@ -157,12 +157,12 @@ fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
 /// Forks through libc. Unit tests are multithreaded, and a child would deadlock if another thread held an
 /// allocator lock during the fork. The libc fork(3) wrapper acquires those locks first.
 #[cfg(test)]
-fn fork_with_libc() -> io::Result<ForkOutcome> {
+fn fork_with_libc() -> io::Result<ForkParentOrChild> {
     // SAFETY: the child only makes system calls and uses the allocator, which fork(3) keeps usable.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(ForkOutcome::Child),
-        pid => Ok(ForkOutcome::Parent(ChildProcess {
+        0 => Ok(ForkParentOrChild::Child),
+        pid => Ok(ForkParentOrChild::Parent(ChildProcess {
             pid,
             pidfd: pidfd::open(pid).ok(),
         })),
@@ -174,7 +174,7 @@ fn fork_with_libc() -> io::Result<ForkOutcome> {
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Creates the child with clone3(2), which requires Linux 5.3.
-fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
+fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkParentOrChild> {
     let mut pidfd: libc::c_int = -1;
     // SAFETY: clone_args is plain data; zero is a valid value of every field.
     let mut args: libc::clone_args = unsafe { mem::zeroed() };
@@ -196,8 +196,8 @@ fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &mut args, mem::size_of::<libc::clone_args>()) };
     match pid {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(ForkOutcome::Child),
-        pid => Ok(ForkOutcome::Parent(ChildProcess {
+        0 => Ok(ForkParentOrChild::Child),
+        pid => Ok(ForkParentOrChild::Parent(ChildProcess {
             pid: pid as i32,
             // SAFETY: on success the kernel stored a new descriptor that has no other owner.
             pidfd: (pidfd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(pidfd) }),
@@ -206,7 +206,7 @@ fn clone3(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
 }
 
 /// Creates the child with clone(2), then opens a pidfd for it if the kernel supports that.
-pub(super) fn clone(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
+pub(super) fn clone(options: &ForkOptions<'_>) -> io::Result<ForkParentOrChild> {
     let parent = if options.clone_parent {
         libc::CLONE_PARENT
     } else {
@@ -219,8 +219,8 @@ pub(super) fn clone(options: &ForkOptions<'_>) -> io::Result<ForkOutcome> {
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize) };
     match pid {
         -1 => Err(io::Error::last_os_error()),
-        0 => Ok(ForkOutcome::Child),
-        pid => Ok(ForkOutcome::Parent(ChildProcess {
+        0 => Ok(ForkParentOrChild::Child),
+        pid => Ok(ForkParentOrChild::Parent(ChildProcess {
             pid: pid as i32,
             pidfd: pidfd::open(pid as i32).ok(),
         })),

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use super::{
-    check_errno, exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    check_errno, exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::namespace;
 
@@ -103,8 +103,8 @@ pub fn kill_all_except_init(init_pid: i32, signal: i32) -> io::Result<()> {
     let user_ns = namespace::owner(pid_ns.as_fd())?;
     // Fork again, because joining a PID namespace only affects the children of the calling process.
     let signal_from_inside = || match fork(NamespaceFlags::empty())? {
-        ForkOutcome::Parent(child) => wait_for_errno(child.pid),
-        ForkOutcome::Child => exit_now(match nix::unistd::getppid().as_raw() {
+        ForkParentOrChild::Parent(child) => wait_for_errno(child.pid),
+        ForkParentOrChild::Child => exit_now(match nix::unistd::getppid().as_raw() {
             0 => send_to_others(signal)
                 .err()
                 .and_then(|e| e.raw_os_error())
@@ -113,11 +113,11 @@ pub fn kill_all_except_init(init_pid: i32, signal: i32) -> io::Result<()> {
         }),
     };
     match fork(NamespaceFlags::empty())? {
-        ForkOutcome::Parent(child) => match wait_for_errno(child.pid)? {
+        ForkParentOrChild::Parent(child) => match wait_for_errno(child.pid)? {
             0 => Ok(()),
             code => Err(io::Error::from_raw_os_error(code)),
         },
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             let sent = namespace::setns(user_ns.as_fd(), NamespaceFlags::USER)
                 .and_then(|()| namespace::setns(pid_ns.as_fd(), NamespaceFlags::PID))
                 .and_then(|()| signal_from_inside());

@@ -11,8 +11,8 @@ use super::*;
 /// Runs `f` in a child process and returns the child's exit status. The exit code is 99 if `f` fails.
 fn in_child(ns: NamespaceFlags, f: impl FnOnce() -> io::Result<i32>) -> ChildWaitStatus {
     match fork(ns).unwrap() {
-        ForkOutcome::Child => exit_now(f().unwrap_or(99)),
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Child => exit_now(f().unwrap_or(99)),
+        ForkParentOrChild::Parent(child) => {
             wait(Some(child.pid), ChildWaitOptions::default())
                 .unwrap()
                 .unwrap()
@@ -44,8 +44,8 @@ fn distinguishes_exit_codes_from_signals() {
 #[test]
 fn clone_fallback_creates_child() {
     let status = match fork::clone(&NamespaceFlags::empty().into()).unwrap() {
-        ForkOutcome::Child => exit_now(3),
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Child => exit_now(3),
+        ForkParentOrChild::Parent(child) => {
             wait(Some(child.pid), ChildWaitOptions::default())
                 .unwrap()
                 .unwrap()
@@ -57,7 +57,7 @@ fn clone_fallback_creates_child() {
 
 #[test]
 fn pidfd_becomes_ready_when_child_exits() {
-    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+    let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         exit_now(0)
     };
     if let Some(fd) = &child.pidfd {
@@ -111,7 +111,7 @@ fn init_process_keeps_signals_sent_before_it_is_ready() {
             blocked_signals: &[libc::SIGTERM],
             ..ns.into()
         };
-        let ForkOutcome::Parent(child) = fork(first)? else {
+        let ForkParentOrChild::Parent(child) = fork(first)? else {
             drop(write);
             let mut buffer = Vec::new();
             File::from(read).read_to_end(&mut buffer)?;
@@ -159,8 +159,8 @@ fn orphan_output(ns: NamespaceFlags, prepare: impl FnOnce() -> io::Result<()>) -
     let status = in_child(NamespaceFlags::empty(), || {
         prepare()?;
         match fork(ns)? {
-            ForkOutcome::Parent(_) => Ok(0),
-            ForkOutcome::Child => {
+            ForkParentOrChild::Parent(_) => Ok(0),
+            ForkParentOrChild::Child => {
                 std::thread::sleep(Duration::from_millis(100));
                 set_parent_death_signal(libc::SIGKILL)?;
                 File::from(write.try_clone()?).write_all(b"survived")?;
@@ -240,19 +240,19 @@ fn rejects_truncated_signal_mask() {
 #[test]
 fn clone_parent_child_is_reaped_by_callers_parent() {
     // Use a separate process, because this test waits for any child and other tests run in parallel.
-    let ForkOutcome::Parent(outer) = fork(NamespaceFlags::empty()).unwrap() else {
-        let Ok(ForkOutcome::Parent(_)) = fork(NamespaceFlags::empty()).inspect(|side| {
-            if matches!(side, ForkOutcome::Child) {
+    let ForkParentOrChild::Parent(outer) = fork(NamespaceFlags::empty()).unwrap() else {
+        let Ok(ForkParentOrChild::Parent(_)) = fork(NamespaceFlags::empty()).inspect(|side| {
+            if matches!(side, ForkParentOrChild::Child) {
                 let sibling = ForkOptions {
                     clone_parent: true,
                     ..NamespaceFlags::empty().into()
                 };
                 match fork(sibling) {
-                    Ok(ForkOutcome::Child) => {
+                    Ok(ForkParentOrChild::Child) => {
                         let result = set_parent_death_signal(libc::SIGKILL);
                         exit_now(if result.is_ok() { 7 } else { 1 })
                     }
-                    Ok(ForkOutcome::Parent(_)) => exit_now(5),
+                    Ok(ForkParentOrChild::Parent(_)) => exit_now(5),
                     Err(_) => exit_now(1),
                 }
             }

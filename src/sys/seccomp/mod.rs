@@ -189,7 +189,7 @@ mod tests {
     use super::program::tests::errno as answer;
     use super::*;
     use crate::sys::process::{
-        exit_now, fork, set_ids, wait, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+        exit_now, fork, set_ids, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
     use std::os::unix::fs::{chown, MetadataExt};
 
@@ -197,8 +197,8 @@ mod tests {
     /// `Ok(true)`.
     fn in_child(f: impl FnOnce() -> io::Result<bool>) -> bool {
         match fork(NamespaceFlags::empty()).unwrap() {
-            ForkOutcome::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
-            ForkOutcome::Parent(child) => {
+            ForkParentOrChild::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
+            ForkParentOrChild::Parent(child) => {
                 let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
                     .unwrap()
                     .unwrap();
@@ -214,8 +214,8 @@ mod tests {
             deny_syscalls(&calls, libc::ENOSYS)?;
             let refused = crate::sys::pidfd::open(1).unwrap_err().raw_os_error() == Some(libc::ENOSYS);
             let status = match fork(NamespaceFlags::empty())? {
-                ForkOutcome::Child => exit_now(6),
-                ForkOutcome::Parent(child) => {
+                ForkParentOrChild::Child => exit_now(6),
+                ForkParentOrChild::Parent(child) => {
                     wait(Some(child.pid), ChildWaitOptions::default())?.map(|(_, s)| s)
                 }
             };

@@ -17,7 +17,7 @@ const XZ_MEMORY_LIMIT_BYTES: u64 = 256 << 20;
 /// Base-2 logarithm of the maximum zstd window size. It matches `zstd --long=27`, which Debian and Arch use.
 const ZSTD_MAX_WINDOW_LOG: u32 = 27;
 
-type InputWithMagicBytes<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
+type MagicBytesReplayReader<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
 
 /// Returns a reader for the decompressed contents of `file`.
 ///
@@ -43,7 +43,7 @@ pub fn decompress_ahead<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn
 /// An input stream after detecting its compression format.
 enum DetectedCompressionStream<R> {
     /// The input is not compressed.
-    Plain(InputWithMagicBytes<R>),
+    Plain(MagicBytesReplayReader<R>),
     Compressed(Box<dyn Read + Send>),
 }
 
@@ -52,7 +52,7 @@ fn detect_decoder<R: Read + Send + 'static>(file: R) -> io::Result<DetectedCompr
     let mut magic = Vec::with_capacity(6);
     (&mut reader).take(6).read_to_end(&mut magic)?;
     let kind = magic.clone();
-    let input: InputWithMagicBytes<R> = Cursor::new(magic).chain(reader);
+    let input: MagicBytesReplayReader<R> = Cursor::new(magic).chain(reader);
     Ok(DetectedCompressionStream::Compressed(match kind.as_slice() {
         [0x1f, 0x8b, ..] => Box::new(MultiMemberGzipDecoder::new(input)),
         [0x42, 0x5a, 0x68, ..] => Box::new(MultiBzDecoder::new(input)),

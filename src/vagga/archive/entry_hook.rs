@@ -35,9 +35,9 @@ pub enum ArchiveEntryKind {
 }
 
 /// A hook that writes every entry to its default path.
-pub struct DefaultEntryHook;
+pub struct PassthroughArchiveHook;
 
-impl ArchiveEntryHook for DefaultEntryHook {
+impl ArchiveEntryHook for PassthroughArchiveHook {
     fn target_path(
         &mut self,
         path: PathBuf,

@@ -13,7 +13,7 @@ const MAX_EXTENSION_BYTES: u64 = 1 << 20;
 const MAX_SPARSE_MAP_BLOCKS: u32 = 1 << 14;
 
 /// The part of a tar stream that the next bytes belong to.
-enum TarParserState {
+enum TarStreamSection {
     /// A header block, which may be partly read.
     Header,
     /// The GNU sparse map extension block with this index.
@@ -26,7 +26,7 @@ enum TarParserState {
 /// A reader that passes a tar stream through and fails on oversized extension headers.
 pub struct TarHeaderSizeGuard<R> {
     inner: R,
-    state: TarParserState,
+    state: TarStreamSection,
     block: Vec<u8>,
     pax_records: Vec<u8>,
     /// The size of the next file, if a pax record has set it.
@@ -40,7 +40,7 @@ impl<R: Read> TarHeaderSizeGuard<R> {
     pub fn new(inner: R) -> TarHeaderSizeGuard<R> {
         TarHeaderSizeGuard {
             inner,
-            state: TarParserState::Header,
+            state: TarStreamSection::Header,
             block: Vec::with_capacity(BLOCK_BYTES),
             pax_records: Vec::new(),
             pax_file_size: None,
@@ -51,8 +51,8 @@ impl<R: Read> TarHeaderSizeGuard<R> {
     fn inspect(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let needed = match self.state {
-                TarParserState::Data { remaining: left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
-                TarParserState::Header | TarParserState::SparseMap(_) => BLOCK_BYTES - self.block.len(),
+                TarStreamSection::Data { remaining: left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
+                TarStreamSection::Header | TarStreamSection::SparseMap(_) => BLOCK_BYTES - self.block.len(),
             };
             let (current, rest) = bytes.split_at(needed.min(bytes.len()));
             bytes = rest;
@@ -63,7 +63,7 @@ impl<R: Read> TarHeaderSizeGuard<R> {
 
     fn advance(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.state {
-            TarParserState::Data { remaining: left, pax } => {
+            TarStreamSection::Data { remaining: left, pax } => {
                 if *pax {
                     self.pax_records.extend_from_slice(bytes);
                 }
@@ -72,10 +72,10 @@ impl<R: Read> TarHeaderSizeGuard<R> {
                     if *pax {
                         self.pax_file_size = pax_size(&self.pax_records);
                     }
-                    self.state = TarParserState::Header;
+                    self.state = TarStreamSection::Header;
                 }
             }
-            TarParserState::Header | TarParserState::SparseMap(_) => {
+            TarStreamSection::Header | TarStreamSection::SparseMap(_) => {
                 self.block.extend_from_slice(bytes);
                 if self.block.len() == BLOCK_BYTES {
                     self.block_complete()?;
@@ -88,14 +88,14 @@ impl<R: Read> TarHeaderSizeGuard<R> {
 
     fn block_complete(&mut self) -> io::Result<()> {
         let byte = |at: usize| self.block.get(at).copied().unwrap_or(0);
-        if let TarParserState::SparseMap(nth) = self.state {
+        if let TarStreamSection::SparseMap(nth) = self.state {
             if nth >= MAX_SPARSE_MAP_BLOCKS {
                 return Err(too_large(
                     "a sparse file has too many segments; recreate the archive without `tar --sparse`",
                 ));
             }
             self.state = match byte(504) {
-                1 => TarParserState::SparseMap(nth + 1),
+                1 => TarStreamSection::SparseMap(nth + 1),
                 _ => data_state(self.sparse_data_size, false),
             };
             return Ok(());
@@ -117,7 +117,7 @@ impl<R: Read> TarHeaderSizeGuard<R> {
         let size = self.pax_file_size.take().unwrap_or(declared_size);
         if kind == b'S' && byte(482) == 1 {
             self.sparse_data_size = size;
-            self.state = TarParserState::SparseMap(0);
+            self.state = TarStreamSection::SparseMap(0);
         } else {
             self.state = data_state(size, false);
         }
@@ -130,11 +130,11 @@ fn too_large(message: &str) -> io::Error {
 }
 
 /// Returns the parser state for `size` bytes of contents plus padding.
-fn data_state(size: u64, pax: bool) -> TarParserState {
+fn data_state(size: u64, pax: bool) -> TarStreamSection {
     match size.checked_next_multiple_of(BLOCK_BYTES as u64) {
-        Some(0) => TarParserState::Header,
-        Some(remaining) => TarParserState::Data { remaining, pax },
-        None => TarParserState::Data {
+        Some(0) => TarStreamSection::Header,
+        Some(remaining) => TarStreamSection::Data { remaining, pax },
+        None => TarStreamSection::Data {
             remaining: u64::MAX,
             pax: false,
         },

@@ -17,7 +17,7 @@ const MAX_DIGITS: usize = 20;
 
 /// The real name and size of a sparse file, from its pax records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SparseFileInfo {
+pub struct SparseFileHeader {
     /// Path of the file within the archive.
     pub name: PathBuf,
     /// Size in bytes, including holes.
@@ -48,9 +48,9 @@ impl SparsePaxRecords {
 
     /// Returns the sparse file's name and size, or `None` if there were no records. Fails for format versions
     /// other than 1.0.
-    pub fn finish(self) -> io::Result<Option<SparseFileInfo>> {
+    pub fn finish(self) -> io::Result<Option<SparseFileHeader>> {
         match (self.major, self.name, self.size) {
-            (Some(1), Some(name), Some(size)) => Ok(Some(SparseFileInfo { name, size })),
+            (Some(1), Some(name), Some(size)) => Ok(Some(SparseFileHeader { name, size })),
             _ if !self.has_records => Ok(None),
             _ => Err(invalid(
                 "unsupported sparse file format; recreate the archive with tar --sparse-version=1.0",

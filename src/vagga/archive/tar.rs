@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use ::tar::{Archive, Entry, EntryType, Header};
 
-use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, DefaultEntryHook, HookedContentReader};
+use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, HookedContentReader, PassthroughArchiveHook};
 use super::guard::TarHeaderSizeGuard;
-use super::sparse::{SparseFileInfo, SparseFileReader, SparsePaxRecords};
+use super::sparse::{SparseFileHeader, SparseFileReader, SparsePaxRecords};
 use super::writer::{normalize, ArchiveEntryMetadata, ArchiveEntryWriter};
 use super::{ArchiveError, ArchiveUnpackSummary};
 
@@ -27,7 +27,7 @@ pub fn unpack_tar(
     stream: impl Read,
     writer: ArchiveEntryWriter,
 ) -> Result<ArchiveUnpackSummary, ArchiveError> {
-    unpack_tar_with(stream, writer, &mut DefaultEntryHook)
+    unpack_tar_with(stream, writer, &mut PassthroughArchiveHook)
 }
 
 /// Like [`unpack_tar`], but lets `hook` redirect or skip each entry.
@@ -198,7 +198,7 @@ const MULTI_VOLUME_CONTINUATION: u8 = b'M';
 /// The pax records of an entry that the `tar` crate does not apply itself.
 #[derive(Default)]
 struct ExtraPaxRecords {
-    sparse: Option<SparseFileInfo>,
+    sparse: Option<SparseFileHeader>,
     attributes: Vec<(OsString, Vec<u8>)>,
 }
 

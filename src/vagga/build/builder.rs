@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 
 use super::distro::DistroPackageManager;
 use super::host_environment;
-use super::input_tracking::BuildInputState;
+use super::input_tracking::BuildInputChangeTiming;
 use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::progress::BuildProgressReporter;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::stack::{self, BuildOverlayLayerStack};
-use super::state::SharedBuildState;
+use super::state::AccumulatedBuildSettings;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
@@ -48,7 +48,7 @@ pub struct ImageBuilder<'a> {
     /// Environment variables for commands that run in the container.
     pub environ: BTreeMap<String, String>,
     /// State that build steps pass on to later steps.
-    pub state: SharedBuildState,
+    pub state: AccumulatedBuildSettings,
     /// The progress display.
     pub progress: BuildProgressReporter,
     /// Images of the containers that this container is built from, by container name.
@@ -68,7 +68,7 @@ pub struct ImageBuilder<'a> {
     /// the states computed so far.
     pub(super) step_digests: Vec<ContainerVersionHasher>,
     /// Whether the build's input files have changed since they were hashed into `step_digests`.
-    pub(super) input_state: BuildInputState,
+    pub(super) input_state: BuildInputChangeTiming,
     /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
@@ -99,7 +99,7 @@ impl<'a> ImageBuilder<'a> {
             root,
             image_dir: job.dir.to_path_buf(),
             environ: BTreeMap::new(),
-            state: SharedBuildState::default(),
+            state: AccumulatedBuildSettings::default(),
             progress: BuildProgressReporter::new(
                 job.name,
                 job.config.setup.len(),
@@ -113,7 +113,7 @@ impl<'a> ImageBuilder<'a> {
             initial_environ: BTreeMap::new(),
             stack,
             step_digests: job.step_digests.clone(),
-            input_state: BuildInputState::default(),
+            input_state: BuildInputChangeTiming::default(),
             later_steps_run_programs: false,
             force_rebuild: job.force,
             network: None,

@@ -3,14 +3,14 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use crate::vagga::build::alpine::system::{AlpinePackageManager, SavedAlpinePackageState};
+use crate::vagga::build::alpine::system::{AlpinePackageManager, AlpinePackageManagerSnapshot};
 use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::failure::VaggaError;
 
 /// A tool or runtime that a language build step needs from the base system, independent of the distribution's
 /// package names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum BaseDistroFeature {
+pub enum RequiredDistroTool {
     /// A C compiler, make and the C library headers. Build-time only.
     BuildTools,
     /// CA certificates. Build-time only.
@@ -49,10 +49,10 @@ pub enum BaseDistroFeature {
     Mercurial,
 }
 
-impl BaseDistroFeature {
+impl RequiredDistroTool {
     /// Returns whether the feature's packages are removed at the end of the build.
     pub fn is_build_only(self) -> bool {
-        use BaseDistroFeature::*;
+        use RequiredDistroTool::*;
         matches!(
             self,
             BuildTools
@@ -85,7 +85,8 @@ pub trait DistroPackageManager {
     /// Implements `!Repo`. `repo` has the form `[suite-or-branch/]component`.
     fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError>;
     /// Installs the packages that provide `feature`.
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError>;
+    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: RequiredDistroTool)
+        -> Result<(), VaggaError>;
     /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
     fn lacks_npm(&self) -> bool {
         false
@@ -101,7 +102,7 @@ pub trait DistroPackageManager {
     fn replay_install(&mut self, _packages: &[String]) {}
     /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
     /// not possible.
-    fn save(&self) -> Option<SavedDistroPackageState> {
+    fn save(&self) -> Option<DistroPackageManagerSnapshot> {
         None
     }
     /// Returns this system as an `AptPackageManager`, for steps that exist only on Debian and Ubuntu.
@@ -116,21 +117,21 @@ pub trait DistroPackageManager {
 
 /// The state of a base system that is stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum SavedDistroPackageState {
+pub enum DistroPackageManagerSnapshot {
     /// Debian or Ubuntu.
     Apt(AptPackageManager),
-    Alpine(SavedAlpinePackageState),
+    Alpine(AlpinePackageManagerSnapshot),
 }
 
-impl SavedDistroPackageState {
+impl DistroPackageManagerSnapshot {
     /// Reactivates the saved base system.
     ///
     /// At this point the root filesystem has all of the system's files and its caches are mounted. However,
     /// `/run` is empty, host directories are not mounted, and previously downloaded data may be stale.
     pub fn restore(self, b: &mut ImageBuilder) -> Result<Box<dyn DistroPackageManager>, VaggaError> {
         match self {
-            SavedDistroPackageState::Apt(system) => Ok(Box::new(system.resume(b)?)),
-            SavedDistroPackageState::Alpine(saved) => Ok(Box::new(AlpinePackageManager::resume(saved)?)),
+            DistroPackageManagerSnapshot::Apt(system) => Ok(Box::new(system.resume(b)?)),
+            DistroPackageManagerSnapshot::Alpine(saved) => Ok(Box::new(AlpinePackageManager::resume(saved)?)),
         }
     }
 }

@@ -20,15 +20,15 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
 use super::command::InContainerBuildCommand;
 use super::progress::BuildProgressReporter;
-use crate::container::{dev, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::namespace;
 use crate::sys::poll;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::seccomp;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::host_integration;
-use crate::vagga::ids::{lock_mounts, privileges, CommandCredentials, ContainerIdMaps};
+use crate::vagga::ids::{lock_mounts, privileges, CommandUidAndGids, ContainerIdMaps};
 use crate::vagga::masking::{self, MaskedProjectDirs};
 use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox;
@@ -95,7 +95,7 @@ impl BuildCommandLauncher<'_> {
         match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)
             .with_action("start the build command in new mount and PID namespaces")?
         {
-            ForkOutcome::Child => {
+            ForkParentOrChild::Child => {
                 let streams = BuildCommandOutputStreams {
                     output: output_end.as_ref().map(AsFd::as_fd),
                     errors: log_pipe_end.as_ref().map(AsFd::as_fd),
@@ -104,7 +104,7 @@ impl BuildCommandLauncher<'_> {
                 let _ = File::from(error_end).write_all(reason.as_bytes());
                 process::exit_now(EXIT_NOT_STARTED)
             }
-            ForkOutcome::Parent(child) => {
+            ForkParentOrChild::Parent(child) => {
                 drop((error_end, output_end, log_pipe_end));
                 let output = read_output_pipes(output, log_pipe, progress)
                     .with_action("read the output of the build command")?;
@@ -172,14 +172,14 @@ impl BuildCommandLauncher<'_> {
              run containers)",
         ))?;
         match privileges::fork().map_err(what("cannot fork"))? {
-            ForkOutcome::Child => {
+            ForkParentOrChild::Child => {
                 let reason = self.exec(streams);
                 let _ = errors
                     .try_clone()
                     .map(|fd| File::from(fd).write_all(reason.as_bytes()));
                 process::exit_now(EXIT_NOT_STARTED)
             }
-            ForkOutcome::Parent(child) => Ok(child.pid),
+            ForkParentOrChild::Parent(child) => Ok(child.pid),
         }
     }
 
@@ -221,7 +221,7 @@ impl BuildCommandLauncher<'_> {
         let output = streams.output.unwrap_or(errors);
         process::dup_to(output, 1).map_err(redirect_error)?;
         process::dup_to(if c.capture_stderr { output } else { errors }, 2).map_err(redirect_error)?;
-        let ids = CommandCredentials {
+        let ids = CommandUidAndGids {
             uid: c.user_id,
             external: c.external_user_id,
             gid: c.group_id,
@@ -329,7 +329,7 @@ pub(super) fn plan(root: &Path) -> MountPlan {
     ops.push(MountOperation::read_only("/sys", "/sys"));
     MountPlan {
         base: RootfsBaseFilesystem::Bind {
-            source: MountOpSource::Host(root.to_path_buf()),
+            source: BindMountSource::Host(root.to_path_buf()),
             write: true,
         },
         ops,

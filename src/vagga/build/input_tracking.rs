@@ -17,7 +17,7 @@ use crate::vagga::version::{self, ContainerVersionHash, ContainerVersionHasher};
 
 /// Describes which state of the project's input files a build actually read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum BuildInputState {
+pub(super) enum BuildInputChangeTiming {
     /// The steps read the files as they were before the build.
     #[default]
     AsBeforeBuild,
@@ -34,7 +34,7 @@ pub(super) enum BuildInputState {
     Unknown,
 }
 
-impl BuildInputState {
+impl BuildInputChangeTiming {
     /// Returns the version of the built image, given the versions computed `before` and `after` the build.
     /// Returns `None` if no version describes the image.
     pub fn version(
@@ -43,44 +43,48 @@ impl BuildInputState {
         after: Option<ContainerVersionHash>,
     ) -> Option<ContainerVersionHash> {
         match self {
-            BuildInputState::AsBeforeBuild => before.or(after),
-            BuildInputState::AsAfterBuild => after.or(before),
-            BuildInputState::Intermediate(version) => Some(version),
-            BuildInputState::ChangedDuringRead => None,
-            BuildInputState::ChangedBeforeRead | BuildInputState::Unknown => match (before, after) {
-                (Some(before), Some(after)) if before != after => None,
-                _ => before.or(after),
-            },
+            BuildInputChangeTiming::AsBeforeBuild => before.or(after),
+            BuildInputChangeTiming::AsAfterBuild => after.or(before),
+            BuildInputChangeTiming::Intermediate(version) => Some(version),
+            BuildInputChangeTiming::ChangedDuringRead => None,
+            BuildInputChangeTiming::ChangedBeforeRead | BuildInputChangeTiming::Unknown => {
+                match (before, after) {
+                    (Some(before), Some(after)) if before != after => None,
+                    _ => before.or(after),
+                }
+            }
         }
     }
 
     /// Sends this state over a pipe to the parent process, which waits for the builder.
     pub fn send(self, to: OwnedFd) -> std::io::Result<()> {
         let mut bytes = vec![match self {
-            BuildInputState::AsBeforeBuild => b'=',
-            BuildInputState::AsAfterBuild => b'+',
-            BuildInputState::Intermediate(_) => b'-',
-            BuildInputState::ChangedDuringRead => b'!',
-            BuildInputState::ChangedBeforeRead | BuildInputState::Unknown => b'?',
+            BuildInputChangeTiming::AsBeforeBuild => b'=',
+            BuildInputChangeTiming::AsAfterBuild => b'+',
+            BuildInputChangeTiming::Intermediate(_) => b'-',
+            BuildInputChangeTiming::ChangedDuringRead => b'!',
+            BuildInputChangeTiming::ChangedBeforeRead | BuildInputChangeTiming::Unknown => b'?',
         }];
-        if let BuildInputState::Intermediate(version) = self {
+        if let BuildInputChangeTiming::Intermediate(version) = self {
             bytes.extend(version.0);
         }
         File::from(to).write_all(&bytes)
     }
 
     /// Reads a state written by `send`. Returns `Unknown` if the data is missing or invalid.
-    pub fn receive(from: OwnedFd) -> BuildInputState {
+    pub fn receive(from: OwnedFd) -> BuildInputChangeTiming {
         let mut bytes = Vec::new();
         let _ = File::from(from).read_to_end(&mut bytes);
         match bytes.split_first() {
-            Some((b'=', _)) => BuildInputState::AsBeforeBuild,
-            Some((b'+', _)) => BuildInputState::AsAfterBuild,
-            Some((b'!', _)) => BuildInputState::ChangedDuringRead,
-            Some((b'-', digest)) => digest.try_into().map_or(BuildInputState::Unknown, |digest| {
-                BuildInputState::Intermediate(ContainerVersionHash(digest))
-            }),
-            _ => BuildInputState::Unknown,
+            Some((b'=', _)) => BuildInputChangeTiming::AsBeforeBuild,
+            Some((b'+', _)) => BuildInputChangeTiming::AsAfterBuild,
+            Some((b'!', _)) => BuildInputChangeTiming::ChangedDuringRead,
+            Some((b'-', digest)) => digest
+                .try_into()
+                .map_or(BuildInputChangeTiming::Unknown, |digest| {
+                    BuildInputChangeTiming::Intermediate(ContainerVersionHash(digest))
+                }),
+            _ => BuildInputChangeTiming::Unknown,
         }
     }
 }
@@ -97,8 +101,8 @@ impl ImageBuilder<'_> {
             Some(planned) if is_same(planned, &after) => return,
             // This step uses the image of another container. That image is already built, possibly from a
             // different state of the files.
-            Some(_) if step.container().is_some() => self.input_state = BuildInputState::Unknown,
-            Some(_) => self.input_state = BuildInputState::ChangedBeforeRead,
+            Some(_) if step.container().is_some() => self.input_state = BuildInputChangeTiming::Unknown,
+            Some(_) => self.input_state = BuildInputChangeTiming::ChangedBeforeRead,
             None => {}
         }
         self.step_digests.truncate(n + 1);
@@ -120,12 +124,12 @@ impl ImageBuilder<'_> {
         match (now, self.step_digests.get(n + 1)) {
             (Some(now), Some(expected)) if is_same(&now, expected) => true,
             (Some(_), _) => {
-                self.input_state = BuildInputState::ChangedDuringRead;
+                self.input_state = BuildInputChangeTiming::ChangedDuringRead;
                 false
             }
             (None, _) => {
-                if self.input_state != BuildInputState::ChangedDuringRead {
-                    self.input_state = BuildInputState::Unknown;
+                if self.input_state != BuildInputChangeTiming::ChangedDuringRead {
+                    self.input_state = BuildInputChangeTiming::Unknown;
                 }
                 false
             }
@@ -138,21 +142,23 @@ impl ImageBuilder<'_> {
     fn version_after(&self, n: usize, step: &SetupStep) -> Option<ContainerVersionHasher> {
         let before = self.step_digests.get(n)?;
         match self.input_state {
-            BuildInputState::ChangedDuringRead | BuildInputState::Unknown => None,
+            BuildInputChangeTiming::ChangedDuringRead | BuildInputChangeTiming::Unknown => None,
             _ => version::hash_next_step(self.project, self.storage, &identity_id_maps(), before, step).ok(),
         }
     }
 
     /// Returns which state of the project's input files the whole build has read. Call this after the last
     /// step.
-    pub(super) fn final_input_state(&self, job: &ContainerBuildJob) -> BuildInputState {
+    pub(super) fn final_input_state(&self, job: &ContainerBuildJob) -> BuildInputChangeTiming {
         let digest_count = job.config.setup.len() + 1;
         match self.input_state {
-            BuildInputState::ChangedDuringRead | BuildInputState::Unknown => return self.input_state,
-            BuildInputState::AsBeforeBuild if job.step_digests.len() == digest_count => {
-                return BuildInputState::AsBeforeBuild
+            BuildInputChangeTiming::ChangedDuringRead | BuildInputChangeTiming::Unknown => {
+                return self.input_state
             }
-            _ if self.step_digests.len() != digest_count => return BuildInputState::Unknown,
+            BuildInputChangeTiming::AsBeforeBuild if job.step_digests.len() == digest_count => {
+                return BuildInputChangeTiming::AsBeforeBuild
+            }
+            _ if self.step_digests.len() != digest_count => return BuildInputChangeTiming::Unknown,
             _ => {}
         }
         let (project, storage, ids) = (self.project, self.storage, identity_id_maps());
@@ -161,9 +167,9 @@ impl ImageBuilder<'_> {
             .last()
             .map(|last| version::finish_version(project, storage, &ids, job.config, last));
         match (built, version::version(project, storage, &ids, job.name)) {
-            (Some(Ok(built)), Ok(now)) if built == now => BuildInputState::AsAfterBuild,
-            (Some(Ok(built)), _) => BuildInputState::Intermediate(built),
-            _ => BuildInputState::Unknown,
+            (Some(Ok(built)), Ok(now)) if built == now => BuildInputChangeTiming::AsAfterBuild,
+            (Some(Ok(built)), _) => BuildInputChangeTiming::Intermediate(built),
+            _ => BuildInputChangeTiming::Unknown,
         }
     }
 }
@@ -199,18 +205,18 @@ mod tests {
     #[test]
     fn image_version_reflects_files_actually_read() {
         for (basis, before, after, version) in [
-            (BuildInputState::AsBeforeBuild, Some(A), Some(A), Some(A)),
+            (BuildInputChangeTiming::AsBeforeBuild, Some(A), Some(A), Some(A)),
             // The files changed after the step read them.
-            (BuildInputState::AsBeforeBuild, Some(A), Some(B), Some(A)),
-            (BuildInputState::AsBeforeBuild, Some(A), None, Some(A)),
-            (BuildInputState::AsAfterBuild, Some(A), Some(B), Some(B)),
-            (BuildInputState::AsAfterBuild, None, Some(B), Some(B)),
+            (BuildInputChangeTiming::AsBeforeBuild, Some(A), Some(B), Some(A)),
+            (BuildInputChangeTiming::AsBeforeBuild, Some(A), None, Some(A)),
+            (BuildInputChangeTiming::AsAfterBuild, Some(A), Some(B), Some(B)),
+            (BuildInputChangeTiming::AsAfterBuild, None, Some(B), Some(B)),
             // The files changed and were then reverted.
-            (BuildInputState::Intermediate(C), Some(A), Some(A), Some(C)),
-            (BuildInputState::ChangedDuringRead, Some(A), Some(A), None),
-            (BuildInputState::Unknown, Some(A), Some(A), Some(A)),
-            (BuildInputState::Unknown, Some(A), Some(B), None),
-            (BuildInputState::Unknown, None, Some(B), Some(B)),
+            (BuildInputChangeTiming::Intermediate(C), Some(A), Some(A), Some(C)),
+            (BuildInputChangeTiming::ChangedDuringRead, Some(A), Some(A), None),
+            (BuildInputChangeTiming::Unknown, Some(A), Some(A), Some(A)),
+            (BuildInputChangeTiming::Unknown, Some(A), Some(B), None),
+            (BuildInputChangeTiming::Unknown, None, Some(B), Some(B)),
         ] {
             assert_eq!(
                 basis.version(before, after),
@@ -223,18 +229,21 @@ mod tests {
     #[test]
     fn input_state_round_trips_through_pipe() {
         for basis in [
-            BuildInputState::AsBeforeBuild,
-            BuildInputState::AsAfterBuild,
-            BuildInputState::Intermediate(C),
-            BuildInputState::ChangedDuringRead,
-            BuildInputState::Unknown,
+            BuildInputChangeTiming::AsBeforeBuild,
+            BuildInputChangeTiming::AsAfterBuild,
+            BuildInputChangeTiming::Intermediate(C),
+            BuildInputChangeTiming::ChangedDuringRead,
+            BuildInputChangeTiming::Unknown,
         ] {
             let (read, write) = process::pipe().unwrap();
             basis.send(write).unwrap();
-            assert_eq!(BuildInputState::receive(read), basis);
+            assert_eq!(BuildInputChangeTiming::receive(read), basis);
         }
         let (read, write) = process::pipe().unwrap();
         drop(write);
-        assert_eq!(BuildInputState::receive(read), BuildInputState::Unknown);
+        assert_eq!(
+            BuildInputChangeTiming::receive(read),
+            BuildInputChangeTiming::Unknown
+        );
     }
 }

@@ -11,7 +11,7 @@ use nix::sys::stat::{umask, Mode};
 
 use super::builder::ImageBuilder;
 use super::finish;
-use super::input_tracking::BuildInputState;
+use super::input_tracking::BuildInputChangeTiming;
 use super::timings::BuildTimingLog;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
@@ -47,7 +47,7 @@ pub(super) struct ContainerBuildJob<'a> {
 impl ContainerBuildJob<'_> {
     /// Runs the build in a child process. Returns which state of the project's input files the build read. On
     /// failure, the build directory is left in place for inspection.
-    pub(super) fn run(&self) -> Result<BuildInputState, VaggaError> {
+    pub(super) fn run(&self) -> Result<BuildInputChangeTiming, VaggaError> {
         let (result_reader, result_writer) = process::pipe().map_err(|e| {
             VaggaError::new(format!(
                 "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
@@ -56,7 +56,7 @@ impl ContainerBuildJob<'_> {
         let status = sandbox::run(self.ids, || self.builder_main(&result_writer));
         drop(result_writer);
         let (code, reason) = match status {
-            Ok(ChildWaitStatus::Exited(0)) => return Ok(BuildInputState::receive(result_reader)),
+            Ok(ChildWaitStatus::Exited(0)) => return Ok(BuildInputChangeTiming::receive(result_reader)),
             Ok(ChildWaitStatus::Exited(code)) => (
                 exit::LAUNCHER,
                 format!("the build process exited with code {code}"),
@@ -105,7 +105,7 @@ impl ContainerBuildJob<'_> {
         }
     }
 
-    fn build(&self) -> Result<BuildInputState, VaggaError> {
+    fn build(&self) -> Result<BuildInputChangeTiming, VaggaError> {
         umask(Mode::from_bits_truncate(0o022));
         let with_context =
             |context: &str, e: VaggaError| e.with_context(format!("container {:?}: {context}", self.name));
@@ -133,7 +133,7 @@ impl ContainerBuildJob<'_> {
         b: &mut ImageBuilder,
         timings: &mut BuildTimingLog,
         with_context: &dyn Fn(&str, VaggaError) -> VaggaError,
-    ) -> Result<BuildInputState, VaggaError> {
+    ) -> Result<BuildInputChangeTiming, VaggaError> {
         let total = self.config.setup.len();
         b.progress.skip_cached_steps(b.steps_done());
         for (n, s) in self.config.setup.iter().enumerate() {

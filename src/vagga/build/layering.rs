@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::builder::ImageBuilder;
-use super::distro::BaseDistroFeature;
+use super::distro::RequiredDistroTool;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
@@ -72,13 +72,13 @@ impl ImageBuilder<'_> {
 
     /// Installs the base system `features` (tools and libraries) that a step needs. Call this before the step
     /// does anything else. See the `tools` module.
-    pub(super) fn install_features(&mut self, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
+    pub(super) fn install_features(&mut self, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
         tools::provide(self, features)
     }
 
     /// Defers the installation of `features` until a step runs a program that could need them. See the
     /// `tools` module.
-    pub(super) fn defer_features(&mut self, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
+    pub(super) fn defer_features(&mut self, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
         tools::announce(self, features)
     }
 

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
 use crate::sys::loopback;
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Creates the network namespace and returns a file descriptor that keeps it alive.
@@ -20,7 +20,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
         .with_action(ACTION)?;
     let (release_reader, release_writer) = process::pipe().with_action(ACTION)?;
     match process::fork(NamespaceFlags::NET).with_action(ACTION)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(release_writer);
             let up = loopback::up();
             // Read this process's PID from the mounted procfs, which may belong to an outer PID namespace.
@@ -34,7 +34,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
             let _ = File::from(release_reader).read(&mut [0]);
             process::exit_now(0)
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             drop((pid_writer, release_reader));
             let mut id = String::new();
             let mut pid_reader = pid_reader;

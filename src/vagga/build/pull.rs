@@ -36,7 +36,7 @@ pub(super) fn expand_url_template(template: &str, container: &str, short_hash: &
 
 /// The method used to verify a prebuilt image archive.
 #[derive(Debug, PartialEq, Eq)]
-enum PrebuiltImageVerification {
+enum PrebuiltImageVerifyMethod {
     /// Verify the archive's signed manifest against the keyring at this path.
     SignedManifest(PathBuf),
     /// Compare the archive with this SHA-256 digest, given as lowercase hex.
@@ -47,7 +47,7 @@ enum PrebuiltImageVerification {
     Unverified,
 }
 
-impl PrebuiltImageVerification {
+impl PrebuiltImageVerifyMethod {
     /// Selects the verification method for the archive at `url`. Fails if the configuration does not allow
     /// using the archive.
     fn for_url(
@@ -55,12 +55,12 @@ impl PrebuiltImageVerification {
         settings: &VaggaSettings,
         project: &Path,
         url: &str,
-    ) -> Result<PrebuiltImageVerification, String> {
+    ) -> Result<PrebuiltImageVerifyMethod, String> {
         if let Some(path) = &config.image_cache_keyring {
             let keyring = ConfinedRootDir::open(project)
                 .and_then(|project_root| project_root.canonicalize_inside(path));
             return keyring
-                .map(PrebuiltImageVerification::SignedManifest)
+                .map(PrebuiltImageVerifyMethod::SignedManifest)
                 .map_err(|e| {
                     if is_escape_error(&e) {
                         symlink_escape_message(path, project)
@@ -70,21 +70,21 @@ impl PrebuiltImageVerification {
                 });
         }
         if let Some(keyring) = &settings.image_cache_keyring {
-            return Ok(PrebuiltImageVerification::SignedManifest(keyring.clone()));
+            return Ok(PrebuiltImageVerifyMethod::SignedManifest(keyring.clone()));
         }
         if let Some(digest) = &config.image_cache_sha256 {
             let digest = digest.to_ascii_lowercase();
             let is_valid = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
             return if is_valid {
-                Ok(PrebuiltImageVerification::Digest(digest))
+                Ok(PrebuiltImageVerifyMethod::Digest(digest))
             } else {
                 Err("image-cache-sha256 must be 64 hex digits".into())
             };
         }
         match settings.image_cache_unsigned {
-            UnsignedImagePolicy::always => Ok(PrebuiltImageVerification::Unverified),
+            UnsignedImagePolicy::always => Ok(PrebuiltImageVerifyMethod::Unverified),
             UnsignedImagePolicy::https if !url.starts_with("http://") => {
-                Ok(PrebuiltImageVerification::TrustedSource)
+                Ok(PrebuiltImageVerifyMethod::TrustedSource)
             }
             UnsignedImagePolicy::https => Err(format!(
                 "{url}: an image downloaded over plain HTTP must be verified; set image-cache-keyring or \
@@ -121,7 +121,7 @@ impl ContainerBuildJob<'_> {
 
     fn unpack_image(&self, url: &str, short_hash: &str) -> Result<(), VaggaError> {
         let settings = &self.project.settings;
-        let trust = PrebuiltImageVerification::for_url(self.config, settings, &self.project.root, url)
+        let trust = PrebuiltImageVerifyMethod::for_url(self.config, settings, &self.project.root, url)
             .map_err(VaggaError::new)?;
         let mut timings = self.prepare()?;
         timings.mark("Prepare");
@@ -142,7 +142,7 @@ impl ContainerBuildJob<'_> {
         &self,
         url: &str,
         short_hash: &str,
-        trust: &PrebuiltImageVerification,
+        trust: &PrebuiltImageVerifyMethod,
         progress: &mut BuildProgressReporter,
     ) -> Result<File, VaggaError> {
         let project = self.project;
@@ -152,7 +152,7 @@ impl ContainerBuildJob<'_> {
         let source = PrebuiltImageFetcher {
             // Without a checksum or signature, only the server's identity protects the archive, so redirects
             // must also use HTTPS.
-            client: if *trust == PrebuiltImageVerification::TrustedSource {
+            client: if *trust == PrebuiltImageVerifyMethod::TrustedSource {
                 client.https_only()
             } else {
                 client
@@ -160,12 +160,12 @@ impl ContainerBuildJob<'_> {
             job: self,
         };
         let (expected, limit) = match trust {
-            PrebuiltImageVerification::SignedManifest(keyring) => {
+            PrebuiltImageVerifyMethod::SignedManifest(keyring) => {
                 let manifest = source.manifest(url, short_hash, keyring)?;
                 (Some(manifest.sha256), Some(manifest.size))
             }
-            PrebuiltImageVerification::Digest(digest) => (Some(digest.clone()), None),
-            PrebuiltImageVerification::TrustedSource | PrebuiltImageVerification::Unverified => (None, None),
+            PrebuiltImageVerifyMethod::Digest(digest) => (Some(digest.clone()), None),
+            PrebuiltImageVerifyMethod::TrustedSource | PrebuiltImageVerifyMethod::Unverified => (None, None),
         };
         let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
         let path = source.file(url, "image.part", limit, &mut on_progress)?;
@@ -289,17 +289,17 @@ mod tests {
         let mut config = crate::vagga::config::samples::container();
         let mut settings = VaggaSettings::default();
         let method_for = |config: &VaggaContainerConfig, settings: &VaggaSettings, url: &str| {
-            PrebuiltImageVerification::for_url(config, settings, project.path(), url).map_err(|e| {
+            PrebuiltImageVerifyMethod::for_url(config, settings, project.path(), url).map_err(|e| {
                 assert!(e.contains("image-cache-"), "{e}");
             })
         };
         assert_eq!(
             method_for(&config, &settings, "https://h/a"),
-            Ok(PrebuiltImageVerification::TrustedSource)
+            Ok(PrebuiltImageVerifyMethod::TrustedSource)
         );
         assert_eq!(
             method_for(&config, &settings, "./a"),
-            Ok(PrebuiltImageVerification::TrustedSource)
+            Ok(PrebuiltImageVerifyMethod::TrustedSource)
         );
         assert_eq!(method_for(&config, &settings, "http://h/a"), Err(()));
         settings.image_cache_unsigned = UnsignedImagePolicy::never;
@@ -307,19 +307,19 @@ mod tests {
         settings.image_cache_unsigned = UnsignedImagePolicy::always;
         assert_eq!(
             method_for(&config, &settings, "http://h/a"),
-            Ok(PrebuiltImageVerification::Unverified)
+            Ok(PrebuiltImageVerifyMethod::Unverified)
         );
         config.image_cache_sha256 = Some("AB".repeat(32));
         assert_eq!(
             method_for(&config, &settings, "http://h/a"),
-            Ok(PrebuiltImageVerification::Digest("ab".repeat(32)))
+            Ok(PrebuiltImageVerifyMethod::Digest("ab".repeat(32)))
         );
         config.image_cache_sha256 = Some("abc".into());
         assert_eq!(method_for(&config, &settings, "http://h/a"), Err(()));
         settings.image_cache_keyring = Some("/k".into());
         assert_eq!(
             method_for(&config, &settings, "http://h/a"),
-            Ok(PrebuiltImageVerification::SignedManifest("/k".into()))
+            Ok(PrebuiltImageVerifyMethod::SignedManifest("/k".into()))
         );
         let keyring = project.path().canonicalize().unwrap().join("team.asc");
         config.image_cache_keyring = Some("team.asc".into());
@@ -327,11 +327,11 @@ mod tests {
         std::fs::write(&keyring, "").unwrap();
         assert_eq!(
             method_for(&config, &settings, "./a"),
-            Ok(PrebuiltImageVerification::SignedManifest(keyring))
+            Ok(PrebuiltImageVerifyMethod::SignedManifest(keyring))
         );
         std::os::unix::fs::symlink("/etc/passwd", project.path().join("link")).unwrap();
         config.image_cache_keyring = Some("link".into());
-        let e = PrebuiltImageVerification::for_url(&config, &settings, project.path(), "./a").unwrap_err();
+        let e = PrebuiltImageVerifyMethod::for_url(&config, &settings, project.path(), "./a").unwrap_err();
         assert!(e.contains("points outside"), "{e}");
     }
 }

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use super::distro::{self, BaseDistroFeature};
+use super::distro::{self, RequiredDistroTool};
 use super::mounts::{BuildMountSource, BuildTimeMount};
-use super::state::{DockerfileBuildState, SharedBuildState, UsedPackageManagers};
+use super::state::{AccumulatedBuildSettings, DockerfileBuildTimeSettings, UsedPackageManagers};
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
 use crate::vagga::failure::VaggaError;
@@ -27,7 +27,7 @@ pub(super) struct BuildStateSnapshot {
     mounted: Vec<BuildTimeMount>,
     #[serde(rename = "made")]
     created_mount_points: Vec<PathBuf>,
-    distribution: Option<distro::SavedDistroPackageState>,
+    distribution: Option<distro::DistroPackageManagerSnapshot>,
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
@@ -41,7 +41,7 @@ pub(super) struct BuildStateSnapshot {
     startup: ImageStartupConfig,
     #[serde(default)]
     newest_preserved_time: i64,
-    docker: Option<DockerfileBuildState>,
+    docker: Option<DockerfileBuildTimeSettings>,
     pip: Option<PipConfigStep>,
     pips: Vec<DetectedPipTool>,
     npm: Option<NpmConfigStep>,
@@ -53,13 +53,13 @@ pub(super) struct BuildStateSnapshot {
     /// The base system features that steps need, each either installed (`true`) or deferred (`false`).
     /// Snapshots from older vagga versions lack this field.
     #[serde(default)]
-    features: BTreeMap<BaseDistroFeature, bool>,
+    features: BTreeMap<RequiredDistroTool, bool>,
 }
 
 /// Serializes the builder's state as JSON. Returns `None` if part of it cannot be saved, in which case no
 /// build can resume from this step.
 pub(super) fn take(b: &ImageBuilder) -> Option<serde_json::Value> {
-    let SharedBuildState {
+    let AccumulatedBuildSettings {
         distribution,
         remove,
         empty,
@@ -120,7 +120,7 @@ pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Res
             None => b.environ.remove(&name),
         };
     }
-    b.state = SharedBuildState {
+    b.state = AccumulatedBuildSettings {
         distribution: None,
         remove: snapshot.remove,
         empty: snapshot.empty,

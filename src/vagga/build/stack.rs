@@ -24,7 +24,7 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::layers::{
     self, image_layers, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId,
-    BuildLayerMetadata, BuildLayerStagingDir, LayerCacheKeyChain, LayerCacheKeyInputs, DIFF_DIR,
+    BuildLayerMetadata, BuildLayerStagingDir, CommonLayerKeyFields, LayerCacheKeyChain, DIFF_DIR,
 };
 use crate::vagga::storage::{metadata, ContainerImage};
 use crate::vagga::version::ContainerVersionHasher;
@@ -87,7 +87,7 @@ impl BuildOverlayLayerStack {
             .create_staging_dir()
             .with_path("create a directory in", &dir)?;
         let images = dependency_build_ids(job);
-        let context = LayerCacheKeyInputs {
+        let context = CommonLayerKeyFields {
             ids: job.ids,
             settings: &job.project.settings,
             images: &images,
@@ -298,7 +298,7 @@ impl BuildOverlayLayerStack {
         after: &ContainerVersionHasher,
     ) {
         self.chain.steps.truncate(n + 1);
-        let context = LayerCacheKeyInputs {
+        let context = CommonLayerKeyFields {
             ids,
             settings,
             images: &self.images,

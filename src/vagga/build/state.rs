@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::distro::{BaseDistroFeature, DistroPackageManager};
+use super::distro::{DistroPackageManager, RequiredDistroTool};
 use super::step::node::npm::DetectedNpmTool;
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
@@ -15,7 +15,7 @@ use crate::vagga::storage::ImageStartupConfig;
 /// State that is shared between the steps of a build. A derived container restores it by replaying the steps
 /// of its base container.
 #[derive(Default)]
-pub struct SharedBuildState {
+pub struct AccumulatedBuildSettings {
     /// The active base system, if one has been installed.
     pub distribution: Option<Box<dyn DistroPackageManager>>,
     /// Paths to delete at the end of the build (`!Remove`).
@@ -35,7 +35,7 @@ pub struct SharedBuildState {
     /// there is none.
     pub newest_preserved_time: i64,
     /// State shared between Dockerfile instructions, or `None` if the build has none.
-    pub docker: Option<DockerfileBuildState>,
+    pub docker: Option<DockerfileBuildTimeSettings>,
     /// Settings from the most recent `!PipConfig` step.
     pub pip: Option<PipConfigStep>,
     /// The pip installations that steps have used, one for each Python interpreter.
@@ -52,7 +52,7 @@ pub struct SharedBuildState {
     pub tools: BTreeSet<String>,
     /// The base system features that language steps require. The value is `true` if the feature is installed,
     /// and `false` if it is deferred until a program could use it. See `tools.rs`.
-    pub features: BTreeMap<BaseDistroFeature, bool>,
+    pub features: BTreeMap<RequiredDistroTool, bool>,
 }
 
 /// The language package managers that build steps have used.
@@ -67,9 +67,9 @@ pub struct UsedPackageManagers {
 }
 
 /// Build-time state that Dockerfile instructions pass on to later instructions. Settings that stay with the
-/// image are in `SharedBuildState::startup`.
+/// image are in `AccumulatedBuildSettings::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct DockerfileBuildState {
+pub struct DockerfileBuildTimeSettings {
     /// The shell set by `SHELL`, or an empty list for the default shell.
     pub shell: Vec<String>,
     /// Values of the `ARG` variables in the current stage.
@@ -78,7 +78,7 @@ pub struct DockerfileBuildState {
     pub has_command: bool,
 }
 
-impl SharedBuildState {
+impl AccumulatedBuildSettings {
     /// Sets the active base system. Fails if the container already has one.
     pub fn set_distribution(&mut self, new: Box<dyn DistroPackageManager>) -> Result<(), VaggaError> {
         if let Some(old) = &self.distribution {

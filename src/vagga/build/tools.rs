@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use super::distro::{BaseDistroFeature, SavedDistroPackageState};
+use super::distro::{DistroPackageManagerSnapshot, RequiredDistroTool};
 use super::mounts::BuildTimeMount;
 use super::snapshot;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
@@ -30,8 +30,8 @@ use crate::vagga::layers::BuildLayerCacheKey;
 /// The changes to the builder's state, other than files, that result from installing a layer of toolchain
 /// packages.
 #[derive(Debug, Serialize, Deserialize)]
-struct ToolsLayerBuildState {
-    distribution: SavedDistroPackageState,
+struct ToolchainLayerSideEffects {
+    distribution: DistroPackageManagerSnapshot,
     environ: BTreeMap<String, Option<String>>,
     mounted: Vec<BuildTimeMount>,
     made: Vec<PathBuf>,
@@ -40,7 +40,7 @@ struct ToolsLayerBuildState {
 
 /// Installs the missing `features` (tools and libraries) of the base system. Must be called before the
 /// current step makes any other change.
-pub(super) fn provide(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
+pub(super) fn provide(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
     let (for_build, for_runtime): (Vec<_>, Vec<_>) =
         features.iter().partition(|feature| feature.is_build_only());
     for part in [for_runtime, for_build] {
@@ -59,7 +59,7 @@ pub(super) fn provide(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> R
 ///
 /// If a later step runs programs, the features are installed immediately. They then end up below the current
 /// step's layer and remain cached when that step changes.
-pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
+pub(super) fn announce(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
     }
@@ -74,13 +74,13 @@ pub(super) fn announce(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> 
 /// before the current step makes any other change.
 pub(super) fn provide_announced(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let features = b.state.features.iter();
-    let missing: Vec<BaseDistroFeature> = features
+    let missing: Vec<RequiredDistroTool> = features
         .filter_map(|(feature, installed)| (!installed).then_some(*feature))
         .collect();
     provide(b, &missing)
 }
 
-fn provide_as_layer(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> Result<(), VaggaError> {
+fn provide_as_layer(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
     let key = layer_key(b, features)?;
     if let Some(key) = key
         .as_ref()
@@ -107,7 +107,7 @@ fn provide_as_layer(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> Res
         return Ok(());
     };
     let (environ, mounted, made, remove) = before;
-    let provided = ToolsLayerBuildState {
+    let provided = ToolchainLayerSideEffects {
         distribution,
         environ: snapshot::environ_diff(&environ, &b.environ),
         mounted: added_items(&mounted, &b.mounted)
@@ -126,7 +126,7 @@ fn provide_as_layer(b: &mut ImageBuilder, features: &[BaseDistroFeature]) -> Res
 /// build.
 fn layer_key(
     b: &ImageBuilder,
-    features: &[BaseDistroFeature],
+    features: &[RequiredDistroTool],
 ) -> Result<Option<BuildLayerCacheKey>, VaggaError> {
     let (Some(stack), Some(system)) = (&b.stack, distribution_snapshot(b)) else {
         return Ok(None);
@@ -147,21 +147,21 @@ fn layer_key(
     )))
 }
 
-fn distribution_snapshot(b: &ImageBuilder) -> Option<SavedDistroPackageState> {
+fn distribution_snapshot(b: &ImageBuilder) -> Option<DistroPackageManagerSnapshot> {
     b.state.distribution.as_ref()?.save()
 }
 
 fn find_cached_layer(
     b: &ImageBuilder,
     key: &BuildLayerCacheKey,
-) -> Option<(ToolsLayerBuildState, super::stack::OverlayLowerLayerFds)> {
+) -> Option<(ToolchainLayerSideEffects, super::stack::OverlayLowerLayerFds)> {
     let (state, below) = b.stack.as_ref()?.find_tools(key)?;
     Some((serde_json::from_value(state).ok()?, below))
 }
 
 /// Applies the build state saved with a cached layer of toolchain packages, as if this build had installed
 /// the packages itself.
-fn restore_layer_state(b: &mut ImageBuilder, provided: ToolsLayerBuildState) -> Result<(), VaggaError> {
+fn restore_layer_state(b: &mut ImageBuilder, provided: ToolchainLayerSideEffects) -> Result<(), VaggaError> {
     for (name, value) in provided.environ {
         match value {
             Some(value) => b.environ.insert(name, value),

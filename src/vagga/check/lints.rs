@@ -7,8 +7,8 @@ use std::path::Path;
 use super::{networks, paths};
 use crate::vagga::config::dockerfile_expansion;
 use crate::vagga::config::references::{
-    build_references, processes, source_container, volumes, ConfigFinding, ConfigFindingSeverity,
-    ConfigKeyPath,
+    build_references, processes, source_container, volumes, ConfigKeyPath, ConfigProblemSeverity,
+    ConfigValidationProblem,
 };
 use crate::vagga::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, SetupStep,
@@ -19,7 +19,7 @@ use crate::vagga::program::CMDLINE_PLACEHOLDER;
 
 /// Runs all lints. `is_complete` means that `config` is the whole configuration, so unreferenced containers
 /// can be reported as unused.
-pub fn run_lints(config: &ProjectConfig, root: &Path, is_complete: bool) -> Vec<ConfigFinding> {
+pub fn run_lints(config: &ProjectConfig, root: &Path, is_complete: bool) -> Vec<ConfigValidationProblem> {
     let mut findings = Vec::new();
     for (name, command) in &config.commands {
         lint_command(config, name, command, &mut findings);
@@ -45,14 +45,14 @@ fn lint_command(
     config: &ProjectConfig,
     name: &str,
     command: &ProjectCommandConfig,
-    findings: &mut Vec<ConfigFinding>,
+    findings: &mut Vec<ConfigValidationProblem>,
 ) {
     let trail = ConfigKeyPath::new("commands", name);
     if let Err(failure) = DocoptSpec::for_command(name, command) {
         findings.push(
             trail
                 .join("options")
-                .finding(ConfigFindingSeverity::FailsOnUse, failure.message),
+                .finding(ConfigProblemSeverity::FailsOnUse, failure.message),
         );
     }
     for (n, alias) in command.common().aliases.iter().enumerate() {
@@ -63,7 +63,7 @@ fn lint_command(
                 trail
                     .join("aliases")
                     .join(n)
-                    .finding(ConfigFindingSeverity::Suspicious, text),
+                    .finding(ConfigProblemSeverity::Suspicious, text),
             );
         }
     }
@@ -79,7 +79,7 @@ fn lint_command(
             findings.push(
                 trail
                     .join("children")
-                    .finding(ConfigFindingSeverity::FailsOnUse, text),
+                    .finding(ConfigProblemSeverity::FailsOnUse, text),
             );
         }
         for (child, info) in &group.children {
@@ -92,7 +92,7 @@ fn lint_command(
 }
 
 /// Reports `!Dockerfile` steps that cannot be built.
-fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigFinding>) {
+fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigValidationProblem>) {
     for (name, container) in &config.containers {
         for (n, step) in container.setup.iter().enumerate() {
             let SetupStep::Dockerfile(step) = step else {
@@ -104,14 +104,14 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
                 || dockerfile_expansion::find_error(step, root).filter(|_| root.join(&step.path).exists());
             if let Some(text) = not_first_error.or_else(expansion_error) {
                 let trail = ConfigKeyPath::new("containers", name).join("setup").join(n);
-                findings.push(trail.finding(ConfigFindingSeverity::FailsOnUse, text));
+                findings.push(trail.finding(ConfigProblemSeverity::FailsOnUse, text));
             }
         }
     }
 }
 
 /// Reports containers that run shell scripts but whose `default-shell` lacks the `$cmdline` placeholder.
-fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
+fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigValidationProblem>) {
     let runs_shell_script =
         |info: &&ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Shell(_));
     let script_containers: BTreeSet<&str> = processes(config)
@@ -130,7 +130,7 @@ fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>)
                  `run` is ignored"
             );
             let key_path = ConfigKeyPath::new("containers", name).join("default_shell");
-            findings.push(key_path.finding(ConfigFindingSeverity::FailsOnUse, text));
+            findings.push(key_path.finding(ConfigProblemSeverity::FailsOnUse, text));
         }
     }
 }
@@ -141,7 +141,7 @@ fn lint_process(
     trail: &ConfigKeyPath,
     subject: &str,
     info: &ContainerCommandConfig,
-    findings: &mut Vec<ConfigFinding>,
+    findings: &mut Vec<ConfigValidationProblem>,
 ) {
     lint_unexpanded_variables(trail, &info.environ, findings);
     let container = config.containers.get(&info.container);
@@ -153,7 +153,7 @@ fn lint_process(
         findings.push(
             trail
                 .join("container")
-                .finding(ConfigFindingSeverity::FailsOnUse, text),
+                .finding(ConfigProblemSeverity::FailsOnUse, text),
         );
     }
     if info.common.options.is_some() && info.accepts_arguments == Some(true) {
@@ -161,7 +161,7 @@ fn lint_process(
         findings.push(
             trail
                 .join("accepts_arguments")
-                .finding(ConfigFindingSeverity::Suspicious, text),
+                .finding(ConfigProblemSeverity::Suspicious, text),
         );
     }
     let port = |text: &str| text.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
@@ -174,7 +174,7 @@ fn lint_process(
         findings.push(
             trail
                 .join("ready")
-                .finding(ConfigFindingSeverity::Suspicious, text),
+                .finding(ConfigProblemSeverity::Suspicious, text),
         );
     }
 }
@@ -184,7 +184,7 @@ fn lint_process(
 fn lint_unexpanded_variables(
     trail: &ConfigKeyPath,
     environ: &BTreeMap<String, String>,
-    findings: &mut Vec<ConfigFinding>,
+    findings: &mut Vec<ConfigValidationProblem>,
 ) {
     let has_reference = |value: &str| {
         let mut after = value.split("${").skip(1);
@@ -200,7 +200,7 @@ fn lint_unexpanded_variables(
             trail
                 .join("environ")
                 .join(name)
-                .finding(ConfigFindingSeverity::Suspicious, text),
+                .finding(ConfigProblemSeverity::Suspicious, text),
         );
     }
 }
@@ -212,7 +212,7 @@ fn lint_service_keys(
     trail: &ConfigKeyPath,
     subject: &str,
     info: &ContainerCommandConfig,
-    findings: &mut Vec<ConfigFinding>,
+    findings: &mut Vec<ConfigValidationProblem>,
 ) {
     let set = [
         ("epilog", info.common.epilog.is_some()),
@@ -225,11 +225,11 @@ fn lint_service_keys(
             "`{}` of {subject} has no effect; set it on the service group instead",
             key.replace('_', "-")
         );
-        findings.push(trail.join(key).finding(ConfigFindingSeverity::Suspicious, text));
+        findings.push(trail.join(key).finding(ConfigProblemSeverity::Suspicious, text));
     }
 }
 
-fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
+fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigValidationProblem>) {
     let is_capsule = |c: &ProjectCommandConfig| matches!(c, ProjectCommandConfig::CapsuleCommand(_));
     let mut used: BTreeSet<&str> = processes(config).map(|info| info.container.as_str()).collect();
     used.extend(volumes(config).filter_map(source_container).map(String::as_str));
@@ -243,7 +243,7 @@ fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigFindi
         {
             let text = format!("container {name:?} is not used by any command, volume or container");
             findings.push(
-                ConfigKeyPath::new("containers", name).finding(ConfigFindingSeverity::Suspicious, text),
+                ConfigKeyPath::new("containers", name).finding(ConfigProblemSeverity::Suspicious, text),
             );
         }
     }

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use super::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use super::config::lookup::{self, ProjectConfigFiles};
-use super::config::references::{self, ConfigFinding, ConfigFindingSeverity};
-use super::config::{settings_files, ConfigEntrySourceFiles};
+use super::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
+use super::config::{settings_files, DefinitionFilesByName};
 use super::failure::VaggaError;
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
@@ -102,7 +102,7 @@ fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> Project
 /// Groups load errors and findings by the file in which they occur.
 fn problems_by_file(
     loaded: LoadedProjectConfig,
-    findings: Vec<ConfigFinding>,
+    findings: Vec<ConfigValidationProblem>,
     project_files: &ProjectConfigFiles,
 ) -> BTreeMap<PathBuf, ConfigDiagnosticList> {
     let LoadedProjectConfig {
@@ -141,7 +141,10 @@ fn problems_by_file(
 }
 
 /// Returns the file that defines the command or container that `finding` refers to.
-fn defining_file<'a>(finding: &ConfigFinding, origins: &'a ConfigEntrySourceFiles) -> Option<&'a PathBuf> {
+fn defining_file<'a>(
+    finding: &ConfigValidationProblem,
+    origins: &'a DefinitionFilesByName,
+) -> Option<&'a PathBuf> {
     let name = finding.path.get(1)?;
     match finding.path.first().map(String::as_str) {
         Some("commands") => origins.commands.get(name),
@@ -150,9 +153,9 @@ fn defining_file<'a>(finding: &ConfigFinding, origins: &'a ConfigEntrySourceFile
     }
 }
 
-fn locate_finding(finding: &ConfigFinding, document: &YamlDocument) -> ConfigDiagnostic {
+fn locate_finding(finding: &ConfigValidationProblem, document: &YamlDocument) -> ConfigDiagnostic {
     let stage = ConfigErrorStage::Consistency {
-        error: finding.severity != ConfigFindingSeverity::Suspicious,
+        error: finding.severity != ConfigProblemSeverity::Suspicious,
     };
     let position = document.location_of(&finding.path).unwrap_or(FILE_START);
     ConfigDiagnostic::new(stage, position, finding.text.clone())

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::vagga::config::references::{ConfigFinding, ConfigFindingSeverity, ConfigKeyPath};
+use crate::vagga::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
 use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 use crate::vagga::run::supervision::background::can_run_in_background;
 
 /// Adds one finding for each command whose prerequisites are not all in the same network.
-pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) {
+pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigValidationProblem>) {
     for (name, command) in &config.commands {
         let services: Vec<&str> = all_prerequisites(config, command)
             .into_iter()
@@ -28,7 +28,7 @@ pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigFinding>) 
                  command can join only one"
             );
             let key_path = ConfigKeyPath::new("commands", name).join("prerequisites");
-            findings.push(key_path.finding(ConfigFindingSeverity::FailsOnUse, text));
+            findings.push(key_path.finding(ConfigProblemSeverity::FailsOnUse, text));
         }
     }
 }

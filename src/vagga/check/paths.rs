@@ -6,10 +6,10 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::config::document::symlink_escape_message;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::config::references::{ConfigFinding, ConfigFindingSeverity, ConfigKeyPath};
+use crate::vagga::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
 use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
 
-pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigFinding>) {
+pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigValidationProblem>) {
     let Ok(project_root) = ConfinedRootDir::open(root) else {
         return;
     };
@@ -30,20 +30,20 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
             if is_outside(&project_root, &path, step.accepts_symlinks()) {
                 add(
                     key_path,
-                    ConfigFindingSeverity::FailsOnUse,
+                    ConfigProblemSeverity::FailsOnUse,
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if !path.starts_with(".vagga") && is_outside(&project_root, &path, false) {
                 // The step reads the symlink itself, but the user probably means the file that it points to.
                 add(
                     key_path,
-                    ConfigFindingSeverity::Suspicious,
+                    ConfigProblemSeverity::Suspicious,
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if is_plain_relative && !project_root.exists(&path) {
                 add(
                     key_path,
-                    ConfigFindingSeverity::Suspicious,
+                    ConfigProblemSeverity::Suspicious,
                     format!("{subject}: {path:?} does not exist"),
                 );
             }
@@ -56,7 +56,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 );
                 add(
                     trail.join("image_cache_keyring"),
-                    ConfigFindingSeverity::FailsOnUse,
+                    ConfigProblemSeverity::FailsOnUse,
                     text,
                 );
             }
@@ -72,7 +72,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 let key_path = trail.join("volumes").join(target.display());
                 add(
                     key_path,
-                    ConfigFindingSeverity::FailsOnUse,
+                    ConfigProblemSeverity::FailsOnUse,
                     format!("volume {target:?}: {}", symlink_escape_message(source, root)),
                 );
             }

@@ -14,7 +14,7 @@ use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::cli::output::{print, replace_line};
 use crate::sys::fs::{lock, remove_tree, FileLock};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::tty;
 use crate::vagga::ids::{self, ContainerIdMaps};
@@ -203,7 +203,7 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
     let pipes = process::pipe().and_then(|go| Ok((go, process::pipe()?)));
     let ((go_read, go), (report, report_write)) = pipes.map_err(|e| removal_failure(e.to_string()))?;
     match process::fork(NamespaceFlags::USER) {
-        Ok(ForkOutcome::Child) => {
+        Ok(ForkParentOrChild::Child) => {
             drop((go, report));
             process::exit_now(remove_in_child(
                 paths,
@@ -211,7 +211,7 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
                 File::from(report_write),
             ))
         }
-        Ok(ForkOutcome::Parent(child)) => {
+        Ok(ForkParentOrChild::Parent(child)) => {
             drop((go_read, report_write));
             supervise_removal(&maps, &child, File::from(go), File::from(report))
         }

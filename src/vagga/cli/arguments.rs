@@ -1,21 +1,21 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
-use super::parser::{VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{VaggaCliOptionSpec, EXCLUDE, ONLY, SUPERVISE};
 use super::{compose_hints, globals};
 use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig};
-use crate::vagga::docopt::{DocoptParseOutcome, DocoptSpec};
+use crate::vagga::docopt::{DocoptSpec, DocoptValuesOrHelp};
 use crate::vagga::failure::VaggaError;
-use crate::vagga::options::ContainerBuildMode;
+use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::run::UserCommandArguments;
 
 /// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProjectCommandRequest {
+pub enum ProjectCommandCliAction {
     /// Print this help text and exit with code 0.
     Help(String),
     /// Run the command. The options of a service group may override the build mode.
-    Run(UserCommandArguments, Option<ContainerBuildMode>),
+    Run(UserCommandArguments, Option<ContainerRebuildPolicy>),
 }
 
 /// Parses the arguments of the command `name`.
@@ -26,7 +26,7 @@ pub fn parse_arguments(
     name: &str,
     command: &ProjectCommandConfig,
     args: &[String],
-) -> Result<ProjectCommandRequest, VaggaError> {
+) -> Result<ProjectCommandCliAction, VaggaError> {
     if let Some(document) = DocoptSpec::for_command(name, command)? {
         return parse_with_docopt(&document, name, args);
     }
@@ -37,7 +37,7 @@ pub fn parse_arguments(
                 positional: words,
                 ..UserCommandArguments::default()
             };
-            Ok(ProjectCommandRequest::Run(arguments, None))
+            Ok(ProjectCommandCliAction::Run(arguments, None))
         } else {
             parse_with_flags(name, command, &[], args)
         }
@@ -73,17 +73,17 @@ fn parse_with_docopt(
     document: &DocoptSpec,
     name: &str,
     args: &[String],
-) -> Result<ProjectCommandRequest, VaggaError> {
+) -> Result<ProjectCommandCliAction, VaggaError> {
     match document.parse_args(name, args) {
-        Ok(DocoptParseOutcome::Help(text)) => Ok(ProjectCommandRequest::Help(text)),
-        Ok(DocoptParseOutcome::Values(values)) => {
+        Ok(DocoptValuesOrHelp::Help(text)) => Ok(ProjectCommandCliAction::Help(text)),
+        Ok(DocoptValuesOrHelp::Values(values)) => {
             let arguments = UserCommandArguments {
                 positional: Vec::new(),
                 variables: values.variables,
                 only: values.only,
                 exclude: values.exclude,
             };
-            Ok(ProjectCommandRequest::Run(arguments, None))
+            Ok(ProjectCommandCliAction::Run(arguments, None))
         }
         Err(message) => {
             let usage = document.usage();
@@ -99,7 +99,7 @@ fn parse_with_flags(
     command: &ProjectCommandConfig,
     flags: &[VaggaCliOptionSpec],
     args: &[String],
-) -> Result<ProjectCommandRequest, VaggaError> {
+) -> Result<ProjectCommandCliAction, VaggaError> {
     let program = format!("vagga {name}");
     let grammar = VaggaCommandLineGrammar {
         program: &program,
@@ -110,15 +110,15 @@ fn parse_with_flags(
         keep_double_dash: false,
     };
     match grammar.parse(args) {
-        VaggaArgParseOutcome::Help(text) => Ok(ProjectCommandRequest::Help(text)),
-        VaggaArgParseOutcome::UsageError(text) => Err(usage_error(text)),
-        VaggaArgParseOutcome::Success(parsed) => {
+        VaggaCliParseResult::Help(text) => Ok(ProjectCommandCliAction::Help(text)),
+        VaggaCliParseResult::UsageError(text) => Err(usage_error(text)),
+        VaggaCliParseResult::Success(parsed) => {
             let arguments = UserCommandArguments {
                 only: parsed.values(ONLY.key),
                 exclude: parsed.values(EXCLUDE.key),
                 ..UserCommandArguments::default()
             };
-            Ok(ProjectCommandRequest::Run(
+            Ok(ProjectCommandCliAction::Run(
                 arguments,
                 globals::build_mode(&parsed),
             ))
@@ -150,7 +150,7 @@ mod tests {
 
     fn run(c: &ProjectCommandConfig, line: &str) -> UserCommandArguments {
         match parse_arguments("cmd", c, &words(line)) {
-            Ok(ProjectCommandRequest::Run(arguments, _)) => arguments,
+            Ok(ProjectCommandCliAction::Run(arguments, _)) => arguments,
             other => panic!("{line}: {other:?}"),
         }
     }
@@ -185,7 +185,7 @@ mod tests {
         );
         let e = parse_arguments("cmd", &c, &words("--x")).unwrap_err();
         assert!(e.message.contains("Unknown option --x"), "{e}");
-        let Ok(ProjectCommandRequest::Help(text)) = parse_arguments("cmd", &c, &words("--help")) else {
+        let Ok(ProjectCommandCliAction::Help(text)) = parse_arguments("cmd", &c, &words("--help")) else {
             panic!()
         };
         assert!(text.starts_with("Usage:\n  vagga cmd\n\nDoes it\n"), "{text}");
@@ -200,14 +200,14 @@ mod tests {
     #[test]
     fn service_groups_accept_selections_and_build_modes() {
         let c = ProjectCommandConfig::Supervise(group([("a", command()), ("b", command())]));
-        let Ok(ProjectCommandRequest::Run(arguments, mode)) =
+        let Ok(ProjectCommandCliAction::Run(arguments, mode)) =
             parse_arguments("g", &c, &words("--only a b --no-build --exclude c"))
         else {
             panic!()
         };
         assert_eq!(arguments.only, ["a", "b"]);
         assert_eq!(arguments.exclude, ["c"]);
-        assert_eq!(mode, Some(ContainerBuildMode::NoBuild));
+        assert_eq!(mode, Some(ContainerRebuildPolicy::NoBuild));
         assert_eq!(parse_arguments("g", &c, &words("x")).unwrap_err().exit, 122);
     }
 
@@ -226,7 +226,7 @@ mod tests {
         );
         assert!(matches!(
             parse_arguments("cmd", &c, &words("-h")),
-            Ok(ProjectCommandRequest::Help(_))
+            Ok(ProjectCommandCliAction::Help(_))
         ));
     }
 

@@ -4,7 +4,7 @@ use super::arguments::usage_error;
 use super::commands;
 use super::dispatch;
 use super::output;
-use super::parser::{ParsedVaggaArgs, VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
 use crate::cli::{CliSubcommandSpec, PositionalArg};
 use crate::vagga::config::VaggaProject;
@@ -135,32 +135,32 @@ impl BuiltinCommand {
     pub fn run(&self, globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
         match (self.handler, self.parse(args)) {
             (BuiltinCommandHandler::RawArgs(handler), _) => handler(globals, args),
-            (_, VaggaArgParseOutcome::Help(text)) => output::out(&text),
-            (BuiltinCommandHandler::Standalone(handler), VaggaArgParseOutcome::Success(parsed)) => {
+            (_, VaggaCliParseResult::Help(text)) => output::out(&text),
+            (BuiltinCommandHandler::Standalone(handler), VaggaCliParseResult::Success(parsed)) => {
                 handler(&parsed)
             }
-            (BuiltinCommandHandler::Standalone(_), VaggaArgParseOutcome::UsageError(text)) => {
+            (BuiltinCommandHandler::Standalone(_), VaggaCliParseResult::UsageError(text)) => {
                 Err(usage_error(text))
             }
-            (BuiltinCommandHandler::Project(handler), VaggaArgParseOutcome::Success(parsed)) => {
+            (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
                 handler(&dispatch::checked_project(globals)?, globals, &parsed)
             }
-            (BuiltinCommandHandler::Project(_), VaggaArgParseOutcome::UsageError(text)) => {
+            (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
                 dispatch::checked_project(globals).and(Err(usage_error(text)))
             }
         }
     }
 
     /// Parses the command's arguments.
-    pub fn parse(&self, args: &[String]) -> VaggaArgParseOutcome {
+    pub fn parse(&self, args: &[String]) -> VaggaCliParseResult {
         if commands::is_help_request(args) {
-            return VaggaArgParseOutcome::Help(self.help());
+            return VaggaCliParseResult::Help(self.help());
         }
         if self.ignores_arguments {
-            return VaggaArgParseOutcome::Success(ParsedVaggaArgs::default());
+            return VaggaCliParseResult::Success(ParsedVaggaArgs::default());
         }
         match self.with_grammar(|grammar| grammar.parse(args)) {
-            VaggaArgParseOutcome::Help(_) => VaggaArgParseOutcome::Help(self.help()),
+            VaggaCliParseResult::Help(_) => VaggaCliParseResult::Help(self.help()),
             outcome => outcome,
         }
     }

@@ -14,7 +14,7 @@ use super::import;
 use super::invocation;
 use super::listing;
 use super::output;
-use super::parser::{ParsedVaggaArgs, VaggaArgParseOutcome, VaggaCommandLineGrammar};
+use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
 use crate::vagga::config::{load_orphaned_project, load_project, owner, VaggaProject};
@@ -94,10 +94,10 @@ fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
         Err(failure) => return project().and(Err(failure)),
     };
     match outcome {
-        VaggaArgParseOutcome::Help(_) => output::out(&help()),
-        VaggaArgParseOutcome::UsageError(text) => project().and(Err(super::arguments::usage_error(text))),
-        VaggaArgParseOutcome::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
-        VaggaArgParseOutcome::Success(parsed) => run_parsed(&parsed),
+        VaggaCliParseResult::Help(_) => output::out(&help()),
+        VaggaCliParseResult::UsageError(text) => project().and(Err(super::arguments::usage_error(text))),
+        VaggaCliParseResult::Success(parsed) if parsed.has(VERSION.key) => output::out(&version()),
+        VaggaCliParseResult::Success(parsed) => run_parsed(&parsed),
     }
 }
 

@@ -5,7 +5,7 @@ use super::table::{
     CONTAINERS_ONLY, ENV, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_PREREQUISITES,
     NO_VERSION_CHECK, USE_ENV, VERBOSE,
 };
-use crate::vagga::options::{ContainerBuildMode, VaggaGlobalOptions};
+use crate::vagga::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 
 /// Extracts the global options from a parsed command line.
 pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
@@ -26,11 +26,11 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
 }
 
 /// Returns the build mode selected by the last build mode flag, if any.
-pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<ContainerBuildMode> {
+pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<ContainerRebuildPolicy> {
     let modes = [
-        (NO_IMAGE_DOWNLOAD, ContainerBuildMode::NoImageDownload),
-        (NO_BUILD, ContainerBuildMode::NoBuild),
-        (NO_VERSION_CHECK, ContainerBuildMode::NoVersionCheck),
+        (NO_IMAGE_DOWNLOAD, ContainerRebuildPolicy::NoImageDownload),
+        (NO_BUILD, ContainerRebuildPolicy::NoBuild),
+        (NO_VERSION_CHECK, ContainerRebuildPolicy::NoVersionCheck),
     ];
     let mode = |key| {
         modes
@@ -65,7 +65,7 @@ mod tests {
             positionals: Vec::new(),
         };
         let g = read(&parsed);
-        assert_eq!(g.build_mode, ContainerBuildMode::NoBuild);
+        assert_eq!(g.build_mode, ContainerRebuildPolicy::NoBuild);
         assert_eq!(g.environ, [("A".into(), Some("b=c".into())), ("Z".into(), None)]);
         assert_eq!(read(&ParsedVaggaArgs::default()), VaggaGlobalOptions::default());
     }

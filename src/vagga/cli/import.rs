@@ -9,7 +9,7 @@ use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
 use crate::vagga::config::{load_project, lookup};
 use crate::vagga::failure::VaggaError;
-use crate::vagga::import::{self, GeneratedVaggaConfig, ImportSourceFile};
+use crate::vagga::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
 use crate::vagga::oci::HostRegistryConfig;
 
 /// The flag that prints the generated file instead of writing it.
@@ -48,8 +48,10 @@ pub fn with_import_hint(failure: VaggaError, dir: &Path) -> VaggaError {
         return failure;
     }
     let (name, command) = match import::detect_source(dir) {
-        Some(ImportSourceFile::Compose(name) | ImportSourceFile::Procfile(name)) => (name, "_import"),
-        Some(ImportSourceFile::Project(name)) => (name, "_init"),
+        Some(ImportableProjectFile::Compose(name) | ImportableProjectFile::Procfile(name)) => {
+            (name, "_import")
+        }
+        Some(ImportableProjectFile::Project(name)) => (name, "_init"),
         None => return failure,
     };
     failure.with_hint(format!(

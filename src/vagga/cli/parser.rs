@@ -7,7 +7,7 @@ pub type VaggaCommandLineGrammar<'a> = crate::cli::CommandLineGrammar<'a, VaggaC
 /// The options and positional arguments of a parsed vagga command line.
 pub type ParsedVaggaArgs = crate::cli::ParsedArgs<VaggaCliOptionId>;
 /// The result of parsing a vagga command line.
-pub type VaggaArgParseOutcome = crate::cli::ArgParseOutcome<VaggaCliOptionId>;
+pub type VaggaCliParseResult = crate::cli::CliParseResult<VaggaCliOptionId>;
 
 impl VaggaCommandLineGrammar<'static> {
     /// The grammar of the top-level `vagga` command line.
@@ -36,19 +36,19 @@ mod tests {
 
     fn global(line: &str) -> ParsedVaggaArgs {
         match VaggaCommandLineGrammar::GLOBAL.parse(&words(line)) {
-            VaggaArgParseOutcome::Success(parsed) => parsed,
+            VaggaCliParseResult::Success(parsed) => parsed,
             other => panic!("{line}: {other:?}"),
         }
     }
 
     fn parse_error(grammar: &VaggaCommandLineGrammar<'_>, line: &str) -> String {
         match grammar.parse(&words(line)) {
-            VaggaArgParseOutcome::UsageError(text) => text,
+            VaggaCliParseResult::UsageError(text) => text,
             other => panic!("{line}: {other:?}"),
         }
     }
 
-    fn builtin(name: &str, line: &str) -> VaggaArgParseOutcome {
+    fn builtin(name: &str, line: &str) -> VaggaCliParseResult {
         BuiltinCommand::find(name).unwrap().parse(&words(line))
     }
 
@@ -103,14 +103,14 @@ mod tests {
             );
             assert!(text.contains(part), "{text}");
         }
-        let VaggaArgParseOutcome::UsageError(text) = builtin("_build", "a b") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("_build", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
             "Usage:\n  vagga _build [OPTIONS] [CONTAINER]\nvagga _build: Unexpected argument b\n"
         );
-        let VaggaArgParseOutcome::UsageError(text) = builtin("_version_hash", "") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "") else {
             panic!()
         };
         assert!(
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn help_lists_every_option() {
-        let VaggaArgParseOutcome::Help(text) = VaggaCommandLineGrammar::GLOBAL.parse(&words("--no-build -h"))
+        let VaggaCliParseResult::Help(text) = VaggaCommandLineGrammar::GLOBAL.parse(&words("--no-build -h"))
         else {
             panic!()
         };
@@ -142,18 +142,18 @@ mod tests {
 
     #[test]
     fn run_passes_everything_after_the_container() {
-        let VaggaArgParseOutcome::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
+        let VaggaCliParseResult::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
             panic!()
         };
         assert!(p.options.len() == 2 && p.has(NO_BUILD.key));
         assert_eq!(p.positionals, ["bb", "sh", "-c", "--", "x"]);
         assert!(matches!(
             builtin("_run", "--writeable bb true"),
-            VaggaArgParseOutcome::Success(_)
+            VaggaCliParseResult::Success(_)
         ));
         assert!(matches!(
             builtin("_run", "bb"),
-            VaggaArgParseOutcome::UsageError(_)
+            VaggaCliParseResult::UsageError(_)
         ));
     }
 
@@ -167,7 +167,7 @@ mod tests {
             stop_at_first_positional: false,
             keep_double_dash: false,
         };
-        let VaggaArgParseOutcome::Success(p) =
+        let VaggaCliParseResult::Success(p) =
             grammar.parse(&words("--only a b --no-build --exclude c --only d"))
         else {
             panic!()

@@ -112,11 +112,11 @@ impl PrerequisiteExpander<'_> {
 
 /// Returns the arguments of a command that is invoked without any, including the defaults from its `options`.
 pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserCommandArguments, VaggaError> {
-    use super::arguments::{parse_arguments, ProjectCommandRequest};
+    use super::arguments::{parse_arguments, ProjectCommandCliAction};
     let (name, command) = names::find(config, name)?;
     match parse_arguments(name, command, &[])? {
-        ProjectCommandRequest::Run(arguments, _) => Ok(arguments),
-        ProjectCommandRequest::Help(_) => Ok(UserCommandArguments::default()),
+        ProjectCommandCliAction::Run(arguments, _) => Ok(arguments),
+        ProjectCommandCliAction::Help(_) => Ok(UserCommandArguments::default()),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use super::arguments::{self, ProjectCommandRequest};
+use super::arguments::{self, ProjectCommandCliAction};
 use super::names;
 use super::output;
 use super::prerequisites::{self, ProjectCommandInvocation};
@@ -12,12 +12,12 @@ use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::build;
 use crate::vagga::config::{references, ProjectCommandConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::options::{ContainerBuildMode, VaggaGlobalOptions};
+use crate::vagga::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 use crate::vagga::run;
 use crate::vagga::run::setup::persistent;
 use crate::vagga::run::setup::spawner::NetworkToJoin;
 use crate::vagga::run::supervision::background::{
-    can_run_in_background, BackgroundServiceGroupHandle, PrerequisiteServices, ServiceStartOutcome,
+    can_run_in_background, BackgroundGroupStartResult, BackgroundServiceGroupHandle, PrerequisiteServices,
 };
 use crate::vagga::storage::ProjectStorage;
 
@@ -44,8 +44,8 @@ pub fn run_commands(
     for RequestedProjectCommand { name_or_alias, args } in invocations {
         let (name, command) = names::find(&project.config, &name_or_alias)?;
         match arguments::parse_arguments(name, command, &args)? {
-            ProjectCommandRequest::Help(text) => return output::out(&sanitize_for_terminal(&text)),
-            ProjectCommandRequest::Run(arguments, mode) => {
+            ProjectCommandCliAction::Help(text) => return output::out(&sanitize_for_terminal(&text)),
+            ProjectCommandCliAction::Run(arguments, mode) => {
                 globals.build_mode = mode.unwrap_or(globals.build_mode);
                 let name = name.to_string();
                 requested.push(ProjectCommandInvocation { name, arguments });
@@ -154,13 +154,17 @@ impl CommandSequenceRunner<'_> {
             {
                 run::start_or_join_services(project, globals, (name, group), arguments, &background)?
             }
-            _ => {
-                ServiceStartOutcome::Exited(run::run_command(project, globals, name, arguments, &background)?)
-            }
+            _ => BackgroundGroupStartResult::Exited(run::run_command(
+                project,
+                globals,
+                name,
+                arguments,
+                &background,
+            )?),
         };
         match outcome {
-            ServiceStartOutcome::Exited(status) => Ok(status),
-            ServiceStartOutcome::Ready(services) => {
+            BackgroundGroupStartResult::Exited(status) => Ok(status),
+            BackgroundGroupStartResult::Ready(services) => {
                 running.push(services);
                 Ok(0)
             }
@@ -219,10 +223,12 @@ fn ensure_containers(
     project: &VaggaProject,
     storage: &ProjectStorage,
     containers: &[String],
-    mode: ContainerBuildMode,
+    mode: ContainerRebuildPolicy,
 ) -> Result<(), VaggaError> {
     let mode = match mode {
-        ContainerBuildMode::Normal if !project.settings.version_check => ContainerBuildMode::NoVersionCheck,
+        ContainerRebuildPolicy::Normal if !project.settings.version_check => {
+            ContainerRebuildPolicy::NoVersionCheck
+        }
         mode => mode,
     };
     build::ensure_for_commands(project, storage, containers, mode)

@@ -3,9 +3,7 @@
 
 use super::commands::ALL;
 use super::manual::MANUAL;
-use crate::cli::{
-    CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionSource,
-};
+use crate::cli::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 /// Identifies an option by its first name. Only [`flag`] creates a key, so code can look up only options that
 /// exist.
@@ -13,13 +11,13 @@ use crate::cli::{
 pub struct VaggaCliOptionId(&'static str);
 
 /// Completes the name of any container.
-pub const CONTAINERS: ShellCompletionSource = ShellCompletionSource::Dynamic("container");
+pub const CONTAINERS: ShellCompletionKind = ShellCompletionKind::Dynamic("container");
 /// Completes the name of a container that can run programs.
-pub const RUNNABLE: ShellCompletionSource = ShellCompletionSource::Dynamic("container to run in");
+pub const RUNNABLE: ShellCompletionKind = ShellCompletionKind::Dynamic("container to run in");
 /// Completes the name of a command, service group or service.
-pub const RUNNING: ShellCompletionSource = ShellCompletionSource::Dynamic("group or child");
+pub const RUNNING: ShellCompletionKind = ShellCompletionKind::Dynamic("group or child");
 /// Completes the name of a project command or built-in command.
-pub const COMMANDS: ShellCompletionSource = ShellCompletionSource::Dynamic("command");
+pub const COMMANDS: ShellCompletionKind = ShellCompletionKind::Dynamic("command");
 
 /// A command-line option of vagga.
 pub type VaggaCliOptionSpec = crate::cli::CliOption<VaggaCliOptionId>;
@@ -120,7 +118,7 @@ pub const GLOBAL_POSITIONALS: &[PositionalArg] = &[
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Arguments for the command",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ];
 

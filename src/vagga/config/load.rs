@@ -20,7 +20,7 @@ const MAX_MIXINS: usize = 200;
 
 /// The file in which each command and each container is defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ConfigEntrySourceFiles {
+pub struct DefinitionFilesByName {
     /// Defining file by command name.
     pub commands: BTreeMap<String, PathBuf>,
     /// Defining file by container name.
@@ -87,7 +87,7 @@ pub fn problems_to_failure(problems: &ConfigDiagnosticList) -> VaggaError {
     VaggaError::new(format!("{problems}\n")).with_exit(exit::CONFIG)
 }
 
-fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, ConfigEntrySourceFiles), VaggaError> {
+fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionFilesByName), VaggaError> {
     let loaded = read_files(files, false);
     for InvalidConfigFile { path, problems } in loaded.invalid_files {
         if files.main.as_ref() == Some(&path) {
@@ -115,7 +115,7 @@ pub struct LoadedProjectConfig {
     /// The merged configuration.
     pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: ConfigEntrySourceFiles,
+    pub origins: DefinitionFilesByName,
     /// Files that failed to load.
     pub invalid_files: Vec<InvalidConfigFile>,
     /// Errors for `mixins` entries that were rejected before the mixin was read. Each error has the path of

@@ -37,7 +37,7 @@ pub use command::{
     ServiceGroupConfig,
 };
 pub use container::VaggaContainerConfig;
-pub use load::{load_file, load_orphaned_project, load_project, ConfigEntrySourceFiles};
+pub use load::{load_file, load_orphaned_project, load_project, DefinitionFilesByName};
 pub use project::VaggaProject;
 pub use range::ConfiguredIdRange;
 pub use settings::VaggaSettings;

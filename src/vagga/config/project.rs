@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{ConfigEntrySourceFiles, ProjectConfig, VaggaSettings};
+use super::{DefinitionFilesByName, ProjectConfig, VaggaSettings};
 use crate::config::document::symlink_escape_message;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
@@ -21,7 +21,7 @@ pub struct VaggaProject {
     /// The merged configuration (main file, mixins, local files).
     pub config: ProjectConfig,
     /// The file that defines each command and container.
-    pub origins: ConfigEntrySourceFiles,
+    pub origins: DefinitionFilesByName,
     /// The merged settings (user, environment, project).
     pub settings: VaggaSettings,
 }

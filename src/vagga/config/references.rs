@@ -12,7 +12,7 @@ use crate::vagga::failure::{exit, VaggaError};
 
 /// The severity of a configuration finding, from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ConfigFindingSeverity {
+pub enum ConfigProblemSeverity {
     /// The whole configuration is rejected.
     Fatal,
     /// The affected command or container fails when it is used.
@@ -23,8 +23,8 @@ pub enum ConfigFindingSeverity {
 
 /// A problem found by validating a configuration as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigFinding {
-    pub severity: ConfigFindingSeverity,
+pub struct ConfigValidationProblem {
+    pub severity: ConfigProblemSeverity,
     /// Keys from the root of the configuration to the offending value. Sequence elements appear as indices.
     pub path: Vec<String>,
     /// One-line message that also names the affected command or container.
@@ -49,8 +49,8 @@ impl ConfigKeyPath {
     }
 
     /// Creates a finding for the value at this path.
-    pub fn finding(self, severity: ConfigFindingSeverity, text: String) -> ConfigFinding {
-        ConfigFinding {
+    pub fn finding(self, severity: ConfigProblemSeverity, text: String) -> ConfigValidationProblem {
+        ConfigValidationProblem {
             severity,
             path: self.0,
             text,
@@ -64,7 +64,7 @@ impl ConfigKeyPath {
 pub fn check(config: &ProjectConfig) -> Result<(), VaggaError> {
     for finding in findings(config) {
         match finding.severity {
-            ConfigFindingSeverity::Fatal => return Err(VaggaError::new(finding.text).with_exit(exit::CONFIG)),
+            ConfigProblemSeverity::Fatal => return Err(VaggaError::new(finding.text).with_exit(exit::CONFIG)),
             _ => log::warn!("{}", finding.text),
         }
     }
@@ -72,7 +72,7 @@ pub fn check(config: &ProjectConfig) -> Result<(), VaggaError> {
 }
 
 /// Returns all findings for `config`, most severe first.
-pub fn findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
+pub fn findings(config: &ProjectConfig) -> Vec<ConfigValidationProblem> {
     let mut list = build_findings(config);
     for (name, command) in &config.commands {
         command_findings(config, name, command, &mut list);
@@ -88,7 +88,7 @@ pub fn findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
 }
 
 /// Reports build steps that refer to undefined containers, followed by dependency cycles.
-fn build_findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
+fn build_findings(config: &ProjectConfig) -> Vec<ConfigValidationProblem> {
     let mut list = Vec::new();
     let mut graph: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, container) in &config.containers {
@@ -100,12 +100,12 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigFinding> {
             }
             let text = format!("container {base:?}, referenced by container {name:?}, is not defined");
             let key_path = ConfigKeyPath::new("containers", name).join("setup").join(step);
-            list.push(key_path.finding(ConfigFindingSeverity::Fatal, text));
+            list.push(key_path.finding(ConfigProblemSeverity::Fatal, text));
         }
     }
     while let Some(name) = find_cycle(&graph) {
         let text = format!("container {name:?} has a circular dependency");
-        list.push(ConfigKeyPath::new("containers", name).finding(ConfigFindingSeverity::Fatal, text));
+        list.push(ConfigKeyPath::new("containers", name).finding(ConfigProblemSeverity::Fatal, text));
         // Remove this container and search again, because there may be other cycles.
         graph.remove(name);
     }
@@ -159,7 +159,7 @@ fn command_findings(
     config: &ProjectConfig,
     name: &str,
     command: &ProjectCommandConfig,
-    list: &mut Vec<ConfigFinding>,
+    list: &mut Vec<ConfigValidationProblem>,
 ) {
     let key_path = ConfigKeyPath::new("commands", name);
     let owner = format!("command {name:?}");
@@ -176,7 +176,7 @@ fn group_findings(
     key_path: &ConfigKeyPath,
     owner: &str,
     group: &ServiceGroupConfig,
-    list: &mut Vec<ConfigFinding>,
+    list: &mut Vec<ConfigValidationProblem>,
 ) {
     for error in children::validate_services(group) {
         let at = key_path.join("children").join(&error.service).join(error.key);
@@ -184,14 +184,14 @@ fn group_findings(
             "`{}` of service {:?} of {owner}: {}",
             error.key, error.service, error.message
         );
-        list.push(at.finding(ConfigFindingSeverity::Fatal, text));
+        list.push(at.finding(ConfigProblemSeverity::Fatal, text));
     }
     if group.common.pass_tcp_socket.is_some() {
         let text = format!("`pass-tcp-socket` of {owner} has no effect on !Supervise; set it on a service");
         list.push(
             key_path
                 .join("pass_tcp_socket")
-                .finding(ConfigFindingSeverity::Suspicious, text),
+                .finding(ConfigProblemSeverity::Suspicious, text),
         );
     }
     for (child, info) in &group.children {
@@ -208,7 +208,7 @@ fn prerequisite_findings(
     key_path: &ConfigKeyPath,
     owner: &str,
     names: &[String],
-    list: &mut Vec<ConfigFinding>,
+    list: &mut Vec<ConfigValidationProblem>,
 ) {
     let is_alias = |name: &String| {
         config
@@ -223,7 +223,7 @@ fn prerequisite_findings(
                 key_path
                     .join("prerequisites")
                     .join(n)
-                    .finding(ConfigFindingSeverity::FailsOnUse, text),
+                    .finding(ConfigProblemSeverity::FailsOnUse, text),
             );
         }
     }
@@ -234,14 +234,14 @@ fn process_findings(
     key_path: &ConfigKeyPath,
     owner: &str,
     info: &ContainerCommandConfig,
-    list: &mut Vec<ConfigFinding>,
+    list: &mut Vec<ConfigValidationProblem>,
 ) {
     if !config.containers.contains_key(&info.container) {
         let text = format!("container {:?} of {owner} is not defined", info.container);
         list.push(
             key_path
                 .join("container")
-                .finding(ConfigFindingSeverity::FailsOnUse, text),
+                .finding(ConfigProblemSeverity::FailsOnUse, text),
         );
     }
     volume_findings(config, key_path, owner, &info.volumes, list);
@@ -252,12 +252,12 @@ fn volume_findings(
     key_path: &ConfigKeyPath,
     owner: &str,
     volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
-    list: &mut Vec<ConfigFinding>,
+    list: &mut Vec<ConfigValidationProblem>,
 ) {
     for (path, volume) in volumes {
         let mut add_finding = |text| {
             let at = key_path.join("volumes").join(path.display());
-            list.push(at.finding(ConfigFindingSeverity::FailsOnUse, text));
+            list.push(at.finding(ConfigProblemSeverity::FailsOnUse, text));
         };
         let container = source_container(volume);
         if let Some(name) = container.filter(|name| !config.containers.contains_key(*name)) {
@@ -310,7 +310,7 @@ pub fn source_container(volume: &VaggaVolumeConfig) -> Option<&String> {
     }
 }
 
-fn alias_findings(config: &ProjectConfig, list: &mut Vec<ConfigFinding>) {
+fn alias_findings(config: &ProjectConfig, list: &mut Vec<ConfigValidationProblem>) {
     let mut alias_owners: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, command) in &config.commands {
         for (n, alias) in command.common().aliases.iter().enumerate() {
@@ -318,7 +318,7 @@ fn alias_findings(config: &ProjectConfig, list: &mut Vec<ConfigFinding>) {
                 Some(first) if *first != name.as_str() => {
                     let text = format!("alias {alias:?} of command {name:?} is already used by {first:?}");
                     let at = ConfigKeyPath::new("commands", name).join("aliases").join(n);
-                    list.push(at.finding(ConfigFindingSeverity::Suspicious, text));
+                    list.push(at.finding(ConfigProblemSeverity::Suspicious, text));
                 }
                 _ => {
                     alias_owners.insert(alias, name);

@@ -4,7 +4,7 @@
 //! only file in `config` that may do so. Loading a configuration reads the fields of a step and never calls
 //! its `BuildStep` methods. `tests/module_layers.rs` checks both rules.
 
-use crate::vagga::build::step::containers::sub_config::SubConfigSource;
+use crate::vagga::build::step::containers::sub_config::SubConfigFileLocation;
 pub use crate::vagga::build::step::{
     BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep,
 };
@@ -16,8 +16,8 @@ impl SetupStep {
             SetupStep::Container(step) => Some(&step.0),
             SetupStep::Build(step) => Some(&step.container),
             SetupStep::SubConfig(step) => match &step.source {
-                SubConfigSource::Container(name) => Some(name),
-                SubConfigSource::Directory | SubConfigSource::Git(_) => None,
+                SubConfigFileLocation::Container(name) => Some(name),
+                SubConfigFileLocation::Directory | SubConfigFileLocation::Git(_) => None,
             },
             SetupStep::Instruction(step) => step.op.container(),
             _ => None,

@@ -170,7 +170,7 @@ impl CompiledDocoptUsage {
             words,
             remaining: (0..elements.0.len()).map(|id| given.count(id)).collect(),
             marks: vec![0; self.mark_slots],
-            state: DocoptMatcherState::default(),
+            state: DocoptMatcherPosition::default(),
             captures: Vec::new(),
             undo: Vec::new(),
         };
@@ -179,7 +179,7 @@ impl CompiledDocoptUsage {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct DocoptMatcherState {
+struct DocoptMatcherPosition {
     pc: usize,
     /// Index of the next word.
     word: usize,
@@ -187,7 +187,7 @@ struct DocoptMatcherState {
     consumed: usize,
 }
 
-enum DocoptMatcherUndoEntry {
+enum DocoptMatcherUndoRecord {
     Options(usize, usize),
     Mark(usize, usize),
 }
@@ -199,14 +199,14 @@ struct DocoptUsageMatcher<'a> {
     /// Number of unmatched occurrences of each option.
     remaining: Vec<usize>,
     marks: Vec<usize>,
-    state: DocoptMatcherState,
+    state: DocoptMatcherPosition,
     captures: Vec<(usize, usize)>,
-    undo: Vec<DocoptMatcherUndoEntry>,
+    undo: Vec<DocoptMatcherUndoRecord>,
 }
 
 /// A saved matcher state from which matching resumes after a failure.
 struct DocoptBacktrackPoint {
-    state: DocoptMatcherState,
+    state: DocoptMatcherPosition,
     captures: usize,
     undo: usize,
 }
@@ -221,7 +221,7 @@ impl DocoptUsageMatcher<'_> {
             }
             if let DocoptMatcherInstruction::Split(first, second) = op {
                 choices.push(DocoptBacktrackPoint {
-                    state: DocoptMatcherState {
+                    state: DocoptMatcherPosition {
                         pc: second,
                         ..self.state
                     },
@@ -258,7 +258,7 @@ impl DocoptUsageMatcher<'_> {
             }
             DocoptMatcherInstruction::Mark(slot) => {
                 if let Some(mark) = self.marks.get_mut(slot) {
-                    self.undo.push(DocoptMatcherUndoEntry::Mark(slot, *mark));
+                    self.undo.push(DocoptMatcherUndoRecord::Mark(slot, *mark));
                     *mark = self.state.consumed;
                 }
                 true
@@ -288,7 +288,7 @@ impl DocoptUsageMatcher<'_> {
             Some(remaining) if *remaining >= n => {
                 *remaining -= n;
                 self.state.consumed += n;
-                self.undo.push(DocoptMatcherUndoEntry::Options(id, n));
+                self.undo.push(DocoptMatcherUndoRecord::Options(id, n));
                 true
             }
             _ => false,
@@ -313,12 +313,12 @@ impl DocoptUsageMatcher<'_> {
     fn backtrack(&mut self, choice: &DocoptBacktrackPoint) {
         while self.undo.len() > choice.undo {
             match self.undo.pop() {
-                Some(DocoptMatcherUndoEntry::Options(id, n)) => {
+                Some(DocoptMatcherUndoRecord::Options(id, n)) => {
                     if let Some(remaining) = self.remaining.get_mut(id) {
                         *remaining += n;
                     }
                 }
-                Some(DocoptMatcherUndoEntry::Mark(slot, old)) => {
+                Some(DocoptMatcherUndoRecord::Mark(slot, old)) => {
                     if let Some(mark) = self.marks.get_mut(slot) {
                         *mark = old;
                     }

@@ -62,7 +62,7 @@ pub struct DocoptSpec {
 
 /// The result of successfully parsing a command's arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DocoptParseOutcome {
+pub enum DocoptValuesOrHelp {
     /// `--help` was given. Contains the help text.
     Help(String),
     /// The parsed values to pass to the command.
@@ -138,10 +138,10 @@ impl DocoptSpec {
 
     /// Parses the arguments that follow the command name. On error, returns the message to print before the
     /// usage section.
-    pub fn parse_args(&self, name: &str, args: &[String]) -> Result<DocoptParseOutcome, String> {
+    pub fn parse_args(&self, name: &str, args: &[String]) -> Result<DocoptValuesOrHelp, String> {
         let split = options::split(&self.elements, args)?;
         if self.wants_help(&split.given) {
-            return Ok(DocoptParseOutcome::Help(self.help.clone()));
+            return Ok(DocoptValuesOrHelp::Help(self.help.clone()));
         }
         let matched_words = self.match_usage(name, &split).ok_or("Invalid arguments.")?;
         let values = self.elements.values(&split.given, &matched_words);
@@ -149,7 +149,7 @@ impl DocoptSpec {
             Some(id) => values.get(id).cloned().unwrap_or_default(),
             None => Vec::new(),
         };
-        Ok(DocoptParseOutcome::Values(DocoptValues {
+        Ok(DocoptValuesOrHelp::Values(DocoptValues {
             variables: variables::variables(&self.elements, &values),
             only: builtin_values("only"),
             exclude: builtin_values("exclude"),

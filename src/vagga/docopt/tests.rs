@@ -15,8 +15,8 @@ fn document(text: &str) -> DocoptSpec {
 
 fn read(text: &str, line: &str) -> Result<DocoptValues, String> {
     match document(text).parse_args("t", &words(line))? {
-        DocoptParseOutcome::Values(values) => Ok(values),
-        DocoptParseOutcome::Help(_) => Err("help".to_string()),
+        DocoptValuesOrHelp::Values(values) => Ok(values),
+        DocoptValuesOrHelp::Help(_) => Err("help".to_string()),
     }
 }
 
@@ -42,7 +42,7 @@ Options:
 #[test]
 fn documented_example_sets_expected_variables() {
     let args = ["-v".to_string(), "a b.py".to_string()];
-    let Ok(DocoptParseOutcome::Values(v)) = document(EXAMPLE_USAGE).parse_args("t", &args) else {
+    let Ok(DocoptValuesOrHelp::Values(v)) = document(EXAMPLE_USAGE).parse_args("t", &args) else {
         panic!("does not fit");
     };
     for (name, value) in [
@@ -132,7 +132,7 @@ fn words_are_escaped_for_the_shell() {
 fn help_needs_options_in_some_usage_line() {
     for arg in ["--help", "-h"] {
         match document(EXAMPLE_USAGE).parse_args("t", &words(arg)) {
-            Ok(DocoptParseOutcome::Help(text)) => {
+            Ok(DocoptValuesOrHelp::Help(text)) => {
                 assert!(text.starts_with("vagga t\n\nUsage: vagga t [options]"), "{text}");
                 assert!(
                     text.ends_with("Common options:\n  -h, --help  Show this help and exit\n"),
@@ -144,7 +144,7 @@ fn help_needs_options_in_some_usage_line() {
     }
     assert!(matches!(
         document("Usage: vagga t [options] <x>").parse_args("t", &words("-h")),
-        Ok(DocoptParseOutcome::Help(_))
+        Ok(DocoptValuesOrHelp::Help(_))
     ));
     assert_eq!(
         read("Usage: vagga t [<x>]", "--help").unwrap_err(),
@@ -183,7 +183,7 @@ fn parses_builtin_supervise_options() {
         BuiltinOptionSet::Supervise,
     )
     .unwrap();
-    let Ok(DocoptParseOutcome::Values(v)) = d.parse_args("t", &words("--only a --only b --exclude=c x"))
+    let Ok(DocoptValuesOrHelp::Values(v)) = d.parse_args("t", &words("--only a --only b --exclude=c x"))
     else {
         panic!("does not fit");
     };

@@ -16,7 +16,7 @@ use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, Host
 
 /// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DoctorHostFacts {
+pub struct HostDiagnosticReadings {
     /// Host settings that can restrict user namespaces and mounts.
     pub surroundings: HostUserNamespaceRestrictions,
     /// Kernel release, such as `6.12.0-1-amd64`.
@@ -37,7 +37,7 @@ pub struct DoctorHostFacts {
     pub inotify_instances: Option<i64>,
     pub cgroups: HostCgroupMode,
     /// The file system that stores the images.
-    pub disk: Option<StorageDiskInfo>,
+    pub disk: Option<StorageSpaceAndFeatures>,
     /// Path of `gpgv` or `sqv`, whichever is found first.
     pub signature_checker: Option<PathBuf>,
     /// Path of the `git` executable.
@@ -63,7 +63,7 @@ pub enum HostCgroupMode {
 
 /// Free space and capabilities of the file system that stores the images.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StorageDiskInfo {
+pub struct StorageSpaceAndFeatures {
     /// The directory that was queried: the storage directory or its nearest existing ancestor.
     pub path: PathBuf,
     /// Bytes available to the user.
@@ -77,9 +77,9 @@ pub struct StorageDiskInfo {
     pub overlay: Option<i32>,
 }
 
-impl DoctorHostFacts {
+impl HostDiagnosticReadings {
     /// Inspects the host and runs the probes. `storage` does not have to exist yet.
-    pub fn collect(storage: &Path) -> DoctorHostFacts {
+    pub fn collect(storage: &Path) -> HostDiagnosticReadings {
         let caller = CallingUser::read();
         let mut warnings = Vec::new();
         let ids = ids::compute_maps(&caller, &default_ranges(), &default_ranges(), &mut warnings);
@@ -87,7 +87,7 @@ impl DoctorHostFacts {
         let probe = maps.map(probe_container);
         let networks = HostNetworkSupport::collect(maps);
         let disk = storage.ancestors().find_map(|path| disk_info(path, maps));
-        DoctorHostFacts {
+        HostDiagnosticReadings {
             surroundings: HostUserNamespaceRestrictions::read(),
             kernel: read_proc_text("/proc/sys/kernel/osrelease"),
             user: caller.name,
@@ -119,12 +119,12 @@ fn cgroup_mode(mounts: &str) -> HostCgroupMode {
 }
 
 #[allow(clippy::useless_conversion)] // The fields are narrower on some architectures.
-fn disk_info(path: &Path, maps: Option<&ContainerIdMaps>) -> Option<StorageDiskInfo> {
+fn disk_info(path: &Path, maps: Option<&ContainerIdMaps>) -> Option<StorageSpaceAndFeatures> {
     if path.as_os_str().is_empty() {
         return None;
     }
     let s = statvfs(path).ok()?;
-    Some(StorageDiskInfo {
+    Some(StorageSpaceAndFeatures {
         path: path.to_path_buf(),
         bytes: u64::from(s.blocks_available()).saturating_mul(u64::from(s.fragment_size())),
         inodes: (s.files() > 0).then(|| u64::from(s.files_available())),
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn collects_facts_for_missing_storage_dir() {
-        let facts = DoctorHostFacts::collect(Path::new("/no/such/directory"));
+        let facts = HostDiagnosticReadings::collect(Path::new("/no/such/directory"));
         assert!(!facts.kernel.is_empty());
         assert_eq!(facts.disk.unwrap().path, Path::new("/"));
     }

@@ -1,9 +1,9 @@
 //! Turns host facts into `_doctor` findings, with one pure function per line of output.
 
-use super::facts::{DoctorHostFacts, HostCgroupMode, StorageDiskInfo};
+use super::facts::{HostCgroupMode, HostDiagnosticReadings, StorageSpaceAndFeatures};
 use super::networks;
 use super::probe::NamespaceProbeResult;
-use super::{DoctorCheckStatus, DoctorFinding};
+use super::{DoctorCheckResult, DoctorCheckStatus};
 use crate::cli::units;
 use crate::vagga::ids;
 use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
@@ -23,7 +23,7 @@ const MIN_FREE_BYTES: u64 = 1 << 30;
 const MIN_FREE_INODES: u64 = 50_000;
 
 /// Returns one finding per check, with the most fundamental checks first.
-pub fn evaluate(facts: &DoctorHostFacts) -> Vec<DoctorFinding> {
+pub fn evaluate(facts: &HostDiagnosticReadings) -> Vec<DoctorCheckResult> {
     let mut out = vec![
         check_kernel(facts),
         check_namespaces(facts),
@@ -81,8 +81,8 @@ pub(super) fn finding(
     check: &'static str,
     message: impl Into<String>,
     hint: Option<String>,
-) -> DoctorFinding {
-    DoctorFinding {
+) -> DoctorCheckResult {
+    DoctorCheckResult {
         level,
         check,
         message: message.into(),
@@ -90,7 +90,7 @@ pub(super) fn finding(
     }
 }
 
-fn check_kernel(facts: &DoctorHostFacts) -> DoctorFinding {
+fn check_kernel(facts: &HostDiagnosticReadings) -> DoctorCheckResult {
     let message = format!("Linux {}", facts.kernel);
     match parse_kernel_version(&facts.kernel) {
         Some(v) if v < MIN_KERNEL => finding(
@@ -120,18 +120,18 @@ fn parse_kernel_version(release: &str) -> Option<(u32, u32)> {
 
 /// Creates the finding for a failed probe stage, with the description of `errno` and a hint.
 fn stage_failure(
-    facts: &DoctorHostFacts,
+    facts: &HostDiagnosticReadings,
     level: DoctorCheckStatus,
     check: &'static str,
     stage: ContainerSetupStage,
     errno: i32,
-) -> DoctorFinding {
+) -> DoctorCheckResult {
     let e = std::io::Error::from_raw_os_error(errno);
     let hint = hints::suggest_fix(stage, errno, &facts.surroundings);
     finding(level, check, format!("{} failed: {e}", stage.description()), hint)
 }
 
-fn check_namespaces(facts: &DoctorHostFacts) -> DoctorFinding {
+fn check_namespaces(facts: &HostDiagnosticReadings) -> DoctorCheckResult {
     const CHECK: &str = "user namespaces";
     match facts.probe.as_ref().map(|probe| probe.clone) {
         Some(Ok(())) => finding(DoctorCheckStatus::Ok, CHECK, "can be created", None),
@@ -151,7 +151,7 @@ fn check_namespaces(facts: &DoctorHostFacts) -> DoctorFinding {
     }
 }
 
-fn check_subordinate_ids(facts: &DoctorHostFacts) -> DoctorFinding {
+fn check_subordinate_ids(facts: &HostDiagnosticReadings) -> DoctorCheckResult {
     const CHECK: &str = "subordinate IDs";
     match &facts.ids {
         Err(e) => finding(DoctorCheckStatus::Fail, CHECK, e.message.clone(), e.hint.clone()),
@@ -182,7 +182,7 @@ fn check_subordinate_ids(facts: &DoctorHostFacts) -> DoctorFinding {
 }
 
 /// Checks for `newuidmap` and `newgidmap`. Returns `None` for root, which writes ID maps directly.
-fn check_helpers(facts: &DoctorHostFacts) -> Option<DoctorFinding> {
+fn check_helpers(facts: &HostDiagnosticReadings) -> Option<DoctorCheckResult> {
     const CHECK: &str = "newuidmap, newgidmap";
     if facts.surroundings.root {
         return None;
@@ -201,7 +201,7 @@ fn check_helpers(facts: &DoctorHostFacts) -> Option<DoctorFinding> {
     })
 }
 
-fn check_id_maps(facts: &DoctorHostFacts, probe: &NamespaceProbeResult) -> Option<DoctorFinding> {
+fn check_id_maps(facts: &HostDiagnosticReadings, probe: &NamespaceProbeResult) -> Option<DoctorCheckResult> {
     const CHECK: &str = "ID maps";
     probe.clone.ok()?;
     Some(match &probe.maps {
@@ -238,10 +238,10 @@ fn check_id_maps(facts: &DoctorHostFacts, probe: &NamespaceProbeResult) -> Optio
 }
 
 fn check_mount(
-    facts: &DoctorHostFacts,
+    facts: &HostDiagnosticReadings,
     probe: &NamespaceProbeResult,
     stage: ContainerSetupStage,
-) -> Option<DoctorFinding> {
+) -> Option<DoctorCheckResult> {
     let (_, errno) = *probe.stages.iter().find(|(reached, _)| *reached == stage)?;
     let (check, success_message, level) = match stage {
         ContainerSetupStage::Overlay => ("overlay", "works in user namespaces", DoctorCheckStatus::Warn),
@@ -258,7 +258,7 @@ fn check_mount(
     })
 }
 
-fn check_inotify(facts: &DoctorHostFacts) -> Option<DoctorFinding> {
+fn check_inotify(facts: &HostDiagnosticReadings) -> Option<DoctorCheckResult> {
     let watches = facts.inotify_watches?;
     let instances = facts.inotify_instances.unwrap_or_default();
     let message = format!("{watches} watches, {instances} instances");
@@ -277,7 +277,7 @@ fn check_inotify(facts: &DoctorHostFacts) -> Option<DoctorFinding> {
 
 /// Checks that the storage file system can hold overlay layers. NFS, overlayfs and old versions of ZFS
 /// cannot.
-fn check_storage_overlay(disk: &StorageDiskInfo) -> Option<DoctorFinding> {
+fn check_storage_overlay(disk: &StorageSpaceAndFeatures) -> Option<DoctorCheckResult> {
     const CHECK: &str = "overlay on disk";
     Some(match disk.overlay? {
         0 => finding(
@@ -300,7 +300,7 @@ fn check_storage_overlay(disk: &StorageDiskInfo) -> Option<DoctorFinding> {
 }
 
 /// Reports the cgroup mode. This check always passes, because only the production tools need cgroups.
-fn check_cgroups(check_cgroups: HostCgroupMode) -> DoctorFinding {
+fn check_cgroups(check_cgroups: HostCgroupMode) -> DoctorCheckResult {
     let message = match check_cgroups {
         HostCgroupMode::None => "not mounted (vagga does not need them)",
         HostCgroupMode::V1 => "version 1 (vagga does not need them)",
@@ -310,7 +310,7 @@ fn check_cgroups(check_cgroups: HostCgroupMode) -> DoctorFinding {
     finding(DoctorCheckStatus::Ok, "cgroups", message, None)
 }
 
-fn check_disk(check_disk: &StorageDiskInfo) -> DoctorFinding {
+fn check_disk(check_disk: &StorageSpaceAndFeatures) -> DoctorCheckResult {
     let message = format!("{} free at {:?}", units::size(check_disk.bytes), check_disk.path);
     if check_disk.noexec {
         return finding(
@@ -345,7 +345,7 @@ fn check_installed(
     found: Option<&std::path::PathBuf>,
     missing: &str,
     hint: &str,
-) -> DoctorFinding {
+) -> DoctorCheckResult {
     match found {
         Some(path) => finding(DoctorCheckStatus::Ok, check, path.display().to_string(), None),
         None => finding(DoctorCheckStatus::Warn, check, missing, Some(hint.to_string())),
@@ -360,13 +360,13 @@ mod tests {
     use crate::vagga::ids::{ContainerIdMaps, IdMapHelperPrograms};
     use crate::vagga::sandbox::restrictions::HostUserNamespaceRestrictions;
 
-    fn healthy() -> DoctorHostFacts {
+    fn healthy() -> HostDiagnosticReadings {
         let map = UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside: 0,
             count: 65536,
         }]);
-        DoctorHostFacts {
+        HostDiagnosticReadings {
             surroundings: HostUserNamespaceRestrictions::default(),
             helpers: IdMapHelperPrograms {
                 newuidmap: Some("/usr/bin/newuidmap".into()),
@@ -394,7 +394,7 @@ mod tests {
             inotify_watches: Some(1 << 20),
             inotify_instances: Some(128),
             cgroups: HostCgroupMode::V2,
-            disk: Some(StorageDiskInfo {
+            disk: Some(StorageSpaceAndFeatures {
                 path: "/home".into(),
                 bytes: 1 << 40,
                 inodes: None,
@@ -408,7 +408,7 @@ mod tests {
         }
     }
 
-    fn line(facts: &DoctorHostFacts, check: &str) -> String {
+    fn line(facts: &HostDiagnosticReadings, check: &str) -> String {
         let findings = evaluate(facts);
         let found = findings.iter().find(|f| f.check == check);
         found.map(ToString::to_string).unwrap_or_default()
@@ -487,14 +487,16 @@ mod tests {
         let mut facts = healthy();
         facts.inotify_watches = Some(8192);
         facts.signature_checker = None;
-        facts.disk = facts.disk.map(|d| StorageDiskInfo { bytes: 5 << 20, ..d });
+        facts.disk = facts
+            .disk
+            .map(|d| StorageSpaceAndFeatures { bytes: 5 << 20, ..d });
         assert!(line(&facts, "inotify").contains("fs.inotify.max_user_watches=524288"));
         assert!(line(&facts, "disk").starts_with("warn  disk: only 5.0MiB"));
         assert!(line(&facts, "signature checker").contains("gpgv"));
         let overlay = Some(libc::EINVAL);
-        facts.disk = facts.disk.map(|d| StorageDiskInfo { overlay, ..d });
+        facts.disk = facts.disk.map(|d| StorageSpaceAndFeatures { overlay, ..d });
         assert!(line(&facts, "overlay on disk").contains("does not work in \"/home\": Invalid"));
-        facts.disk = facts.disk.map(|d| StorageDiskInfo { noexec: true, ..d });
+        facts.disk = facts.disk.map(|d| StorageSpaceAndFeatures { noexec: true, ..d });
         assert!(line(&facts, "disk").starts_with("fail"));
     }
 

@@ -30,7 +30,7 @@ pub enum DoctorCheckStatus {
 
 /// The result of one `_doctor` check, printed as one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DoctorFinding {
+pub struct DoctorCheckResult {
     pub level: DoctorCheckStatus,
     /// Short name of the check, such as `user namespaces`.
     pub check: &'static str,
@@ -40,7 +40,7 @@ pub struct DoctorFinding {
     pub hint: Option<String>,
 }
 
-impl fmt::Display for DoctorFinding {
+impl fmt::Display for DoctorCheckResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let level = match self.level {
             DoctorCheckStatus::Ok => "ok",
@@ -60,7 +60,7 @@ impl fmt::Display for DoctorFinding {
 ///
 /// Returns exit code 0 if vagga can work and 1 otherwise.
 pub fn run(storage: &Path) -> u8 {
-    let findings = findings::evaluate(&facts::DoctorHostFacts::collect(storage));
+    let findings = findings::evaluate(&facts::HostDiagnosticReadings::collect(storage));
     let mut worst = DoctorCheckStatus::Ok;
     for finding in &findings {
         // Ignore write errors, such as a pipe closed by `head`.

@@ -20,7 +20,7 @@ use crate::vagga::sandbox::restrictions::{read_proc_number, HostUserNamespaceRes
 use super::facts::find_program;
 use super::findings::finding;
 use super::probe::{probe_networks, NamespaceProbeResult};
-use super::{DoctorCheckStatus, DoctorFinding};
+use super::{DoctorCheckResult, DoctorCheckStatus};
 
 /// Name of the bridge and the nftables tables that the probe creates. They are destroyed with the probe's
 /// namespace.
@@ -113,7 +113,7 @@ fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: Nftables
 
 /// Returns one finding per network check. Returns no findings if the ID maps are unusable, which a separate
 /// check reports.
-pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> Vec<DoctorFinding> {
+pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> Vec<DoctorCheckResult> {
     let Some(probe) = facts.probe.as_ref() else {
         return Vec::new();
     };
@@ -128,7 +128,7 @@ pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions
     if probe.maps.is_err() {
         return Vec::new();
     }
-    let mut out: Vec<DoctorFinding> = probe.stages.iter().map(|t| check_stage(*t, host)).collect();
+    let mut out: Vec<DoctorCheckResult> = probe.stages.iter().map(|t| check_stage(*t, host)).collect();
     out.push(check_gateway(facts, host));
     out
 }
@@ -138,7 +138,7 @@ fn stage_failure(
     stage: ContainerSetupStage,
     errno: i32,
     host: &HostUserNamespaceRestrictions,
-) -> DoctorFinding {
+) -> DoctorCheckResult {
     let e = io::Error::from_raw_os_error(errno);
     let message = format!("{} failed: {e}: {}", stage.description(), consequence(stage));
     finding(
@@ -162,7 +162,7 @@ fn consequence(stage: ContainerSetupStage) -> &'static str {
 fn check_stage(
     (stage, errno): (ContainerSetupStage, i32),
     host: &HostUserNamespaceRestrictions,
-) -> DoctorFinding {
+) -> DoctorCheckResult {
     let (check, success_message) = match stage {
         ContainerSetupStage::Bridge => ("bridge", "can be created in network namespaces"),
         ContainerSetupStage::Veth => ("veth", "can be created in network namespaces"),
@@ -177,7 +177,7 @@ fn check_stage(
 
 /// Checks the gateway for external access. The gateway is optional, so this warns only if IP forwarding is
 /// off or if `sudo` is missing for the setup.
-fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> DoctorFinding {
+fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> DoctorCheckResult {
     const CHECK: &str = "gateway";
     match (facts.gateway, facts.ip_forward) {
         (true, Some(0)) => finding(

@@ -11,7 +11,7 @@ use nix::mount::{mount, MsFlags};
 
 use super::networks;
 use crate::sys::netlink;
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::sandbox::ContainerSetupStage;
 
@@ -107,7 +107,7 @@ fn fork_and_probe(
     let (go_read, go_write) = process::pipe()?;
     let (report_read, report_write) = process::pipe()?;
     match process::fork(namespaces)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(go_write);
             drop(report_read);
             let _ = process::set_parent_death_signal(libc::SIGKILL);
@@ -115,7 +115,7 @@ fn fork_and_probe(
                 run_child(dir, stages, File::from(go_read), File::from(report_write)).is_err(),
             ));
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             drop(go_read);
             drop(report_write);
             let report = run_parent(

@@ -9,7 +9,7 @@ use super::client::DownloadClient;
 use super::digest::sha256_of;
 use super::{DownloadProgressCallback, FileFetchError};
 use crate::sys::process::{
-    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 
 /// Number of parallel download processes.
@@ -17,7 +17,7 @@ const WORKERS: usize = 4;
 
 /// One file to download in a batch, such as a package from a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BatchDownloadItem {
+pub struct BatchFileDownloadRequest {
     pub url: String,
     /// Expected SHA-256 digest as 64 lowercase hex digits. If `None`, the caller must verify the file.
     pub sha256: Option<String>,
@@ -27,7 +27,7 @@ pub struct BatchDownloadItem {
     pub target: PathBuf,
 }
 
-impl BatchDownloadItem {
+impl BatchFileDownloadRequest {
     /// Returns `true` if the target exists and has the expected size. Its digest was verified when it was
     /// written.
     fn is_downloaded(&self) -> bool {
@@ -43,11 +43,11 @@ impl BatchDownloadItem {
 /// The error names the URL of the first failed download. Completed files are kept.
 pub fn fetch_all(
     make_client: &dyn Fn() -> DownloadClient,
-    files: &[BatchDownloadItem],
+    files: &[BatchFileDownloadRequest],
     scratch: &Path,
     progress: DownloadProgressCallback,
 ) -> Result<(), FileFetchError> {
-    let missing: Vec<&BatchDownloadItem> = files.iter().filter(|f| !f.is_downloaded()).collect();
+    let missing: Vec<&BatchFileDownloadRequest> = files.iter().filter(|f| !f.is_downloaded()).collect();
     let total: u64 = missing.iter().map(|f| f.size).sum();
     for file in &missing {
         if let Some(dir) = file.target.parent() {
@@ -62,7 +62,7 @@ pub fn fetch_all(
 
 fn fetch_sequentially(
     client: &DownloadClient,
-    files: &[&BatchDownloadItem],
+    files: &[&BatchFileDownloadRequest],
     scratch: &Path,
     total: u64,
     progress: DownloadProgressCallback,
@@ -80,7 +80,7 @@ fn fetch_sequentially(
 /// Forks worker processes that each download every n-th file, and polls the targets to report progress.
 fn fetch_in_workers(
     make_client: &dyn Fn() -> DownloadClient,
-    files: &[&BatchDownloadItem],
+    files: &[&BatchFileDownloadRequest],
     scratch: &Path,
     total: u64,
     progress: DownloadProgressCallback,
@@ -93,9 +93,9 @@ fn fetch_in_workers(
                  free memory"
             ))
         })? {
-            ForkOutcome::Child => {
+            ForkParentOrChild::Child => {
                 let _ = process::set_parent_death_signal(libc::SIGKILL);
-                let share: Vec<&BatchDownloadItem> =
+                let share: Vec<&BatchFileDownloadRequest> =
                     files.iter().skip(worker).step_by(WORKERS).copied().collect();
                 let result = fetch_sequentially(&make_client(), &share, scratch, 0, &mut |_, _| ());
                 if let Err(error) = &result {
@@ -103,7 +103,7 @@ fn fetch_in_workers(
                 }
                 exit_now(i32::from(result.is_err()));
             }
-            ForkOutcome::Parent(child) => running.push(child),
+            ForkParentOrChild::Parent(child) => running.push(child),
         }
     }
     let mut failed = false;
@@ -129,19 +129,20 @@ fn fetch_in_workers(
     progress(downloaded_bytes(files), Some(total));
     if failed {
         // Retry the failed downloads in this process to obtain their error.
-        let rest: Vec<&BatchDownloadItem> = files.iter().filter(|f| !f.is_downloaded()).copied().collect();
+        let rest: Vec<&BatchFileDownloadRequest> =
+            files.iter().filter(|f| !f.is_downloaded()).copied().collect();
         return fetch_sequentially(&make_client(), &rest, scratch, total, progress);
     }
     Ok(())
 }
 
-fn downloaded_bytes(files: &[&BatchDownloadItem]) -> u64 {
+fn downloaded_bytes(files: &[&BatchFileDownloadRequest]) -> u64 {
     files.iter().filter(|f| f.is_downloaded()).map(|f| f.size).sum()
 }
 
 fn fetch_one(
     client: &DownloadClient,
-    file: &BatchDownloadItem,
+    file: &BatchFileDownloadRequest,
     scratch: &Path,
     progress: DownloadProgressCallback,
 ) -> Result<(), FileFetchError> {

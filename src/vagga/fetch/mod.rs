@@ -18,7 +18,7 @@ mod tests;
 mod trust_store;
 mod urls;
 
-pub use batch::{fetch_all, BatchDownloadItem};
+pub use batch::{fetch_all, BatchFileDownloadRequest};
 pub use client::DownloadClient;
 pub use credentials::HttpAuthenticator;
 pub use route::{FallbackProxies, ProxySettingsSource};

@@ -371,7 +371,7 @@ fn count_threads_with_same_name() -> usize {
 fn batch_download_verifies_digest_and_size() {
     let temp = FetchTestDir::new();
     let (url, _) = serve(|_, _, _| ok(b"payload", 7, ""));
-    let download = |sha256: &str, n: usize| BatchDownloadItem {
+    let download = |sha256: &str, n: usize| BatchFileDownloadRequest {
         url: format!("{url}/{n}"),
         sha256: Some(sha256.into()),
         size: 7,
@@ -400,7 +400,7 @@ fn batch_download_verifies_digest_and_size() {
     .to_string();
     assert!(error.contains("checksum mismatch"), "{error}");
     assert!(!temp.0.join("store/3").exists());
-    let large = BatchDownloadItem {
+    let large = BatchFileDownloadRequest {
         size: 3,
         ..download(PAYLOAD_DIGEST, 4)
     };

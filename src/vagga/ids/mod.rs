@@ -24,7 +24,7 @@ use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespac
 pub use caller::{CallingUser, IdMapHelperPrograms, SubordinateIdFile};
 pub use mounts::{lock_mounts, start_with_locked_mounts};
 pub use nested::{method_inside, translate_to_namespace};
-pub use privileges::CommandCredentials;
+pub use privileges::CommandUidAndGids;
 
 /// Maximum number of lines in an ID map (`user_namespaces(7)`, since Linux 4.15).
 const MAX_MAP_LINES: usize = 340;

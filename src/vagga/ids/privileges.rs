@@ -8,13 +8,13 @@ use std::path::Path;
 
 use super::ContainerIdMaps;
 use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::{descriptors, keyring, seccomp};
 use crate::vagga::failure::{exit, VaggaError};
 
 /// The user and group IDs that a command runs with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommandCredentials {
+pub struct CommandUidAndGids {
     /// User ID that the command sees.
     pub uid: u32,
     /// The value of `external-user-id`. If set, the command runs in a nested user namespace that maps `uid`
@@ -30,7 +30,7 @@ pub struct CommandCredentials {
 ///
 /// The current process is made non-dumpable first, so that container processes cannot read the caller's
 /// environment from its memory.
-pub fn fork() -> io::Result<ForkOutcome> {
+pub fn fork() -> io::Result<ForkParentOrChild> {
     descriptors::set_non_dumpable()?;
     process::fork(NamespaceFlags::empty())
 }
@@ -105,7 +105,7 @@ pub fn parent_death_error(e: io::Error) -> VaggaError {
     ))
 }
 
-impl CommandCredentials {
+impl CommandUidAndGids {
     /// Changes to `work_dir` and calls `drop_privileges` with these IDs. If there is an external user ID,
     /// enters a nested user namespace first.
     ///
@@ -165,7 +165,7 @@ impl CommandCredentials {
         // Those programs are in other user namespaces and cannot inspect this process.
         descriptors::set_dumpable()?;
         match process::fork(NamespaceFlags::empty())? {
-            ForkOutcome::Child => {
+            ForkParentOrChild::Child => {
                 drop(start_write);
                 let result = File::from(start_read).read_exact(&mut [0]).and_then(|()| {
                     namespace::write_maps(command_pid, &uid, &maps.gid.identity(), &IdMapWriteMethod::Direct)
@@ -175,7 +175,7 @@ impl CommandCredentials {
                 }
                 process::exit_now(result.is_err().into())
             }
-            ForkOutcome::Parent(helper) => {
+            ForkParentOrChild::Parent(helper) => {
                 drop((start_read, error_write));
                 namespace::unshare(NamespaceFlags::USER)?;
                 File::from(start_write).write_all(b"x")?;

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
-use super::ids::ImageUserNamespace;
-use super::index::{ImageIndex, ImageIndexNode};
-use super::linker::{HardLinkOutcome, ImageHardLinker, IndexedFileContent, LinkableImage};
+use super::ids::ImageFileIdMaps;
+use super::index::{ImageIndex, ImageIndexFileNode};
+use super::linker::{FileBlockDigestList, HardLinkAttemptResult, HardLinkableImageDir, ImageHardLinker};
 use super::verify::read_index;
 use super::{write_index, INDEX_FILE};
 use crate::cli::units;
@@ -141,7 +141,7 @@ pub fn after_build(
         }
     };
     let link = || report_result(link_new(dir, &found), " from other containers");
-    let linked = ImageUserNamespace::with_all_ids().and_then(|namespace| namespace.run(link));
+    let linked = ImageFileIdMaps::with_all_ids().and_then(|namespace| namespace.run(link));
     if let Err(failure) = linked.and_then(check_status) {
         log::warn!("{}", failure.message);
     }
@@ -167,7 +167,7 @@ pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) 
     for image in &found {
         ensure_index(&image.dir)?;
     }
-    let status = ImageUserNamespace::with_all_ids()?.run(|| report_result(link_all(&found), ""))?;
+    let status = ImageFileIdMaps::with_all_ids()?.run(|| report_result(link_all(&found), ""))?;
     check_status(status).map(|()| 0)
 }
 
@@ -209,7 +209,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
         return Ok(());
     }
     crate::tell!("Indexing container {dir:?}...");
-    let status = ImageUserNamespace::for_image(dir)?.run(|| {
+    let status = ImageFileIdMaps::for_image(dir)?.run(|| {
         let root = ConfinedRootDir::open(dir).and_then(|dir| dir.subroot("root"));
         match root.and_then(|root| write_index(&root, dir)) {
             Ok(()) => 0,
@@ -235,7 +235,7 @@ fn is_compatible(index: &ImageIndex) -> bool {
 }
 
 /// Opens an image and its index. Returns `None` if the image no longer exists or has no usable index.
-fn open_with_index(dir: &Path) -> Option<(LinkableImage, ImageIndex)> {
+fn open_with_index(dir: &Path) -> Option<(HardLinkableImageDir, ImageIndex)> {
     let index = match read_index(&dir.join(INDEX_FILE)) {
         Ok(index) => index.filter(is_compatible)?,
         Err(reason) => {
@@ -249,14 +249,14 @@ fn open_with_index(dir: &Path) -> Option<(LinkableImage, ImageIndex)> {
     Some((open_image(dir)?, index))
 }
 
-fn open_image(dir: &Path) -> Option<LinkableImage> {
+fn open_image(dir: &Path) -> Option<HardLinkableImageDir> {
     let roots = ConfinedRootDir::open(dir.parent()?).ok()?;
-    LinkableImage::open(&roots, dir.file_name()?).ok()
+    HardLinkableImageDir::open(&roots, dir.file_name()?).ok()
 }
 
-fn content<'a>(index: &ImageIndex, node: &'a ImageIndexNode) -> Option<IndexedFileContent<'a>> {
+fn content<'a>(index: &ImageIndex, node: &'a ImageIndexFileNode) -> Option<FileBlockDigestList<'a>> {
     match node {
-        ImageIndexNode::File { size, digests, .. } => Some(IndexedFileContent {
+        ImageIndexFileNode::File { size, digests, .. } => Some(FileBlockDigestList {
             hash: index.hash,
             block_size: index.block_size,
             size: *size,
@@ -274,7 +274,7 @@ fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageH
              create it",
         ));
     };
-    let mut remaining: BTreeMap<&PathBuf, &ImageIndexNode> = index.nodes.iter().collect();
+    let mut remaining: BTreeMap<&PathBuf, &ImageIndexFileNode> = index.nodes.iter().collect();
     for candidate in candidates {
         let Some((source, source_index)) = open_with_index(&candidate.dir) else {
             continue;
@@ -286,7 +286,7 @@ fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageH
             else {
                 continue;
             };
-            if linker.link(path, content, &source, &target, false)? != HardLinkOutcome::Skipped {
+            if linker.link(path, content, &source, &target, false)? != HardLinkAttemptResult::Skipped {
                 linked.push(*path);
             }
         }
@@ -310,7 +310,7 @@ fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
         };
         // Keep only the last source image open. Consecutive files usually share a source, and file
         // descriptors are limited.
-        let mut opened: Option<(usize, LinkableImage)> = None;
+        let mut opened: Option<(usize, HardLinkableImageDir)> = None;
         for (path, node) in &index.nodes {
             let Some(content) = content(&index, node) else {
                 continue;
@@ -324,7 +324,7 @@ fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
                         .and_then(|image| Some((*source_index, open_image(&image.dir)?)));
                 }
                 let Some((_, source)) = &opened else { continue };
-                if linker.link(path, content, source, &target, true)? != HardLinkOutcome::Skipped {
+                if linker.link(path, content, source, &target, true)? != HardLinkAttemptResult::Skipped {
                     is_unique = false;
                     break;
                 }
@@ -338,9 +338,9 @@ fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
 }
 
 /// Hashes a file's path, executable bit, size and block digests into a compact map key.
-fn file_key(path: &Path, node: &ImageIndexNode) -> [u8; DIGEST_BYTES] {
+fn file_key(path: &Path, node: &ImageIndexFileNode) -> [u8; DIGEST_BYTES] {
     let mut text = path.as_os_str().as_bytes().to_vec();
-    if let ImageIndexNode::File { exec, size, digests } = node {
+    if let ImageIndexFileNode::File { exec, size, digests } = node {
         text.extend([0, u8::from(*exec)]);
         text.extend(size.to_le_bytes());
         text.extend(digests);

@@ -15,16 +15,16 @@ const MAX_MAP_BYTES: u64 = 16 << 10;
 
 /// The ID maps under which an image's files are accessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageUserNamespace {
+pub struct ImageFileIdMaps {
     maps: ContainerIdMaps,
     /// Whether these are the maps that the image was built with, so that file owners are correct.
     pub has_build_maps: bool,
 }
 
-impl ImageUserNamespace {
+impl ImageFileIdMaps {
     /// Uses the ID maps stored with the image in `dir`. Falls back to all available IDs if the maps are
     /// missing or unusable.
-    pub fn for_image(dir: &Path) -> Result<ImageUserNamespace, VaggaError> {
+    pub fn for_image(dir: &Path) -> Result<ImageFileIdMaps, VaggaError> {
         let all = ids::maximal_maps()?;
         let read = |name: &str| -> io::Result<UserNamespaceIdMap> {
             let path = dir.join(name);
@@ -39,12 +39,12 @@ impl ImageUserNamespace {
         let maps = read("uid_map").and_then(|uid| Ok((uid, read("gid_map")?)));
         Ok(match maps {
             Ok((uid, gid)) if !all.is_single_id() || (&uid, &gid) == (&all.uid, &all.gid) => {
-                ImageUserNamespace {
+                ImageFileIdMaps {
                     maps: ContainerIdMaps { uid, gid, ..all },
                     has_build_maps: true,
                 }
             }
-            _ => ImageUserNamespace {
+            _ => ImageFileIdMaps {
                 maps: all,
                 has_build_maps: false,
             },
@@ -52,8 +52,8 @@ impl ImageUserNamespace {
     }
 
     /// Uses all available IDs, with each subordinate ID mapped to itself.
-    pub fn with_all_ids() -> Result<ImageUserNamespace, VaggaError> {
-        Ok(ImageUserNamespace {
+    pub fn with_all_ids() -> Result<ImageFileIdMaps, VaggaError> {
+        Ok(ImageFileIdMaps {
             maps: ids::maximal_maps()?,
             has_build_maps: false,
         })

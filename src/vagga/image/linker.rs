@@ -17,25 +17,25 @@ use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
 
 /// An open image that is the source or target of hard links.
 #[derive(Debug)]
-pub struct LinkableImage {
+pub struct HardLinkableImageDir {
     /// The image's directory.
     pub dir: ConfinedRootDir,
     /// The image's root file system.
     pub root: ConfinedRootDir,
 }
 
-impl LinkableImage {
+impl HardLinkableImageDir {
     /// Opens the image named `version` in the image directory `roots`.
-    pub fn open(roots: &ConfinedRootDir, version: impl AsRef<Path>) -> io::Result<LinkableImage> {
+    pub fn open(roots: &ConfinedRootDir, version: impl AsRef<Path>) -> io::Result<HardLinkableImageDir> {
         let dir = roots.subroot(version)?;
         let root = dir.subroot("root")?;
-        Ok(LinkableImage { dir, root })
+        Ok(HardLinkableImageDir { dir, root })
     }
 }
 
 /// The size and block digests of a file, as recorded in an image index.
 #[derive(Debug, Clone, Copy)]
-pub struct IndexedFileContent<'a> {
+pub struct FileBlockDigestList<'a> {
     /// Hash algorithm of the digests.
     pub hash: IndexHashAlgorithm,
     /// Number of bytes that each digest covers.
@@ -48,7 +48,7 @@ pub struct IndexedFileContent<'a> {
 
 /// The result of trying to hard-link two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HardLinkOutcome {
+pub enum HardLinkAttemptResult {
     /// The target was replaced with a hard link.
     Linked,
     /// The files already shared an inode.
@@ -75,18 +75,18 @@ impl ImageHardLinker {
     /// against `content`, and the target only if `check_target` is set.
     ///
     /// Returns file system errors, except that a deleted or unlinkable file yields
-    /// `HardLinkOutcome::Skipped`.
+    /// `HardLinkAttemptResult::Skipped`.
     pub fn link(
         &mut self,
         path: &Path,
-        content: IndexedFileContent<'_>,
-        source: &LinkableImage,
-        target: &LinkableImage,
+        content: FileBlockDigestList<'_>,
+        source: &HardLinkableImageDir,
+        target: &HardLinkableImageDir,
         check_target: bool,
-    ) -> io::Result<HardLinkOutcome> {
+    ) -> io::Result<HardLinkAttemptResult> {
         let result = self.try_link(path, content, source, target, check_target);
         match &result {
-            Err(e) if is_skippable(e) => Ok(HardLinkOutcome::Skipped),
+            Err(e) if is_skippable(e) => Ok(HardLinkAttemptResult::Skipped),
             _ => result,
         }
     }
@@ -94,18 +94,18 @@ impl ImageHardLinker {
     fn try_link(
         &mut self,
         path: &Path,
-        content: IndexedFileContent<'_>,
-        source: &LinkableImage,
-        target: &LinkableImage,
+        content: FileBlockDigestList<'_>,
+        source: &HardLinkableImageDir,
+        target: &HardLinkableImageDir,
         check_target: bool,
-    ) -> io::Result<HardLinkOutcome> {
+    ) -> io::Result<HardLinkAttemptResult> {
         let (from, to) = (
             source.root.resolve_parent(path)?,
             target.root.resolve_parent(path)?,
         );
         let (old, new) = (at::stat(from.dir(), from.name)?, at::stat(to.dir(), to.name)?);
         if old.same_file(&new) {
-            return Ok(HardLinkOutcome::AlreadyLinked);
+            return Ok(HardLinkAttemptResult::AlreadyLinked);
         }
         let metadata_matches = same_metadata(&old, &new)
             && old.size == content.size
@@ -115,16 +115,16 @@ impl ImageHardLinker {
             || !self.is_intact(&from, path, old, content)?
             || (check_target && !self.is_intact(&to, path, new, content)?)
         {
-            return Ok(HardLinkOutcome::Skipped);
+            return Ok(HardLinkAttemptResult::Skipped);
         }
         if !replace_with_link(&from, old, &to, target)? {
-            return Ok(HardLinkOutcome::Skipped);
+            return Ok(HardLinkAttemptResult::Skipped);
         }
         self.files += 1;
         if self.counted.insert((old.dev, old.ino)) {
             self.bytes += old.size;
         }
-        Ok(HardLinkOutcome::Linked)
+        Ok(HardLinkAttemptResult::Linked)
     }
 
     /// Returns `true` if the file's content matches the index. Each inode is read only once.
@@ -133,7 +133,7 @@ impl ImageHardLinker {
         location: &ParentDirAndName<'_>,
         path: &Path,
         stat: FileStatMetadata,
-        content: IndexedFileContent<'_>,
+        content: FileBlockDigestList<'_>,
     ) -> io::Result<bool> {
         let key = (stat.dev, stat.ino);
         if let Some(cached) = self.checked.get(&key) {
@@ -178,7 +178,7 @@ fn replace_with_link(
     from: &ParentDirAndName<'_>,
     checked: FileStatMetadata,
     to: &ParentDirAndName<'_>,
-    target: &LinkableImage,
+    target: &HardLinkableImageDir,
 ) -> io::Result<bool> {
     let temporary = std::ffi::OsString::from(format!(".link.{}", std::process::id()));
     let dir = target.dir.as_fd();
@@ -221,7 +221,7 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::{Duration, SystemTime};
 
-    fn image(t: &StorageTestDir, name: &str, content: &str) -> LinkableImage {
+    fn image(t: &StorageTestDir, name: &str, content: &str) -> HardLinkableImageDir {
         let root = t.0.join(name).join("root/etc");
         fs::create_dir_all(&root).unwrap();
         let file = fs::File::create(root.join("f")).unwrap();
@@ -232,17 +232,17 @@ mod tests {
             .unwrap()
             .set_modified(SystemTime::UNIX_EPOCH)
             .unwrap();
-        LinkableImage::open(&ConfinedRootDir::open(&t.0).unwrap(), name).unwrap()
+        HardLinkableImageDir::open(&ConfinedRootDir::open(&t.0).unwrap(), name).unwrap()
     }
 
     fn link(
         t: &StorageTestDir,
-        source: &LinkableImage,
-        target: &LinkableImage,
+        source: &HardLinkableImageDir,
+        target: &HardLinkableImageDir,
         text: &[u8],
-    ) -> HardLinkOutcome {
+    ) -> HardLinkAttemptResult {
         let digests = IndexHashAlgorithm::Sha512.digest(text);
-        let content = IndexedFileContent {
+        let content = FileBlockDigestList {
             hash: IndexHashAlgorithm::Sha512,
             block_size: 1024,
             size: text.len() as u64,
@@ -252,7 +252,7 @@ mod tests {
         let outcome = linker
             .link(Path::new("/etc/f"), content, source, target, true)
             .unwrap();
-        assert_eq!(linker.files, u64::from(outcome == HardLinkOutcome::Linked));
+        assert_eq!(linker.files, u64::from(outcome == HardLinkAttemptResult::Linked));
         for name in ["a", "b"] {
             assert_eq!(
                 fs::read_dir(t.0.join(name)).unwrap().count(),
@@ -267,11 +267,11 @@ mod tests {
     fn links_identical_files_and_preserves_directory_mtime() {
         let t = StorageTestDir::new("linker");
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Linked);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Linked);
         let dir = fs::metadata(t.0.join("b/root/etc")).unwrap();
         assert_eq!((dir.mtime(), dir.mtime_nsec()), (0, 0));
         assert_eq!(fs::metadata(t.0.join("a/root/etc/f")).unwrap().nlink(), 2);
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::AlreadyLinked);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::AlreadyLinked);
     }
 
     #[test]
@@ -279,18 +279,18 @@ mod tests {
         let t = StorageTestDir::new("linker");
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
         let f = t.0.join("b/root/etc/f");
-        assert_eq!(link(&t, &a, &b, b"tent"), HardLinkOutcome::Skipped);
+        assert_eq!(link(&t, &a, &b, b"tent"), HardLinkAttemptResult::Skipped);
         fs::set_permissions(&f, fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Skipped);
         fs::set_permissions(&f, fs::Permissions::from_mode(0o644)).unwrap();
         fs::File::open(&f)
             .unwrap()
             .set_modified(SystemTime::now())
             .unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Skipped);
         fs::remove_file(&f).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Skipped);
         std::os::unix::fs::symlink("/etc/passwd", &f).unwrap();
-        assert_eq!(link(&t, &a, &b, b"text"), HardLinkOutcome::Skipped);
+        assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Skipped);
     }
 }

@@ -18,7 +18,7 @@ use crate::sys::path::ConfinedRootDir;
 use digest::IndexHashAlgorithm;
 
 pub use crate::image::{digest, index};
-pub use ids::ImageUserNamespace;
+pub use ids::ImageFileIdMaps;
 
 /// File name of the index in an image's directory.
 pub const INDEX_FILE: &str = "index.ds1";

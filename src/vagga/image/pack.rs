@@ -16,7 +16,7 @@ use std::path::Path;
 
 use tar::{Builder, EntryType, Header};
 
-use super::ids::ImageUserNamespace;
+use super::ids::ImageFileIdMaps;
 use crate::sys::at;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use crate::sys::path::ConfinedRootDir;
@@ -56,7 +56,7 @@ pub fn pack(
     epoch: i64,
     out: &File,
 ) -> Result<(), VaggaError> {
-    let namespace = ImageUserNamespace::for_image(&image.dir)?;
+    let namespace = ImageFileIdMaps::for_image(&image.dir)?;
     if !namespace.has_build_maps {
         return Err(fail(format!(
             "{:?} was built with user or group IDs that are not available to the current user",

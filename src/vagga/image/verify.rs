@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::ids::ImageUserNamespace;
+use super::ids::ImageFileIdMaps;
 use super::index::ImageIndex;
 use super::scan::scan;
 use super::INDEX_FILE;
@@ -153,7 +153,7 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
     };
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let mut out = File::from(stdout.map_err(|e| fail(format!("cannot use stdout: {e}")))?);
-    let namespace = ImageUserNamespace::for_image(&image.dir)?;
+    let namespace = ImageFileIdMaps::for_image(&image.dir)?;
     match namespace.run(|| {
         report(
             &image,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::interpolate::{interpolate_variables, InterpolatedText, InterpolationVariableSource};
+use super::interpolate::{interpolate_variables, InterpolatedText, InterpolationVariableLookup};
 use crate::vagga::expansion::InputExpansionByteBudget;
 
 /// One variable assignment in a `.env` file.
@@ -22,10 +22,10 @@ pub struct DotenvAssignment {
 /// `parent`.
 struct DotenvVariableScope<'a> {
     assigned: BTreeMap<String, String>,
-    parent: &'a dyn InterpolationVariableSource,
+    parent: &'a dyn InterpolationVariableLookup,
 }
 
-impl InterpolationVariableSource for DotenvVariableScope<'_> {
+impl InterpolationVariableLookup for DotenvVariableScope<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.assigned
             .get(name)
@@ -43,7 +43,7 @@ impl InterpolationVariableSource for DotenvVariableScope<'_> {
 /// An error consists of the line number and a message.
 pub fn parse(
     text: &str,
-    parent: &dyn InterpolationVariableSource,
+    parent: &dyn InterpolationVariableLookup,
 ) -> Result<Vec<DotenvAssignment>, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut rest = text.as_str();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::vagga::expansion::{nest, InputExpansionByteBudget};
 
 /// A source of variable values for interpolation.
-pub trait InterpolationVariableSource {
+pub trait InterpolationVariableLookup {
     /// Returns the value of the variable `name`, or `None` if it is not set.
     fn get(&self, name: &str) -> Option<&str>;
 
@@ -21,7 +21,7 @@ pub struct InterpolationVariableMap {
     budget: InputExpansionByteBudget,
 }
 
-impl InterpolationVariableSource for InterpolationVariableMap {
+impl InterpolationVariableLookup for InterpolationVariableMap {
     fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
@@ -50,7 +50,7 @@ pub struct InterpolatedText {
 /// Fails on a syntax error, or with the message of a `${NAME:?…}` whose variable is not set.
 pub fn interpolate_variables(
     text: &str,
-    variables: &dyn InterpolationVariableSource,
+    variables: &dyn InterpolationVariableLookup,
 ) -> Result<InterpolatedText, String> {
     let mut reader = InterpolationParser {
         rest: text,
@@ -66,7 +66,7 @@ struct InterpolationParser<'a> {
     rest: &'a str,
     /// Number of `${` expressions that are currently open.
     depth: u32,
-    variables: &'a dyn InterpolationVariableSource,
+    variables: &'a dyn InterpolationVariableLookup,
     out: InterpolatedText,
 }
 

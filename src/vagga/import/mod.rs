@@ -59,7 +59,7 @@ pub struct GeneratedVaggaConfig {
 
 /// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ImportSourceFile {
+pub enum ImportableProjectFile {
     /// A Docker Compose file.
     Compose(&'static str),
     Procfile(&'static str),
@@ -72,23 +72,23 @@ const PROCFILES: [&str; 2] = ["Procfile.dev", "Procfile"];
 
 /// Returns the best source file in `dir`: a Compose file, then a Procfile, then a language marker or
 /// Dockerfile.
-pub fn detect_source(dir: &Path) -> Option<ImportSourceFile> {
+pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
     let exists = |name: &&&'static str| dir.join(name).is_file();
     let compose = compose::COMPOSE_FILE_NAMES
         .iter()
         .find(exists)
-        .map(|name| ImportSourceFile::Compose(name));
+        .map(|name| ImportableProjectFile::Compose(name));
     let procfile = || {
         PROCFILES
             .iter()
             .find(exists)
-            .map(|name| ImportSourceFile::Procfile(name))
+            .map(|name| ImportableProjectFile::Procfile(name))
     };
     let language_marker = || {
         language::MARKER_FILES
             .iter()
             .find(exists)
-            .map(|name| ImportSourceFile::Project(name))
+            .map(|name| ImportableProjectFile::Project(name))
     };
     compose.or_else(procfile).or_else(language_marker)
 }
@@ -105,11 +105,11 @@ pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, Vagg
     let generated = match (files, detect_source(dir)) {
         ([file], _) if is_procfile(file) => procfile::translate(&project, file),
         ([_, ..], _) => compose::translate(&project, files),
-        (_, Some(ImportSourceFile::Compose(name))) => {
+        (_, Some(ImportableProjectFile::Compose(name))) => {
             compose::default_files(&project, dir, name).and_then(|files| compose::translate(&project, &files))
         }
-        (_, Some(ImportSourceFile::Procfile(name))) => procfile::translate(&project, name),
-        (_, Some(ImportSourceFile::Project(name))) => {
+        (_, Some(ImportableProjectFile::Procfile(name))) => procfile::translate(&project, name),
+        (_, Some(ImportableProjectFile::Project(name))) => {
             let text = format!("no Compose file or Procfile found in {dir:?}");
             return Err(
                 fail(text).with_hint(format!("run `vagga _init` to generate a vagga.yaml from {name}"))
@@ -129,7 +129,7 @@ pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, Vagg
 pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
     let project = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     language::translate(&project).map_err(|reason| match detect_source(dir) {
-        Some(ImportSourceFile::Compose(name) | ImportSourceFile::Procfile(name)) => {
+        Some(ImportableProjectFile::Compose(name) | ImportableProjectFile::Procfile(name)) => {
             fail(reason).with_hint(format!("run `vagga _import` to convert {name}"))
         }
         _ => fail(reason),

@@ -47,7 +47,7 @@ impl fmt::Display for BuildLayerCacheKey {
 
 /// The inputs to layer keys that are the same for all steps of a build.
 #[derive(Debug, Clone, Copy)]
-pub struct LayerCacheKeyInputs<'a> {
+pub struct CommonLayerKeyFields<'a> {
     /// The ID mappings, which determine the owners of files on disk.
     pub ids: &'a ContainerIdMaps,
     /// The user's settings. Mirrors and signing keys are written into the files of base systems.
@@ -70,7 +70,7 @@ impl LayerCacheKeyChain {
     /// the first step and after each step. If `boundaries` covers only the first steps, keys are computed
     /// only for those steps.
     pub fn new(
-        context: LayerCacheKeyInputs,
+        context: CommonLayerKeyFields,
         name: &str,
         container: &VaggaContainerConfig,
         boundaries: &[ContainerVersionHasher],
@@ -93,7 +93,7 @@ impl LayerCacheKeyChain {
     /// after that step.
     pub fn extend(
         &mut self,
-        context: LayerCacheKeyInputs,
+        context: CommonLayerKeyFields,
         name: &str,
         container: &VaggaContainerConfig,
         step: &SetupStep,
@@ -129,8 +129,8 @@ impl LayerCacheKeyHasher {
     }
 }
 
-fn root_key(context: LayerCacheKeyInputs, before: &ContainerVersionHasher) -> BuildLayerCacheKey {
-    let LayerCacheKeyInputs { ids, settings, .. } = context;
+fn root_key(context: CommonLayerKeyFields, before: &ContainerVersionHasher) -> BuildLayerCacheKey {
+    let CommonLayerKeyFields { ids, settings, .. } = context;
     let keys = settings
         .alpine_keys
         .as_ref()
@@ -160,7 +160,7 @@ fn root_key(context: LayerCacheKeyInputs, before: &ContainerVersionHasher) -> Bu
 }
 
 fn step_key(
-    context: LayerCacheKeyInputs,
+    context: CommonLayerKeyFields,
     parent: &BuildLayerCacheKey,
     step: &SetupStep,
     revision: u32,
@@ -271,7 +271,7 @@ mod tests {
             digest.item(format!("{}\0", step.name()).as_bytes());
             boundaries.push(digest.clone());
         }
-        let context = LayerCacheKeyInputs {
+        let context = CommonLayerKeyFields {
             ids,
             settings,
             images,
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn raising_revision_changes_keys_from_that_step_on() {
         let (ids, settings) = (ids(1000), VaggaSettings::default());
-        let context = LayerCacheKeyInputs {
+        let context = CommonLayerKeyFields {
             ids: &ids,
             settings: &settings,
             images: &[],

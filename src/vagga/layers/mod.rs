@@ -25,7 +25,7 @@ mod store;
 pub use apply::{apply, copy_method};
 pub use content::BuildLayerFingerprint;
 pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
-pub use key::{merged_key, tools_key, BuildLayerCacheKey, LayerCacheKeyChain, LayerCacheKeyInputs};
+pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};
 pub use store::{BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};

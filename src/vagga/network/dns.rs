@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use super::steps::HOST_ADDRESS;
-use crate::sys::listeners::{self, ListenSocketOwnership};
+use crate::sys::listeners::{self, ListenerOwnerCheckResult};
 use crate::sys::proc::ProcfsReader;
 
 /// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
@@ -57,7 +57,7 @@ fn detect_strategy(text: &str) -> ServiceDnsStrategy {
 fn has_proxy() -> bool {
     let find_listener = |mut proc| listeners::listener_owner(&mut proc, &(RESOLVED_PROXY, 53).into(), &[]);
     let holder = ProcfsReader::open(Path::new("/proc")).and_then(find_listener);
-    holder.is_ok_and(|holder| holder != ListenSocketOwnership::NoListener)
+    holder.is_ok_and(|holder| holder != ListenerOwnerCheckResult::NoListener)
 }
 
 /// Chooses the DNS strategy from `text`, the contents of the host's `resolv.conf`.

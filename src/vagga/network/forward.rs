@@ -11,10 +11,10 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
-use super::namespaces::NetworkNamespaces;
+use super::namespaces::JoinableNetworkNamespaces;
 use super::topology::ServiceNetworkTopology;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
@@ -55,13 +55,13 @@ impl PublishedPorts {
     }
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
-    pub fn forward(self, bridge: &NetworkNamespaces) -> io::Result<Option<PortForwarder>> {
+    pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<PortForwarder>> {
         if self.0.is_empty() {
             return Ok(None);
         }
         match process::fork(NamespaceFlags::empty())? {
-            ForkOutcome::Parent(child) => Ok(Some(PortForwarder(child))),
-            ForkOutcome::Child => {
+            ForkParentOrChild::Parent(child) => Ok(Some(PortForwarder(child))),
+            ForkParentOrChild::Child => {
                 let result = enter_bridge(bridge, &self).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
                     crate::tell!(
@@ -98,7 +98,7 @@ fn bind_error_message(service: &str, address: SocketAddr, service_port: u16, e: 
 
 /// Enters the bridge's namespaces and closes the file descriptors inherited from the launcher, except the
 /// listeners.
-fn enter_bridge(bridge: &NetworkNamespaces, ports: &PublishedPorts) -> io::Result<()> {
+fn enter_bridge(bridge: &JoinableNetworkNamespaces, ports: &PublishedPorts) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
     if let Some(user) = &bridge.user {

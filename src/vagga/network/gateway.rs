@@ -23,7 +23,7 @@ use crate::sys::netlink::nftables::{
     NftablesVerdict,
 };
 use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::sandbox::namespaces_refused;
@@ -312,7 +312,7 @@ fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>)
     let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(io_error)?;
     let fork = process::fork(NamespaceFlags::USER | NamespaceFlags::NET)
         .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
-    let ForkOutcome::Parent(holder) = fork else {
+    let ForkParentOrChild::Parent(holder) = fork else {
         drop(parent_socket);
         let result = configure_guest(&child_socket);
         if let Err(e) = &result {

@@ -6,7 +6,7 @@ use crate::sys::namespace::UserNamespaceIdMap;
 
 /// Existing user, network and UTS namespaces in which a container is started.
 #[derive(Debug)]
-pub struct NetworkNamespaces {
+pub struct JoinableNetworkNamespaces {
     /// The user namespace to enter first. `None` if the process is already in it.
     pub user: Option<OwnedFd>,
     /// The network namespace.

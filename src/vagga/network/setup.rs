@@ -23,13 +23,13 @@ use crate::sys::netlink::nftables::{
     NftablesVerdict,
 };
 use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
 use crate::vagga::sandbox::namespaces_refused;
 
 use super::gateway::GatewayNamespaces;
-use super::namespaces::NetworkNamespaces;
+use super::namespaces::JoinableNetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
     GatewayUplink, ServiceNetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
@@ -88,7 +88,7 @@ impl ServiceGroupNamespaces {
         };
         let fork = process::fork(new_namespaces)
             .map_err(|e| namespaces_refused("cannot create the network's user namespace", &e))?;
-        let ForkOutcome::Parent(helper) = fork else {
+        let ForkParentOrChild::Parent(helper) = fork else {
             drop(parent_socket);
             exit_helper(
                 &child_socket,
@@ -108,11 +108,11 @@ impl ServiceGroupNamespaces {
     }
 
     /// Returns the namespaces in which the service at `index` is started.
-    pub fn service_namespaces(&self, index: usize) -> io::Result<Option<NetworkNamespaces>> {
+    pub fn service_namespaces(&self, index: usize) -> io::Result<Option<JoinableNetworkNamespaces>> {
         let Some(node) = self.nodes.get(index) else {
             return Ok(None);
         };
-        Ok(Some(NetworkNamespaces {
+        Ok(Some(JoinableNetworkNamespaces {
             user: Some(node.user.try_clone()?),
             net: node.net.try_clone()?,
             uts: Some(node.uts.try_clone()?),
@@ -122,8 +122,8 @@ impl ServiceGroupNamespaces {
 
     /// Returns the namespaces in which a `!BridgeCommand` is started. The user namespace `bridge_user` is not
     /// among them, because the command enters it later.
-    pub fn bridge_namespaces(&self) -> io::Result<NetworkNamespaces> {
-        Ok(NetworkNamespaces {
+    pub fn bridge_namespaces(&self) -> io::Result<JoinableNetworkNamespaces> {
+        Ok(JoinableNetworkNamespaces {
             user: Some(self.outer.try_clone()?),
             net: self.bridge.try_clone()?,
             uts: None,
@@ -220,7 +220,7 @@ fn set_up_outer(
     };
     let outer = open_current_namespace("user")?;
     let (parent_socket, child_socket) = FdPassingSocket::pair()?;
-    let ForkOutcome::Parent(helper) = process::fork(NamespaceFlags::USER | NamespaceFlags::NET)? else {
+    let ForkParentOrChild::Parent(helper) = process::fork(NamespaceFlags::USER | NamespaceFlags::NET)? else {
         drop(parent_socket);
         exit_helper(
             to,
@@ -400,7 +400,7 @@ fn set_up_bridge(
         connect_uplink(&mut bridge, uplink, topology)?;
     }
     for (index, child) in children.iter().enumerate() {
-        let NewServiceNetwork(ServiceNamespaces { user, net, uts }, socket) =
+        let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
             create_service_namespaces(index, topology, child, maps)?;
         attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
         to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
@@ -415,7 +415,7 @@ fn set_up_bridge(
 }
 
 /// The newly created namespaces of a service, and a netlink socket in its network namespace.
-struct NewServiceNetwork(ServiceNamespaces, NetlinkSocket);
+struct CreatedServiceNamespaces(ServiceNamespaces, NetlinkSocket);
 
 /// Creates the namespaces of one service in a helper process, which sends their file descriptors and exits.
 fn create_service_namespaces(
@@ -423,11 +423,11 @@ fn create_service_namespaces(
     topology: &ServiceNetworkTopology,
     child: &ContainerIdMaps,
     outer: &ContainerIdMaps,
-) -> io::Result<NewServiceNetwork> {
+) -> io::Result<CreatedServiceNamespaces> {
     let hostname = topology.nodes.get(index).map(|n| n.hostname.as_str());
     let (parent_socket, child_socket) = FdPassingSocket::pair()?;
     let namespaces = NamespaceFlags::USER | NamespaceFlags::NET | NamespaceFlags::UTS;
-    let ForkOutcome::Parent(helper) = process::fork(namespaces)? else {
+    let ForkParentOrChild::Parent(helper) = process::fork(namespaces)? else {
         drop(parent_socket);
         exit_helper(
             &child_socket,
@@ -452,7 +452,7 @@ fn create_service_namespaces(
     }
     let mut fds = fds.into_iter();
     match (fds.next(), fds.next(), fds.next(), fds.next()) {
-        (Some(user), Some(net), Some(uts), Some(socket)) => Ok(NewServiceNetwork(
+        (Some(user), Some(net), Some(uts), Some(socket)) => Ok(CreatedServiceNamespaces(
             ServiceNamespaces { user, net, uts },
             NetlinkSocket::from(socket),
         )),

@@ -18,7 +18,7 @@ use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::VaggaError;
-use crate::vagga::image::{pack, ImageUserNamespace};
+use crate::vagga::image::{pack, ImageFileIdMaps};
 use crate::vagga::layers::{image_layers, BuildLayerCache};
 use crate::vagga::storage::ContainerImage;
 
@@ -72,7 +72,7 @@ impl OciExportParams<'_> {
     /// Writes the layout from within the image's user namespace, so that file owners are recorded as the
     /// container sees them.
     fn write_in_namespace(&self, dir: &Path) -> Result<(), VaggaError> {
-        let view = ImageUserNamespace::for_image(&self.image.dir)?;
+        let view = ImageFileIdMaps::for_image(&self.image.dir)?;
         if !view.has_build_maps {
             let reason = format!(
                 "{:?} was built with user or group IDs that are not available to the current user",

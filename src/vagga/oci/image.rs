@@ -178,7 +178,7 @@ impl OciManifestOrIndex {
     /// before 2016.
     pub fn parse(bytes: &[u8]) -> Result<OciManifestOrIndex, VaggaError> {
         #[derive(Deserialize)]
-        struct ManifestKindProbe {
+        struct OciManifestKindFields {
             manifests: Option<serde_json::Value>,
             config: Option<serde_json::Value>,
         }
@@ -188,7 +188,7 @@ impl OciManifestOrIndex {
              image"
             ))
         };
-        let probe: ManifestKindProbe = serde_json::from_slice(bytes).map_err(invalid)?;
+        let probe: OciManifestKindFields = serde_json::from_slice(bytes).map_err(invalid)?;
         match (probe.manifests, probe.config) {
             (Some(_), _) => serde_json::from_slice(bytes)
                 .map(OciManifestOrIndex::Index)

@@ -11,7 +11,9 @@ use super::reference::{is_loopback, RegistryImageRef};
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::{self, BatchDownloadItem, DownloadClient, FallbackProxies, ProxySettingsSource};
+use crate::vagga::fetch::{
+    self, BatchFileDownloadRequest, DownloadClient, FallbackProxies, ProxySettingsSource,
+};
 
 /// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
@@ -87,7 +89,7 @@ impl<'a> OciRegistryClient<'a> {
             let digest = layer.digest().map_err(|e| self.with_image_name(e))?;
             let target = blob_path(cache, &digest);
             remove_if_corrupt(&target, &digest);
-            downloads.push(BatchDownloadItem {
+            downloads.push(BatchFileDownloadRequest {
                 url: self.url("blobs", &digest.to_string()),
                 sha256: Some(digest.hex().to_owned()),
                 size: layer.size,

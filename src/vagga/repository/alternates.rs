@@ -17,7 +17,7 @@ use nix::fcntl::OFlag;
 
 use super::{bind, dir, path, read};
 use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::sys::path::ConfinedRootDir;
 
 /// Path of the alternates file within an object directory.
@@ -90,11 +90,11 @@ impl GitAlternates {
             let mount_point = mount_root.join(n.to_string());
             text.extend(mount_point.as_os_str().as_bytes());
             text.push(b'\n');
-            let source = MountOpSource::Host(format!("/proc/self/fd/{}", store.dir.as_raw_fd()).into());
+            let source = BindMountSource::Host(format!("/proc/self/fd/{}", store.dir.as_raw_fd()).into());
             mounts.extend([dir(&mount_point), bind(source, &mount_point, false)]);
             if store.has_alternates {
                 mounts.push(bind(
-                    MountOpSource::Root(mount_root.join("none")),
+                    BindMountSource::Root(mount_root.join("none")),
                     &mount_point.join(ALTERNATES_FILE),
                     false,
                 ));
@@ -108,7 +108,7 @@ impl GitAlternates {
         ];
         ops.extend(mounts);
         let list = git_dir.join("objects").join(ALTERNATES_FILE);
-        ops.push(bind(MountOpSource::Root(mount_root.join("list")), &list, false));
+        ops.push(bind(BindMountSource::Root(mount_root.join("list")), &list, false));
         ops
     }
 }

@@ -19,7 +19,7 @@ use nix::fcntl::OFlag;
 
 use crate::container::dev::GENERATED_FILES_DIR;
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::sys::path::ConfinedRootDir;
 use alternates::GitAlternates;
 
@@ -156,12 +156,12 @@ impl ExternalGitDir {
                 content: text,
             },
             bind(
-                MountOpSource::Host(format!("/proc/self/fd/{}", self.dir.as_raw_fd()).into()),
+                BindMountSource::Host(format!("/proc/self/fd/{}", self.dir.as_raw_fd()).into()),
                 &mount_point,
                 true,
             ),
             bind(
-                MountOpSource::Root(link),
+                BindMountSource::Root(link),
                 &Path::new(WORK_DIR).join(".git"),
                 false,
             ),
@@ -228,7 +228,7 @@ fn dir(path: &Path) -> MountOperation {
     }
 }
 
-fn bind(source: MountOpSource, target: &Path, write: bool) -> MountOperation {
+fn bind(source: BindMountSource, target: &Path, write: bool) -> MountOperation {
     MountOperation::Bind {
         source,
         target: target.into(),

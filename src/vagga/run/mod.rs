@@ -28,10 +28,10 @@ use super::options::VaggaGlobalOptions;
 use super::storage::ProjectStorage;
 
 use planning::inotify;
-use planning::spec::{check_external_volumes, VaggaInvocationContext};
+use planning::spec::{check_external_volumes, InvocationWideSettings};
 use setup::spawner::NetworkToJoin;
-use sharing::ServiceGroupClaimOutcome;
-use supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
+use sharing::JoinOrStartGroup;
+use supervision::background::{self, BackgroundGroupStartResult, PrerequisiteServices};
 use supervision::control_socket::ServiceGroupControlSocket;
 use supervision::{single, supervise};
 
@@ -71,7 +71,7 @@ pub fn start_or_join_services(
     (name, info): (&str, &ServiceGroupConfig),
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
-) -> Result<ServiceStartOutcome, VaggaError> {
+) -> Result<BackgroundGroupStartResult, VaggaError> {
     let requested = sharing::group_record(
         project,
         &ProjectStorage::open(project)?,
@@ -81,8 +81,8 @@ pub fn start_or_join_services(
         prerequisites,
     )?;
     let claim = match sharing::join_or_claim(project, requested)? {
-        ServiceGroupClaimOutcome::Joined(outcome) => return Ok(outcome),
-        ServiceGroupClaimOutcome::MayStart(claim) => claim,
+        JoinOrStartGroup::Joined(outcome) => return Ok(outcome),
+        JoinOrStartGroup::MayStart(claim) => claim,
     };
     background::start(name, claim, prerequisites, &mut |control_socket| {
         let prerequisites = PrerequisiteServices {
@@ -113,7 +113,7 @@ fn run_with_control_socket(
     }
     let storage = ProjectStorage::open(project)?;
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = VaggaInvocationContext {
+    let context = InvocationWideSettings {
         project,
         storage: &storage,
         globals,
@@ -178,7 +178,7 @@ pub fn run_in_container(
     target_network: Option<&NetworkToJoin>,
 ) -> Result<u8, VaggaError> {
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
-    let context = VaggaInvocationContext {
+    let context = InvocationWideSettings {
         project,
         storage,
         globals,

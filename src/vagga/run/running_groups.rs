@@ -24,7 +24,7 @@ pub struct RunningServiceGroups(Vec<RegisteredServiceGroup>);
 
 /// The service group or service that a control command applies to.
 #[derive(Debug, Clone, Copy)]
-pub struct ServiceControlTarget<'a> {
+pub struct SelectedServiceOrGroup<'a> {
     pub group: &'a RegisteredServiceGroup,
     /// Name of the service, or `None` if the whole group is the target.
     pub child: Option<&'a str>,
@@ -57,7 +57,7 @@ impl RunningServiceGroups {
     /// empty.
     ///
     /// Fails with exit code 121 if a name is ambiguous or matches nothing that is running.
-    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<ServiceControlTarget<'a>>, VaggaError> {
+    pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<SelectedServiceOrGroup<'a>>, VaggaError> {
         if self.0.is_empty() || (names.is_empty() && !self.has_group()) {
             return Err(VaggaError::new("no service groups are running in this project")
                 .with_hint("start one in another terminal; run `vagga` to list the commands"));
@@ -65,28 +65,28 @@ impl RunningServiceGroups {
         if names.is_empty() {
             let groups = self.iter().filter(|entry| !entry.record.single);
             return Ok(groups
-                .map(|group| ServiceControlTarget { group, child: None })
+                .map(|group| SelectedServiceOrGroup { group, child: None })
                 .collect());
         }
         names.iter().map(|name| self.target(name)).collect()
     }
 
-    fn target<'a>(&'a self, name: &'a str) -> Result<ServiceControlTarget<'a>, VaggaError> {
+    fn target<'a>(&'a self, name: &'a str) -> Result<SelectedServiceOrGroup<'a>, VaggaError> {
         let match_group = |group: &'a RegisteredServiceGroup| {
             let child = match name.split_once('/') {
                 Some((group_name, child)) if group_name == group.name() => child,
                 _ => name,
             };
             if group.record.children.contains_key(child) {
-                Some(ServiceControlTarget {
+                Some(SelectedServiceOrGroup {
                     group,
                     child: Some(child),
                 })
             } else {
-                (name == group.name()).then_some(ServiceControlTarget { group, child: None })
+                (name == group.name()).then_some(SelectedServiceOrGroup { group, child: None })
             }
         };
-        let candidates: Vec<ServiceControlTarget<'a>> = self.iter().filter_map(match_group).collect();
+        let candidates: Vec<SelectedServiceOrGroup<'a>> = self.iter().filter_map(match_group).collect();
         match candidates[..] {
             [only] => Ok(only),
             [] => Err(self.unknown_name_error(name)),
@@ -200,7 +200,7 @@ impl RegisteredServiceGroup {
     }
 }
 
-impl ServiceControlTarget<'_> {
+impl SelectedServiceOrGroup<'_> {
     /// Returns the status of the targeted service or single command, or `None` if it has exited.
     pub fn state(&self) -> Result<Option<ServiceStatusResponse>, VaggaError> {
         let mut children = self.group.service_statuses()?.into_iter();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::planning::conflicts::{self, ServiceGroupRecord, ServiceGroupStartDecision};
 use super::planning::image_volumes;
 use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
-use super::supervision::background::{self, PrerequisiteServices, ServiceStartOutcome};
+use super::supervision::background::{self, BackgroundGroupStartResult, PrerequisiteServices};
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
 use super::UserCommandArguments;
@@ -22,9 +22,9 @@ const MAX_CONNECT_RETRIES: u32 = 25;
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of requesting a prerequisite group: a running instance was joined, or the caller may start one.
-pub enum ServiceGroupClaimOutcome {
+pub enum JoinOrStartGroup {
     /// The group was already running and has been joined.
-    Joined(ServiceStartOutcome),
+    Joined(BackgroundGroupStartResult),
     /// The group is not running, so the caller may start it. The value holds the locked registry, if it is
     /// available. No other group can start while the caller holds that lock.
     MayStart(Option<(ServiceGroupRegistry, ServiceGroupRecord)>),
@@ -90,18 +90,18 @@ pub fn group_record(
 pub fn join_or_claim(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
-) -> Result<ServiceGroupClaimOutcome, VaggaError> {
+) -> Result<JoinOrStartGroup, VaggaError> {
     let mut tries = 0;
     loop {
         let found = match check_registry(project, requested.clone(), true)? {
-            ServiceGroupLookupResult::Unavailable => return Ok(ServiceGroupClaimOutcome::MayStart(None)),
+            ServiceGroupLookupResult::Unavailable => return Ok(JoinOrStartGroup::MayStart(None)),
             ServiceGroupLookupResult::MayStart(registry, running) => {
-                return Ok(ServiceGroupClaimOutcome::MayStart(Some((registry, running))))
+                return Ok(JoinOrStartGroup::MayStart(Some((registry, running))))
             }
             ServiceGroupLookupResult::AlreadyRunning(found) => found,
         };
         match background::join(&requested.command, &found) {
-            Ok(Some(outcome)) => return Ok(ServiceGroupClaimOutcome::Joined(outcome)),
+            Ok(Some(outcome)) => return Ok(JoinOrStartGroup::Joined(outcome)),
             Ok(None) => {}
             Err(_) if tries < MAX_CONNECT_RETRIES => {
                 tries += 1;

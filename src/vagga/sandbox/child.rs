@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::namespaces_refused;
 use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::tty;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids::ContainerIdMaps;
@@ -36,12 +36,12 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
     match process::fork(namespaces)
         .map_err(|e| namespaces_refused("cannot create namespaces for the build", &e))?
     {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(go);
             let code = catch_unwind(AssertUnwindSafe(|| child_main(ready, work)));
             process::exit_now(code.unwrap_or(EXIT_PANICKED));
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             drop(ready);
             let started = ids.write(child.pid).and_then(|()| {
                 let watched: Vec<i32> = termination_signals().chain([libc::SIGCHLD]).collect();

@@ -7,7 +7,7 @@
 use std::io;
 use std::path::Path;
 
-use super::processes::LithosExportCandidate;
+use super::processes::LithosExportableCommand;
 use super::volume_init;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::volume::PersistentVolumeOptions;
@@ -25,7 +25,7 @@ const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 /// Adds the volumes that the image declares with `VOLUME` to `resolved`, and returns warnings. `resolved` is
 /// the configuration of `process`, already completed with the image's default program and user.
 pub fn add_volumes(
-    process: &LithosExportCandidate,
+    process: &LithosExportableCommand,
     resolved: &mut ContainerCommandConfig,
     container: &VaggaContainerConfig,
     image: &ContainerImage,

@@ -32,7 +32,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use translate::{
-    processes_file, translate, ExportedProcessKind, GeneratedLithosConfig, LithosTranslationInput,
+    processes_file, translate, ExportedProcessKind, GeneratedLithosConfig, LithosExportContainer,
     ProcessExportedToLithos, CONFIG_DIR,
 };
 
@@ -41,7 +41,7 @@ use super::config::command::ContainerCommandConfig;
 use super::config::{VaggaContainerConfig, VaggaProject};
 use super::failure::VaggaError;
 use super::ids::{self, ContainerIdMaps};
-use super::options::ContainerBuildMode;
+use super::options::ContainerRebuildPolicy;
 use super::program::ProgramInvocation;
 use super::run::planning::environ::DEFAULT_PATH;
 use super::run::planning::environ_file;
@@ -92,7 +92,7 @@ pub fn export(
     name: &str,
     selected: &[String],
     dir: &Path,
-    mode: ContainerBuildMode,
+    mode: ContainerRebuildPolicy,
 ) -> Result<LithosExportResult, VaggaError> {
     let container = project
         .config
@@ -123,7 +123,7 @@ pub fn export(
         &build_argv,
         &mut notes,
     )?;
-    let output = translate(&LithosTranslationInput {
+    let output = translate(&LithosExportContainer {
         name,
         container,
         environ,
@@ -154,7 +154,7 @@ pub fn export(
 /// process's volumes have init commands, the command line is extended to run those commands first.
 fn processes_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
-    commands: &[processes::LithosExportCandidate<'a>],
+    commands: &[processes::LithosExportableCommand<'a>],
     resolved: &'a [ContainerCommandConfig],
     build_argv: &impl Fn(&str, &ContainerCommandConfig) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,

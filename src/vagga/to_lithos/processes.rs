@@ -18,7 +18,7 @@ use crate::vagga::storage::AnonymousVolumeOwner;
 const MAX_PROCESS_NAME_BYTES: usize = 100;
 
 /// A vagga command or service that can be exported as a lithos process.
-pub struct LithosExportCandidate<'a> {
+pub struct LithosExportableCommand<'a> {
     /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
     pub kind: ExportedProcessKind,
@@ -39,7 +39,7 @@ pub fn select<'a>(
     config: &'a ProjectConfig,
     container: &str,
     selected: &[String],
-) -> Result<(Vec<LithosExportCandidate<'a>>, Vec<String>), VaggaError> {
+) -> Result<(Vec<LithosExportableCommand<'a>>, Vec<String>), VaggaError> {
     let (mut candidates, mut notes) = find_candidates(config, container);
     if let Some(missing) = selected
         .iter()
@@ -85,7 +85,7 @@ pub fn select<'a>(
     Ok((candidates, notes))
 }
 
-impl LithosExportCandidate<'_> {
+impl LithosExportableCommand<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
     /// volumes are derived from that owner.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
@@ -98,7 +98,7 @@ impl LithosExportCandidate<'_> {
 }
 
 /// Returns the names of the services that run to completion.
-pub fn jobs(candidates: &[LithosExportCandidate]) -> Vec<String> {
+pub fn jobs(candidates: &[LithosExportableCommand]) -> Vec<String> {
     let jobs = candidates
         .iter()
         .filter(|candidate| candidate.kind == ExportedProcessKind::Command && candidate.group.is_some());
@@ -107,7 +107,7 @@ pub fn jobs(candidates: &[LithosExportCandidate]) -> Vec<String> {
 
 /// Returns warnings about services that are missing from the export. Such a service belongs to an exported
 /// service group, but runs in a container other than `container`.
-fn other_container_warnings(candidates: &[LithosExportCandidate], container: &str) -> BTreeSet<String> {
+fn other_container_warnings(candidates: &[LithosExportableCommand], container: &str) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     for candidate in candidates {
         for (child, command) in candidate.group.iter().flat_map(|group| &group.children) {
@@ -128,12 +128,12 @@ fn other_container_warnings(candidates: &[LithosExportCandidate], container: &st
 fn find_candidates<'a>(
     config: &'a ProjectConfig,
     container: &str,
-) -> (Vec<LithosExportCandidate<'a>>, Vec<String>) {
-    let (mut candidates, mut notes): (Vec<LithosExportCandidate>, _) = (Vec::new(), Vec::new());
+) -> (Vec<LithosExportableCommand<'a>>, Vec<String>) {
+    let (mut candidates, mut notes): (Vec<LithosExportableCommand>, _) = (Vec::new(), Vec::new());
     for (command, definition) in &config.commands {
         match definition {
             ProjectCommandConfig::Command(info) if info.container == container => {
-                candidates.push(LithosExportCandidate {
+                candidates.push(LithosExportableCommand {
                     name: command.clone(),
                     kind: ExportedProcessKind::Command,
                     info,
@@ -149,7 +149,7 @@ fn find_candidates<'a>(
                         ServiceCommandConfig::Command(info) if info.container == container => {
                             let skip_reason = skip_reason(command, group, child, info, &candidates);
                             let kind = process_kind(group, info);
-                            candidates.push(LithosExportCandidate {
+                            candidates.push(LithosExportableCommand {
                                 name,
                                 kind,
                                 info,
@@ -206,7 +206,7 @@ fn skip_reason(
     group: &ServiceGroupConfig,
     child: &str,
     info: &ContainerCommandConfig,
-    earlier: &[LithosExportCandidate],
+    earlier: &[LithosExportableCommand],
 ) -> Option<String> {
     let has_passed_socket = |child: &ServiceCommandConfig| child.info().common.pass_tcp_socket.is_some();
     if group.common.isolate_network && !group.children.values().any(has_passed_socket) {
@@ -233,9 +233,9 @@ fn is_test_name(name: &str) -> bool {
 }
 
 /// Checks that the process names are unique and valid as file names. lithos reserves the prefix `cmd.`.
-fn check_names(candidates: &[LithosExportCandidate]) -> Result<(), VaggaError> {
+fn check_names(candidates: &[LithosExportableCommand]) -> Result<(), VaggaError> {
     let mut taken = BTreeSet::new();
-    for LithosExportCandidate { name, .. } in candidates {
+    for LithosExportableCommand { name, .. } in candidates {
         let fits =
             name.len() <= MAX_PROCESS_NAME_BYTES && !name.contains(|c: char| c == '/' || c.is_control());
         if !fits || matches!(name.as_str(), "" | "." | "..") || name.starts_with("cmd.") {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::processes;
 use super::translate::{
-    translate, ExportedProcessKind as ProcessEntryKind, GeneratedLithosConfig, LithosTranslationInput,
+    translate, ExportedProcessKind as ConfiguredProcessKind, GeneratedLithosConfig, LithosExportContainer,
     ProcessExportedToLithos,
 };
 use crate::config::keys::HasConfigSchema;
@@ -165,7 +165,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
                 .collect(),
         }
     });
-    let mut output = translate(&LithosTranslationInput {
+    let mut output = translate(&LithosExportContainer {
         name: "app",
         container,
         environ: BTreeMap::new(),
@@ -258,22 +258,22 @@ fn every_key_is_translated_reported_or_development_only() {
 #[test]
 fn services_of_a_group_that_waits_for_all_children_are_daemons() {
     for (keys, expected) in [
-        ("run: [x]", ProcessEntryKind::Command),
-        ("run: !Image {}", ProcessEntryKind::Command),
-        ("run: [x], restart: always", ProcessEntryKind::Daemon),
-        ("run: [x], ready: { tcp: 80 }", ProcessEntryKind::Daemon),
-        ("run: [x], pass-tcp-socket: '80'", ProcessEntryKind::Daemon),
+        ("run: [x]", ConfiguredProcessKind::Command),
+        ("run: !Image {}", ConfiguredProcessKind::Command),
+        ("run: [x], restart: always", ConfiguredProcessKind::Daemon),
+        ("run: [x], ready: { tcp: 80 }", ConfiguredProcessKind::Daemon),
+        ("run: [x], pass-tcp-socket: '80'", ConfiguredProcessKind::Daemon),
         (
             "run: !Image {}, network: { ip: 172.23.0.2 }",
-            ProcessEntryKind::Daemon,
+            ConfiguredProcessKind::Daemon,
         ),
         (
             "run: !Image {}, write-mode: transient-hard-link-copy",
-            ProcessEntryKind::Daemon,
+            ConfiguredProcessKind::Daemon,
         ),
         (
             "run: !Image {}, network: { ip: 172.23.0.2 }, job: true",
-            ProcessEntryKind::Command,
+            ConfiguredProcessKind::Command,
         ),
     ] {
         let child = format!("!Command {{ container: app, {keys} }}");

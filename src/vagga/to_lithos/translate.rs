@@ -60,7 +60,7 @@ pub struct ProcessExportedToLithos<'a> {
 }
 
 /// The container and the processes to translate into lithos configuration.
-pub struct LithosTranslationInput<'a> {
+pub struct LithosExportContainer<'a> {
     /// Name of the container.
     pub name: &'a str,
     pub container: &'a VaggaContainerConfig,
@@ -92,7 +92,7 @@ pub struct GeneratedLithosConfig {
 
 /// The paths, IDs and ports that the sandbox must allow for the exported processes.
 #[derive(Default)]
-struct SandboxRequirements {
+struct RequiredSandboxPermissions {
     readable: BTreeMap<String, String>,
     writable: BTreeMap<String, String>,
     users: BTreeSet<u32>,
@@ -101,9 +101,9 @@ struct SandboxRequirements {
 }
 
 /// Generates the container configuration files and the sandbox file for `input`.
-pub fn translate(input: &LithosTranslationInput) -> GeneratedLithosConfig {
+pub fn translate(input: &LithosExportContainer) -> GeneratedLithosConfig {
     let mut out = GeneratedLithosConfig::default();
-    let mut requirements = SandboxRequirements::default();
+    let mut requirements = RequiredSandboxPermissions::default();
     for process in &input.processes {
         let config = container_file(input, process, &mut requirements, &mut out);
         out.configs.insert(process.name.clone(), config);
@@ -133,9 +133,9 @@ pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) ->
 }
 
 fn container_file(
-    input: &LithosTranslationInput,
+    input: &LithosExportContainer,
     process: &ProcessExportedToLithos,
-    requirements: &mut SandboxRequirements,
+    requirements: &mut RequiredSandboxPermissions,
     out: &mut GeneratedLithosConfig,
 ) -> String {
     let info = process.info;
@@ -344,7 +344,7 @@ fn check_variable_syntax(text: &str, note: &mut impl FnMut(&str)) -> String {
 }
 
 fn environ(
-    input: &LithosTranslationInput,
+    input: &LithosExportContainer,
     info: &ContainerCommandConfig,
     note: &mut impl FnMut(&str),
 ) -> GeneratedYamlValue {
@@ -384,9 +384,9 @@ fn parse_address(text: &str) -> Option<(String, u16)> {
 }
 
 fn volumes(
-    input: &LithosTranslationInput,
+    input: &LithosExportContainer,
     process: &ProcessExportedToLithos,
-    requirements: &mut SandboxRequirements,
+    requirements: &mut RequiredSandboxPermissions,
     mount_points: &mut BTreeSet<PathBuf>,
     note: &mut impl FnMut(&str),
 ) -> Vec<(String, GeneratedYamlValue)> {
@@ -429,7 +429,7 @@ fn data_dir(container: &str) -> String {
 /// This is normally the volume's configured owner. However, in vagga a process with `external-user-id`
 /// creates files under that external UID, and lithos has no such mapping. If the configured owner is such an
 /// external UID, the process's own UID is returned instead.
-fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolumeOptions) -> u32 {
+fn volume_owner_uid(input: &LithosExportContainer, volume: &PersistentVolumeOptions) -> u32 {
     let is_external_owner = |process: &&ProcessExportedToLithos| {
         let mut volumes = volume_init::persistent_volumes(input.container, process.info);
         process.info.external_user_id == Some(volume.owner_uid)
@@ -440,10 +440,10 @@ fn volume_owner_uid(input: &LithosTranslationInput, volume: &PersistentVolumeOpt
 }
 
 fn translate_volume(
-    input: &LithosTranslationInput,
+    input: &LithosExportContainer,
     info: &ContainerCommandConfig,
     volume: &VaggaVolumeConfig,
-    requirements: &mut SandboxRequirements,
+    requirements: &mut RequiredSandboxPermissions,
     note: &mut impl FnMut(&str),
 ) -> Option<GeneratedYamlValue> {
     match volume {
@@ -543,7 +543,7 @@ fn translate_bind_source(
     Some(format!("/{}", rest.display()))
 }
 
-fn sandbox_file(input: &LithosTranslationInput, requirements: &SandboxRequirements) -> String {
+fn sandbox_file(input: &LithosExportContainer, requirements: &RequiredSandboxPermissions) -> String {
     let paths = |map: &BTreeMap<String, String>| {
         GeneratedYamlValue::map(map.iter().map(|(k, v)| (k.clone(), GeneratedYamlValue::text(v))))
     };

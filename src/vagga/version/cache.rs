@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::record::{self, ContainerVersionRecords, RecordedContainerHashes};
-use super::stamp::FileMetadataStamp;
+use super::stamp::BuildInputMetadataFingerprint;
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::sys::tty;
 use crate::vagga::config::{SetupStep, VaggaProject};
@@ -46,10 +46,10 @@ pub struct VersionHashCache {
     /// in place of the container's steps.
     pub(super) digests: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// File metadata fingerprints of the containers that other containers refer to, by container name.
-    pub(super) stamps: RefCell<BTreeMap<String, FileMetadataStamp>>,
+    pub(super) stamps: RefCell<BTreeMap<String, BuildInputMetadataFingerprint>>,
     /// For each container whose version was requested, the fingerprint of its file metadata and the time at
     /// which the scan of its files started.
-    scans: RefCell<BTreeMap<String, Option<(FileMetadataStamp, SystemTime)>>>,
+    scans: RefCell<BTreeMap<String, Option<(BuildInputMetadataFingerprint, SystemTime)>>>,
     records: OnceCell<ContainerVersionRecords>,
     cached_bytes: Cell<usize>,
     /// The time of the first file read, used to decide when to print a progress message.
@@ -102,12 +102,12 @@ impl VersionHashCache {
         storage: &ProjectStorage,
         ids: &ContainerIdMaps,
         name: &str,
-    ) -> Option<(FileMetadataStamp, SystemTime)> {
+    ) -> Option<(BuildInputMetadataFingerprint, SystemTime)> {
         if let Some(scan) = self.scans.borrow().get(name) {
             return scan.clone();
         }
         let started = SystemTime::now();
-        let stamp = FileMetadataStamp::compute(self, project, storage, ids, name).ok();
+        let stamp = BuildInputMetadataFingerprint::compute(self, project, storage, ids, name).ok();
         let scan = stamp
             .filter(|stamp| stamp.file_count > 0)
             .map(|stamp| (stamp, started));
@@ -276,7 +276,7 @@ impl EncodedBuildSteps {
 #[cfg(test)]
 mod tests {
     use super::super::fixture::{container, VersionTestProject};
-    use super::super::{encode_container, VersionDataDumpSink};
+    use super::super::{encode_container, VersionHashByteCollector};
     use super::*;
     use crate::config::document::YamlDocument;
     use crate::config::keys::HasConfigSchema;
@@ -314,7 +314,7 @@ mod tests {
         let (f, memory) = (chained_containers(7), VersionHashCache::silent());
         for name in ["part2", "part6", "part5", "part6"] {
             let mut digest = ContainerVersionHasher::new();
-            let mut dump = VersionDataDumpSink::default();
+            let mut dump = VersionHashByteCollector::default();
             encode_container(&memory, &f.project, &f.storage, &f.ids, name, &mut digest).unwrap();
             encode_container(
                 &VersionHashCache::silent(),
@@ -367,7 +367,7 @@ mod tests {
         let memory = VersionHashCache::silent();
         memory.store_encoded("large", &Rc::new(encoded));
         assert!(memory
-            .replay("large", &mut VersionDataDumpSink::default())
+            .replay("large", &mut VersionHashByteCollector::default())
             .is_none());
     }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::cache::{EncodedBuildSteps, VersionHashCache};
-use super::stamp::MetadataStampCollector;
+use super::stamp::InputFileMtimeCollector;
 use super::{ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::document::symlink_escape_message;
 use crate::sys::at;
@@ -44,7 +44,7 @@ pub struct VersionHashInputEncoder<'a> {
     depth: u32,
     /// Collects the input files while a metadata fingerprint is computed. If this field is set, the encoder
     /// hashes the metadata of each file instead of its contents.
-    pub(super) stamp_collector: Option<&'a MetadataStampCollector>,
+    pub(super) stamp_collector: Option<&'a InputFileMtimeCollector>,
     /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
     recordings: Vec<EncodedBuildSteps>,
     sink: &'a mut dyn VersionHashInputSink,
@@ -351,7 +351,7 @@ impl<'a> VersionHashInputEncoder<'a> {
             Some(stamp) => stamp,
             None => {
                 let (mut digest, collector) =
-                    (ContainerVersionHasher::new(), MetadataStampCollector::default());
+                    (ContainerVersionHasher::new(), InputFileMtimeCollector::default());
                 let mut sub = VersionHashInputEncoder::new(
                     self.cache,
                     self.project,

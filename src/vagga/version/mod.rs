@@ -37,7 +37,7 @@ pub use cache::VersionHashCache;
 pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
 pub use record::RecordedContainerHashes;
 pub use sink::{
-    ContainerVersionHasher, StepwiseVersionHasher, VersionDataDumpSink, VersionDebugListingSink,
+    ContainerVersionHasher, StepwiseVersionHasher, VersionDebugListingSink, VersionHashByteCollector,
     VersionHashInputSink,
 };
 
@@ -235,7 +235,7 @@ pub fn print(
     options: VersionHashPrintOptions,
 ) -> Result<u8, VaggaError> {
     let mut listing = VersionDebugListingSink::default();
-    let mut dump = VersionDataDumpSink::default();
+    let mut dump = VersionHashByteCollector::default();
     let cache = VersionHashCache::default();
     let encode = |sink: &mut dyn VersionHashInputSink| {
         encode_container(&cache, project, storage, ids, container, sink)

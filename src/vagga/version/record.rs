@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustc_serialize::hex::FromHex;
 
-use super::stamp::FileMetadataStamp;
+use super::stamp::BuildInputMetadataFingerprint;
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashInputSink};
 
 const VERSIONS_FILE: &str = ".versions";
@@ -62,7 +62,7 @@ impl ContainerVersionRecords {
     }
 
     /// Returns the most recent version recorded for `stamp`.
-    pub fn find(&self, stamp: &FileMetadataStamp) -> Option<RecordedContainerHashes> {
+    pub fn find(&self, stamp: &BuildInputMetadataFingerprint) -> Option<RecordedContainerHashes> {
         let stamp = stamp.hex();
         let line = self.0.iter().rev().find(|line| line.starts_with(&stamp))?;
         let words: Vec<&str> = line.split(' ').collect();
@@ -82,7 +82,7 @@ impl ContainerVersionRecords {
 /// A write error is only logged, because the next run can read the files again.
 pub fn add(
     vagga_dir: &Path,
-    stamp: &FileMetadataStamp,
+    stamp: &BuildInputMetadataFingerprint,
     started: SystemTime,
     recorded: &RecordedContainerHashes,
 ) {
@@ -93,7 +93,7 @@ pub fn add(
 
 fn try_add(
     vagga_dir: &Path,
-    stamp: &FileMetadataStamp,
+    stamp: &BuildInputMetadataFingerprint,
     started: SystemTime,
     recorded: &RecordedContainerHashes,
 ) -> io::Result<()> {

@@ -133,9 +133,9 @@ impl VersionHashInputSink for StepwiseVersionHasher {
 
 /// A sink that collects the raw hashed bytes for `--dump-version-data`.
 #[derive(Debug, Default)]
-pub struct VersionDataDumpSink(pub Vec<u8>);
+pub struct VersionHashByteCollector(pub Vec<u8>);
 
-impl VersionHashInputSink for VersionDataDumpSink {
+impl VersionHashInputSink for VersionHashByteCollector {
     fn item(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }

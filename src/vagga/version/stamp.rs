@@ -15,7 +15,7 @@ use crate::vagga::storage::ProjectStorage;
 
 /// A fingerprint of a container's build steps and the metadata of its input files.
 #[derive(Clone)]
-pub struct FileMetadataStamp {
+pub struct BuildInputMetadataFingerprint {
     digest: ContainerVersionHasher,
     /// Number of files whose contents are part of the version hash.
     pub file_count: u64,
@@ -25,12 +25,12 @@ pub struct FileMetadataStamp {
 
 /// Tracks the number of input files and their latest change while a metadata stamp is computed.
 #[derive(Default)]
-pub struct MetadataStampCollector {
+pub struct InputFileMtimeCollector {
     file_count: Cell<u64>,
     latest_change: Cell<FileTimestamp>,
 }
 
-impl FileMetadataStamp {
+impl BuildInputMetadataFingerprint {
     /// Computes the stamp of the container `name` from the metadata of its input files.
     pub fn compute(
         cache: &VersionHashCache,
@@ -38,8 +38,8 @@ impl FileMetadataStamp {
         storage: &ProjectStorage,
         ids: &ContainerIdMaps,
         name: &str,
-    ) -> Result<FileMetadataStamp, VersionHashError> {
-        let (mut digest, collector) = (ContainerVersionHasher::new(), MetadataStampCollector::default());
+    ) -> Result<BuildInputMetadataFingerprint, VersionHashError> {
+        let (mut digest, collector) = (ContainerVersionHasher::new(), InputFileMtimeCollector::default());
         let mut encoder = VersionHashInputEncoder::new(cache, project, storage, ids, &mut digest)?;
         encoder.stamp_collector = Some(&collector);
         super::encode(&mut encoder, name)?;
@@ -52,7 +52,7 @@ impl FileMetadataStamp {
     }
 }
 
-impl MetadataStampCollector {
+impl InputFileMtimeCollector {
     /// Registers an input file and returns the metadata string that is hashed in place of its contents.
     pub fn add_file(&self, stat: &FileStatMetadata) -> String {
         self.file_count.set(self.file_count.get() + 1);
@@ -73,15 +73,15 @@ impl MetadataStampCollector {
     }
 
     /// Registers the input files of a referenced container.
-    pub fn add_container(&self, stamp: &FileMetadataStamp) {
+    pub fn add_container(&self, stamp: &BuildInputMetadataFingerprint) {
         self.file_count.set(self.file_count.get() + stamp.file_count);
         self.latest_change
             .set(self.latest_change.get().max(stamp.latest_change));
     }
 
     /// Combines `digest` with the collected file count and change time into a stamp.
-    pub fn finish(&self, digest: ContainerVersionHasher) -> FileMetadataStamp {
-        FileMetadataStamp {
+    pub fn finish(&self, digest: ContainerVersionHasher) -> BuildInputMetadataFingerprint {
+        BuildInputMetadataFingerprint {
             digest,
             file_count: self.file_count.get(),
             latest_change: self.latest_change.get(),

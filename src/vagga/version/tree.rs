@@ -26,7 +26,7 @@ pub fn link_target(project: &ConfinedRootDir, path: &Path) -> Option<PathBuf> {
 }
 
 /// A directory tree to include in a version hash.
-pub struct HashedFileTree<'a> {
+pub struct FileTreeToHash<'a> {
     /// The directory that `source` is resolved in.
     pub root: &'a ConfinedRootDir,
     /// Path of the tree inside `root`.
@@ -35,11 +35,11 @@ pub struct HashedFileTree<'a> {
     /// `source`.
     pub hashed_path: PathBuf,
     /// The attributes to hash for each entry, in addition to its name and contents.
-    pub attributes: HashedFileAttributes,
+    pub attributes: FileAttributesToHash,
 }
 
 /// Selects the file attributes that are included in a version hash.
-pub enum HashedFileAttributes {
+pub enum FileAttributesToHash {
     /// The mode and owner that the copied file will have.
     ModeAndOwner {
         /// The umask applied to the copy. `None` preserves all 12 permission bits.
@@ -53,7 +53,7 @@ pub enum HashedFileAttributes {
     Executable,
 }
 
-impl HashedFileTree<'_> {
+impl FileTreeToHash<'_> {
     /// Hashes the entries that match `selection`.
     pub fn hash(
         &self,
@@ -74,7 +74,7 @@ impl HashedFileTree<'_> {
 
 fn hash_entry(
     e: &mut VersionHashInputEncoder,
-    tree: &HashedFileTree,
+    tree: &FileTreeToHash,
     relative: &Path,
     stat: &FileStatMetadata,
 ) -> Result<(), VersionHashError> {
@@ -86,7 +86,7 @@ fn hash_entry(
     let kind = stat.kind();
     e.path("filename", &hashed_path);
     match &tree.attributes {
-        HashedFileAttributes::ModeAndOwner { umask, uid, gid } => {
+        FileAttributesToHash::ModeAndOwner { umask, uid, gid } => {
             if kind != FileKind::Symlink {
                 e.field(
                     "mode",
@@ -96,10 +96,10 @@ fn hash_entry(
             e.field("uid", uid.unwrap_or_else(|| e.inside_uid(stat.uid)));
             e.field("gid", gid.unwrap_or_else(|| e.inside_gid(stat.gid)));
         }
-        HashedFileAttributes::Executable if kind == FileKind::File => {
+        FileAttributesToHash::Executable if kind == FileKind::File => {
             e.field("is_executable", stat.mode & 0o100 != 0)
         }
-        HashedFileAttributes::Executable => {}
+        FileAttributesToHash::Executable => {}
     }
     let result: io::Result<()> = match kind {
         FileKind::File if e.try_encode_metadata(stat) => Ok(()),

@@ -75,7 +75,7 @@ fn full_hash_and_input_bytes_match_vector() {
         "a9b71d293f075e77794cbb38aec2a7312d20d26602dbc1ede52fd73d4bda978730220df65c98c94ee6a0f91fe1b3449f8910d73ba36f37e\
          5902020099a16d439"
     );
-    let mut dump = VersionDataDumpSink::default();
+    let mut dump = VersionHashByteCollector::default();
     encode_container(
         &VersionHashCache::silent(),
         &f.project,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::render::report::RenderedFileState;
+use crate::verwalter::render::report::RenderedFileFingerprint;
 
 /// Interval between two checks of the rendered files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -18,8 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 type FileStatSignature = (u64, u64, u64, u32, i64, i64, i64, i64);
 
 #[derive(Debug)]
-struct TrackedRenderedFile {
-    written: RenderedFileState,
+struct DriftCheckedFile {
+    written: RenderedFileFingerprint,
     /// The file's metadata when its content was last read.
     stat: Option<FileStatSignature>,
     is_changed: bool,
@@ -28,16 +28,16 @@ struct TrackedRenderedFile {
 /// Tracks the rendered files of all roles and detects external changes.
 #[derive(Debug, Default)]
 pub struct RenderedFileDriftDetector {
-    roles: BTreeMap<String, Vec<TrackedRenderedFile>>,
+    roles: BTreeMap<String, Vec<DriftCheckedFile>>,
     next_check_at: Option<MonotonicTime>,
 }
 
 impl RenderedFileDriftDetector {
     /// Starts tracking the `files` that a render of `role` has written.
-    pub fn watch(&mut self, role: &str, files: Vec<RenderedFileState>, now: MonotonicTime) {
+    pub fn watch(&mut self, role: &str, files: Vec<RenderedFileFingerprint>, now: MonotonicTime) {
         self.unwatch(role);
         if !files.is_empty() {
-            let file = |written: RenderedFileState| TrackedRenderedFile {
+            let file = |written: RenderedFileFingerprint| DriftCheckedFile {
                 stat: stat_signature(&written.path).ok(),
                 written,
                 is_changed: false,
@@ -71,7 +71,7 @@ impl RenderedFileDriftDetector {
         self.next_check_at = Some(now + CHECK_INTERVAL);
         let mut to_correct = Vec::new();
         for (role, files) in &mut self.roles {
-            files.iter_mut().for_each(TrackedRenderedFile::check);
+            files.iter_mut().for_each(DriftCheckedFile::check);
             if files
                 .iter()
                 .any(|file| file.is_changed && file.written.correct_drift)
@@ -88,7 +88,7 @@ impl RenderedFileDriftDetector {
         let mut changed = Vec::new();
         for (role, files) in &mut self.roles {
             let before = files.iter().filter(|file| file.is_changed).count();
-            files.iter_mut().for_each(TrackedRenderedFile::check);
+            files.iter_mut().for_each(DriftCheckedFile::check);
             if files.iter().filter(|file| file.is_changed).count() > before {
                 changed.push(role.clone());
             }
@@ -106,7 +106,7 @@ impl RenderedFileDriftDetector {
     }
 }
 
-impl TrackedRenderedFile {
+impl DriftCheckedFile {
     fn check(&mut self) {
         let stat = stat_signature(&self.written.path).ok();
         if stat.is_none() || stat != self.stat {
@@ -152,7 +152,7 @@ mod tests {
         write("one", 0o644);
         let mut drift = RenderedFileDriftDetector::default();
         assert_eq!(drift.deadline(), None);
-        let mut written = RenderedFileState::new(&path).read_current_state().unwrap();
+        let mut written = RenderedFileFingerprint::new(&path).read_current_state().unwrap();
         written.correct_drift = true;
         drift.watch("web", vec![written], MonotonicTime::from_millis(5));
         let mut now = MonotonicTime::from_millis(5);

@@ -10,14 +10,14 @@ use super::RoleTemplateVariables;
 
 /// The deployed images that this node has not fully received, and the roles that wait for them.
 #[derive(Debug, Default)]
-pub struct PendingRoleImages {
+pub struct ImagesAwaitedByRoles {
     /// The received fraction (0 to 1) of each incomplete image, by name.
     incomplete: BTreeMap<String, f64>,
     /// The name of the image that each waiting role needs, by role.
     waiting: BTreeMap<String, String>,
 }
 
-impl PendingRoleImages {
+impl ImagesAwaitedByRoles {
     /// Replaces the incomplete images. Returns `true` if the set of image names has changed.
     pub fn set(&mut self, incomplete: BTreeMap<String, f64>) -> bool {
         let is_new = !self.incomplete.keys().eq(incomplete.keys());
@@ -101,7 +101,7 @@ mod tests {
             ("news".to_string(), role("news.1")),
             ("shop".to_string(), role("shop.2")),
         ]);
-        let mut images = PendingRoleImages::default();
+        let mut images = ImagesAwaitedByRoles::default();
         assert_eq!(images.renderable_roles(&scheduled, &records), scheduled);
         assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.waiting.is_empty());
         let renderable = images.renderable_roles(&scheduled, &records);

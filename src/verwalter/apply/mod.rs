@@ -74,12 +74,12 @@ use serde_json::Value;
 
 use self::drift::RenderedFileDriftDetector;
 use self::fingerprint::TemplateDigestCache;
-use self::images::PendingRoleImages;
+use self::images::ImagesAwaitedByRoles;
 use self::journal::DeploymentJournal;
-use self::queue::{RoleDeploymentState, RoleRenderFailure, RoleRenderQueue, RoleRenderState};
-use self::records::{AppliedRoleStore, RoleStateSnapshot};
+use self::queue::{RoleRenderFailure, RoleRenderPhase, RoleRenderQueue, RoleRenderedOrRemoved};
+use self::records::{AppliedRoleStore, RoleTemplateValuesSnapshot};
 use self::renderer::{failure_with_side_effects, RendererInvocationOptions, RendererProcess};
-use self::sources::RoleInputSelector;
+use self::sources::RoleSnapshotSelector;
 use self::watch::TemplateDirWatcher;
 use super::logs::is_role_name;
 use super::render::VERSION;
@@ -90,8 +90,8 @@ use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::MonotonicTime;
 
 pub use journal::deployment_id;
-pub use queue::RoleRenderState as RenderState;
-pub use renderer::RendererProgram;
+pub use queue::RoleRenderPhase as RenderState;
+pub use renderer::RendererLaunchMethod;
 pub use settings::ScheduleApplierSettings;
 pub use status::RoleStatus;
 
@@ -116,7 +116,7 @@ struct ScheduleToApply {
 struct RoleRenderTask {
     process: RendererProcess,
     /// The input of the render, or `None` if the role is being removed.
-    source: Option<RoleStateSnapshot>,
+    source: Option<RoleTemplateValuesSnapshot>,
     /// Whether the role was absent from this node before this render.
     is_new: bool,
 }
@@ -130,9 +130,9 @@ pub struct ScheduleApplier {
     watch: TemplateDirWatcher,
     journal: DeploymentJournal,
     records: AppliedRoleStore,
-    sources: RoleInputSelector,
+    sources: RoleSnapshotSelector,
     drift: RenderedFileDriftDetector,
-    images: PendingRoleImages,
+    images: ImagesAwaitedByRoles,
     queue: RoleRenderQueue,
     tasks: BTreeMap<String, RoleRenderTask>,
     target: Option<ScheduleToApply>,
@@ -160,11 +160,11 @@ impl ScheduleApplier {
         let records =
             AppliedRoleStore::open(&settings.storage_dir).map_err(|e| with_path(&settings.storage_dir, e))?;
         let known = records.roles().map_err(|e| with_path(&settings.storage_dir, e))?;
-        let sources = RoleInputSelector::open(&settings.storage_dir, &known);
+        let sources = RoleSnapshotSelector::open(&settings.storage_dir, &known);
         Ok(ScheduleApplier {
             sources: sources.map_err(|e| with_path(&settings.storage_dir, e))?,
             drift: RenderedFileDriftDetector::default(),
-            images: PendingRoleImages::default(),
+            images: ImagesAwaitedByRoles::default(),
             queue: RoleRenderQueue::new(settings.queue_limits, known),
             settings,
             poller: poller.clone(),
@@ -352,7 +352,7 @@ impl ScheduleApplier {
     /// appear twice.
     pub fn unapplied(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
-        let busy = roles.filter(|(_, role)| !matches!(role.state(), RoleRenderState::Applied));
+        let busy = roles.filter(|(_, role)| !matches!(role.state(), RoleRenderPhase::Applied));
         busy.map(|(name, _)| name.as_str())
             .chain(self.images.waiting_roles())
     }
@@ -400,8 +400,8 @@ impl ScheduleApplier {
         }
     }
 
-    fn start(&mut self, role: &str, goal: &RoleDeploymentState, now: MonotonicTime) {
-        let is_removal = *goal == RoleDeploymentState::Removed;
+    fn start(&mut self, role: &str, goal: &RoleRenderedOrRemoved, now: MonotonicTime) {
+        let is_removal = *goal == RoleRenderedOrRemoved::Removed;
         if is_removal && !self.records.contains(role) {
             // The operator has deleted the role's on-disk record. The role then counts as removed, and its
             // cleanup commands do not run.
@@ -446,7 +446,7 @@ impl ScheduleApplier {
         let schedule = full_schedule.data();
         let source = match order.renderable_roles.get(role) {
             Some(variables) if !is_removal => self.sources.input_for(role, variables, schedule),
-            _ => RoleStateSnapshot {
+            _ => RoleTemplateValuesSnapshot {
                 variables: self.records.variables(role)?,
                 full_schedule: None,
             },
@@ -492,7 +492,7 @@ impl ScheduleApplier {
     fn renderer_input(
         &mut self,
         role: &str,
-        source: &RoleStateSnapshot,
+        source: &RoleTemplateValuesSnapshot,
         schedule: &ClusterSchedule,
     ) -> Result<Vec<u8>, String> {
         let mut variables = source.variables.clone();

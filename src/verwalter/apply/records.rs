@@ -83,7 +83,7 @@ impl AppliedRoleStore {
 
 /// The data from which a role is rendered, apart from its templates.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RoleStateSnapshot {
+pub struct RoleTemplateValuesSnapshot {
     /// The role's template variables.
     pub variables: RoleTemplateVariables,
     /// The full schedule, if the templates use it.
@@ -92,37 +92,37 @@ pub struct RoleStateSnapshot {
 
 /// An earlier state of a role that the operator has restored. It overrides the schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct RestoredRoleState {
+pub struct RoleRollbackOverride {
     /// The fingerprint (a digest of variables and templates) that the schedule gave the role when the
     /// operator restored the earlier state. Once the schedule gives the role a different fingerprint, the
     /// role follows the schedule again.
     pub against: String,
     /// The render input of the restored state.
-    pub source: RoleStateSnapshot,
+    pub source: RoleTemplateValuesSnapshot,
 }
 
 /// The last two applied states of a role, and the state that the operator has restored, if any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RoleStateHistory {
+pub struct AppliedRoleHistory {
     /// The most recently applied state.
-    pub last: Option<RoleStateSnapshot>,
+    pub last: Option<RoleTemplateValuesSnapshot>,
     /// The last state that was applied before the most recent one and that differs from it. A restore returns
     /// to this state.
-    pub before: Option<RoleStateSnapshot>,
+    pub before: Option<RoleTemplateValuesSnapshot>,
     /// An earlier state that the operator has restored, and that overrides the schedule.
-    pub hold: Option<RestoredRoleState>,
+    pub hold: Option<RoleRollbackOverride>,
 }
 
-impl RoleStateHistory {
+impl AppliedRoleHistory {
     /// Records that `source` has been applied.
-    pub fn record_applied(&mut self, source: RoleStateSnapshot) {
+    pub fn record_applied(&mut self, source: RoleTemplateValuesSnapshot) {
         if self.last.as_ref() != Some(&source) {
             self.before = self.last.replace(source);
         }
     }
 
     /// Returns the most recent state that differs from `current`.
-    pub fn previous(&self, current: &RoleStateSnapshot) -> Option<&RoleStateSnapshot> {
+    pub fn previous(&self, current: &RoleTemplateValuesSnapshot) -> Option<&RoleTemplateValuesSnapshot> {
         [&self.last, &self.before]
             .into_iter()
             .flatten()
@@ -132,7 +132,7 @@ impl RoleStateHistory {
 
 /// The state history of all roles, in the `states` subdirectory of the storage directory.
 ///
-/// `ROLE.json` contains the role's `RoleStateHistory`. `ROLE.unfinished` exists from the start of a render
+/// `ROLE.json` contains the role's `AppliedRoleHistory`. `ROLE.unfinished` exists from the start of a render
 /// until a render succeeds. Only the daemon's user can read the files, because variables may contain secrets.
 #[derive(Debug)]
 pub struct RoleHistoryStore {
@@ -151,11 +151,11 @@ impl RoleHistoryStore {
 
     /// Loads the history of `role`. An unreadable file is treated as empty, because only the earlier states
     /// are lost.
-    pub fn load(&self, role: &str) -> RoleStateHistory {
+    pub fn load(&self, role: &str) -> AppliedRoleHistory {
         let file = self.file(role, "json");
         let states = match fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text).map_err(|e| e.to_string()),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(RoleStateHistory::default()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(AppliedRoleHistory::default()),
             Err(e) => Err(e.to_string()),
         };
         states.unwrap_or_else(|e| {
@@ -164,12 +164,12 @@ impl RoleHistoryStore {
                  states",
                 file.display()
             );
-            RoleStateHistory::default()
+            AppliedRoleHistory::default()
         })
     }
 
     /// Writes the history of `role` durably.
-    pub fn save(&self, role: &str, states: &RoleStateHistory) -> io::Result<()> {
+    pub fn save(&self, role: &str, states: &AppliedRoleHistory) -> io::Result<()> {
         replace(&self.file(role, "json"), &serde_json::to_vec(states)?, 0o600)
     }
 

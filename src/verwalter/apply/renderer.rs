@@ -16,7 +16,7 @@ use crate::sys::pidfd;
 use crate::sys::process::{kill, kill_group, name_of_signal};
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::render::exit;
-use crate::verwalter::render::report::RenderedFileState;
+use crate::verwalter::render::report::RenderedFileFingerprint;
 
 /// The program name of the renderer.
 const RENDERER_NAME: &str = "verwalter_render";
@@ -32,7 +32,7 @@ const MAX_REPORT_BYTES: u64 = 16 << 20;
 
 /// The way in which the daemon starts `verwalter_render`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RendererProgram {
+pub enum RendererLaunchMethod {
     /// Runs the daemon's own executable as `verwalter_render`, which guarantees the same version.
     CurrentExe,
     /// Runs the `verwalter_render` next to the daemon's executable through `sudo -n`.
@@ -42,15 +42,15 @@ pub enum RendererProgram {
     Other(PathBuf),
 }
 
-impl RendererProgram {
+impl RendererLaunchMethod {
     fn command(&self) -> io::Result<Command> {
         Ok(match self {
-            RendererProgram::CurrentExe => {
+            RendererLaunchMethod::CurrentExe => {
                 let mut command = Command::new("/proc/self/exe");
                 command.arg0(RENDERER_NAME);
                 command
             }
-            RendererProgram::Sudo => {
+            RendererLaunchMethod::Sudo => {
                 let mut command = Command::new("sudo");
                 command
                     .arg("-n")
@@ -58,7 +58,7 @@ impl RendererProgram {
                 command
             }
             #[cfg(test)]
-            RendererProgram::Other(path) => Command::new(path),
+            RendererLaunchMethod::Other(path) => Command::new(path),
         })
     }
 }
@@ -148,7 +148,10 @@ impl RendererProcess {
     ///
     /// A renderer that exceeds its time limit receives SIGTERM, which also stops its commands, and later
     /// SIGKILL.
-    pub fn poll(&mut self, now: MonotonicTime) -> Option<Result<Vec<RenderedFileState>, RoleRenderFailure>> {
+    pub fn poll(
+        &mut self,
+        now: MonotonicTime,
+    ) -> Option<Result<Vec<RenderedFileFingerprint>, RoleRenderFailure>> {
         match self.child.try_wait() {
             Ok(None) => {}
             Ok(Some(status)) => return Some(self.result(status)),
@@ -183,7 +186,7 @@ impl RendererProcess {
         self.signals_sent = self.signals_sent.saturating_add(1);
     }
 
-    fn result(&mut self, status: ExitStatus) -> Result<Vec<RenderedFileState>, RoleRenderFailure> {
+    fn result(&mut self, status: ExitStatus) -> Result<Vec<RenderedFileFingerprint>, RoleRenderFailure> {
         if status.success() {
             // If the output is not a valid report, the renderer was replaced by a different program. The
             // files that it wrote are then unknown.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::queue::RenderQueueLimits;
-use super::renderer::RendererProgram;
+use super::renderer::RendererLaunchMethod;
 use crate::verwalter::logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.
@@ -19,7 +19,7 @@ pub struct ScheduleApplierSettings {
     /// The storage directory (`--storage-dir`), which must exist.
     pub storage_dir: PathBuf,
     /// The way in which `verwalter_render` is started.
-    pub program: RendererProgram,
+    pub program: RendererLaunchMethod,
     /// If set, commands are printed instead of run, logs go to standard output, and no records are written.
     pub dry_run: bool,
     /// Time limit for rendering one role.
@@ -43,7 +43,7 @@ impl ScheduleApplierSettings {
             config_dir: config_dir.into(),
             log_dir: log_dir.into(),
             storage_dir: storage_dir.into(),
-            program: RendererProgram::CurrentExe,
+            program: RendererLaunchMethod::CurrentExe,
             dry_run: false,
             time_limit: Duration::from_secs(180),
             queue_limits: RenderQueueLimits::default(),

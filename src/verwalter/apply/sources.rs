@@ -6,25 +6,25 @@ use std::io;
 use std::path::Path;
 
 use super::fingerprint::{RoleRenderFingerprint, TemplateDigestCache};
-use super::records::{RestoredRoleState, RoleHistoryStore, RoleStateSnapshot};
+use super::records::{RoleHistoryStore, RoleRollbackOverride, RoleTemplateValuesSnapshot};
 use super::RoleTemplateVariables;
 
 /// Selects the render input of each role and maintains the roles' state history.
 #[derive(Debug)]
-pub struct RoleInputSelector {
+pub struct RoleSnapshotSelector {
     history: RoleHistoryStore,
-    restored: BTreeMap<String, RestoredRoleState>,
+    restored: BTreeMap<String, RoleRollbackOverride>,
     /// The digest of each role's scheduled variables and templates. An earlier state that the operator has
     /// restored does not affect this digest.
     fingerprints: BTreeMap<String, RoleRenderFingerprint>,
 }
 
-impl RoleInputSelector {
+impl RoleSnapshotSelector {
     /// Loads the restored states of the `known` roles. Fails if `storage` is missing or not writable.
-    pub fn open(storage: &Path, known: &[String]) -> io::Result<RoleInputSelector> {
+    pub fn open(storage: &Path, known: &[String]) -> io::Result<RoleSnapshotSelector> {
         let history = RoleHistoryStore::open(storage)?;
         let hold = |role: &String| Some((role.clone(), history.load(role).hold?));
-        Ok(RoleInputSelector {
+        Ok(RoleSnapshotSelector {
             restored: known.iter().filter_map(hold).collect(),
             history,
             fingerprints: BTreeMap::new(),
@@ -54,7 +54,7 @@ impl RoleInputSelector {
                 self.clear_restored(role);
             }
             let text = match self.restored.get(role) {
-                Some(RestoredRoleState { source, .. }) if source.full_schedule.is_some() => {
+                Some(RoleRollbackOverride { source, .. }) if source.full_schedule.is_some() => {
                     templates.fingerprint(&source.variables).digest
                 }
                 Some(hold) => templates
@@ -74,7 +74,7 @@ impl RoleInputSelector {
         role: &str,
         variables: &RoleTemplateVariables,
         schedule: &RoleTemplateVariables,
-    ) -> RoleStateSnapshot {
+    ) -> RoleTemplateValuesSnapshot {
         let hold = self.restored.get(role).map(|hold| hold.source.clone());
         hold.unwrap_or_else(|| self.scheduled(role, variables, schedule))
     }
@@ -84,14 +84,14 @@ impl RoleInputSelector {
         role: &str,
         variables: &RoleTemplateVariables,
         schedule: &RoleTemplateVariables,
-    ) -> RoleStateSnapshot {
+    ) -> RoleTemplateValuesSnapshot {
         let mut variables = variables.clone();
         variables.remove("timestamp");
         let uses_schedule = self
             .fingerprints
             .get(role)
             .is_some_and(|fingerprint| fingerprint.uses_schedule);
-        RoleStateSnapshot {
+        RoleTemplateValuesSnapshot {
             variables,
             full_schedule: uses_schedule.then(|| schedule.clone()),
         }
@@ -117,7 +117,7 @@ impl RoleInputSelector {
             .fingerprints
             .get(role)
             .map(|fingerprint| fingerprint.digest.clone());
-        let hold = RestoredRoleState {
+        let hold = RoleRollbackOverride {
             against: overridden.unwrap_or_default(),
             source,
         };
@@ -155,7 +155,7 @@ impl RoleInputSelector {
     }
 
     /// Records that `role` has been rendered successfully from `source`.
-    pub fn record_applied(&self, role: &str, source: &RoleStateSnapshot) {
+    pub fn record_applied(&self, role: &str, source: &RoleTemplateValuesSnapshot) {
         self.history.finish_render(role);
         let mut states = self.history.load(role);
         if states.last.as_ref() != Some(source) {
@@ -170,7 +170,7 @@ impl RoleInputSelector {
         self.history.remove(role);
     }
 
-    fn save_or_warn(&self, role: &str, states: &super::records::RoleStateHistory) {
+    fn save_or_warn(&self, role: &str, states: &super::records::AppliedRoleHistory) {
         if let Err(e) = self.history.save(role, states) {
             log::warn!(
                 "role {role:?}: cannot save its state for rollbacks: {e}; check free space and \

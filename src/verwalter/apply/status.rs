@@ -2,7 +2,7 @@
 
 use serde_derive::Serialize;
 
-use super::queue::{RenderQueueEntry, RoleRenderState};
+use super::queue::{RoleRenderPhase, RoleRenderQueueRecord};
 use super::ScheduleApplier;
 use crate::cluster::ClockReading;
 use crate::sys::time::{MonotonicTime, UnixTime};
@@ -13,7 +13,7 @@ pub struct RoleStatus {
     /// The name of the role.
     pub role: String,
     /// Progress in rendering the role.
-    pub state: RoleRenderState,
+    pub state: RoleRenderPhase,
     /// Whether the role is no longer scheduled on this node and is being removed.
     pub is_leaving: bool,
     /// The error of the last attempt. It remains set during a retry.
@@ -35,9 +35,9 @@ pub struct RoleStatus {
     pub awaits_image: Option<String>,
 }
 
-impl RoleRenderState {
+impl RoleRenderPhase {
     /// Reads the state from a serialized [`RoleStatus`]. Returns `None` for a state that this release does not define.
-    pub fn from_status(status: &serde_json::Value) -> Option<RoleRenderState> {
+    pub fn from_status(status: &serde_json::Value) -> Option<RoleRenderPhase> {
         serde::Deserialize::deserialize(&status["state"]).ok()
     }
 }
@@ -49,7 +49,7 @@ pub fn role_statuses(applier: &ScheduleApplier, now: MonotonicTime) -> Vec<RoleS
         monotonic: now,
     };
     let to_wall_time = |at| clock.to_wall_time(at);
-    let status = |(name, role): (&String, &RenderQueueEntry)| RoleStatus {
+    let status = |(name, role): (&String, &RoleRenderQueueRecord)| RoleStatus {
         role: name.clone(),
         state: role.state(),
         is_leaving: role.is_leaving(),

@@ -35,7 +35,7 @@ struct ScheduleApplierTestNode {
 fn settings(dir: &Path) -> ScheduleApplierSettings {
     let mut settings =
         ScheduleApplierSettings::new("h", dir.join("conf"), dir.join("log"), dir.join("store"));
-    settings.program = RendererProgram::Other(dir.join("renderer"));
+    settings.program = RendererLaunchMethod::Other(dir.join("renderer"));
     settings
 }
 
@@ -105,7 +105,7 @@ impl ScheduleApplierTestNode {
         calls
     }
 
-    fn states(&self) -> Vec<(String, RoleRenderState)> {
+    fn states(&self) -> Vec<(String, RoleRenderPhase)> {
         let status = self.applier.status(self.now());
         status.into_iter().map(|r| (r.role, r.state)).collect()
     }
@@ -158,8 +158,8 @@ fn renders_only_changed_roles() {
     assert_eq!(
         m.states(),
         [
-            ("db".into(), RoleRenderState::Applied),
-            ("web".into(), RoleRenderState::Applied)
+            ("db".into(), RoleRenderPhase::Applied),
+            ("web".into(), RoleRenderPhase::Applied)
         ]
     );
 }
@@ -212,8 +212,8 @@ fn removes_unscheduled_roles_even_after_restart() {
     assert_eq!(
         m.states(),
         [
-            ("db".into(), RoleRenderState::Waiting),
-            ("web".into(), RoleRenderState::Waiting)
+            ("db".into(), RoleRenderPhase::Waiting),
+            ("web".into(), RoleRenderPhase::Waiting)
         ]
     );
     fs::write(m.temp.0.join("fail.web"), "20").unwrap();
@@ -230,7 +230,7 @@ fn removes_unscheduled_roles_even_after_restart() {
     fs::remove_file(m.temp.0.join("fail.web")).unwrap();
     m.clock_offset += Duration::from_secs(5);
     m.run();
-    assert_eq!(m.states(), [("db".into(), RoleRenderState::Applied)]);
+    assert_eq!(m.states(), [("db".into(), RoleRenderPhase::Applied)]);
     assert_eq!(m.applier.records.roles().unwrap(), ["db"]);
 }
 
@@ -338,7 +338,7 @@ fn reports_drift_and_corrects_it_where_configured() {
     for (role, corrects) in [("web", false), ("db", true)] {
         let path = m.temp.0.join(format!("target.{role}"));
         fs::write(&path, "written").unwrap();
-        let mut written = super::super::render::report::RenderedFileState::new(&path)
+        let mut written = super::super::render::report::RenderedFileFingerprint::new(&path)
             .read_current_state()
             .unwrap();
         written.correct_drift = corrects;

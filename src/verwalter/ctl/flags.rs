@@ -2,7 +2,7 @@
 
 use crate::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
-    ShellCompletionSource,
+    ShellCompletionKind,
 };
 
 /// Exit code of `status` if there are errors, and of `diff` and `action --dry-run` if there are differences.
@@ -186,7 +186,7 @@ const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
     arity: PositionalArgArity::Required,
     help: "Name of the role",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 };
 const OPTIONAL_ROLE: PositionalArg = PositionalArg {
     arity: PositionalArgArity::Optional,
@@ -198,7 +198,7 @@ const fn rest(name: &'static str, help: &'static str) -> PositionalArg {
         name,
         arity: PositionalArgArity::Rest,
         help,
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     }
 }
 
@@ -236,7 +236,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
-                completion: ShellCompletionSource::Files,
+                completion: ShellCompletionKind::Files,
                 ..ROLE
             }],
         },
@@ -347,7 +347,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             positionals: &[rest("LOST", "Lost or compromised nodes that must not receive the new key")],
         },
     ],
-    value_completions: &[("FILE", ShellCompletionSource::Files)],
+    value_completions: &[("FILE", ShellCompletionKind::Files)],
     manual: ManPageContent {
         section: 1,
         description: &[

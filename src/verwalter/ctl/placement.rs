@@ -10,7 +10,7 @@ use super::{submit_action, VerwalterClient};
 use crate::cli::output::{print, stdout_error};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
-use crate::verwalter::schedule::rollout::RoleRolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -227,7 +227,7 @@ pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
     let leader = client.leader()?;
     let schedule = client.get_from(leader, "/v1/schedule")?;
     let rollout = match schedule["data"].as_object() {
-        Some(data) => RoleRolloutState::for_role(data, role)?,
+        Some(data) => RoleRolloutProgress::for_role(data, role)?,
         None => None,
     };
     let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {

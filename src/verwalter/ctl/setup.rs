@@ -24,7 +24,7 @@ use crate::cluster::{ClusterSecretKey, KEY_FILE};
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::fs::replace;
 use crate::sys::random;
-use crate::verwalter::distribution::messages::ClusterJoinInfo;
+use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
@@ -239,7 +239,7 @@ fn node_names_once_joined(
 struct ClusterJoinContactNode {
     /// The address of the node's distribution process.
     distribution_address: SocketAddr,
-    welcome: ClusterJoinInfo,
+    welcome: ClusterJoinSettings,
     cluster_name: String,
     networks: Vec<IpSubnet>,
 }
@@ -301,7 +301,7 @@ fn fetch_welcome(
     remote: &mut DaemonApiClient,
     key: &ClusterSecretKey,
     distribution_address: SocketAddr,
-) -> Result<ClusterJoinInfo, String> {
+) -> Result<ClusterJoinSettings, String> {
     let path = "/v1/welcome";
     let response = remote.send_and_wait(remote.signed_get_request(distribution_address, path));
     let response = response.map_err(|reason| {

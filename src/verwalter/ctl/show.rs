@@ -10,7 +10,7 @@ use crate::cli::columns::table;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
-use crate::verwalter::schedule::rollout::RoleRolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Each node's hostname, with its `/v1/status` response or the request error.
 pub type NodeStatusResponses = Vec<(String, Result<Value, String>)>;
@@ -122,7 +122,7 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &NodeStatusResponses, only
             .or((!node_versions.is_empty()).then(|| node_versions.into()));
         let mut role = json!({ "role": name, "version": version, "nodes": nodes });
         let mut problems = problems(statuses, &name);
-        match RoleRolloutState::for_role(schedule, &name) {
+        match RoleRolloutProgress::for_role(schedule, &name) {
             Ok(Some(rollout)) => {
                 problems.extend(rollback_message(&rollout, &name));
                 problems.extend(waiting_message(&rollout));
@@ -163,7 +163,7 @@ fn problems(statuses: &NodeStatusResponses, role: &str) -> Vec<String> {
 }
 
 /// Describes a version that was rolled back, with the reason and the command to retry it.
-fn rollback_message(rollout: &RoleRolloutState, role: &str) -> Option<String> {
+fn rollback_message(rollout: &RoleRolloutProgress, role: &str) -> Option<String> {
     let version = rollout.failed.as_ref()?;
     let reason = rollout
         .failure_reason
@@ -176,7 +176,7 @@ fn rollback_message(rollout: &RoleRolloutState, role: &str) -> Option<String> {
 }
 
 /// Describes what a paused rolling update is waiting for.
-fn waiting_message(rollout: &RoleRolloutState) -> Option<String> {
+fn waiting_message(rollout: &RoleRolloutProgress) -> Option<String> {
     let (version, reason) = (&rollout.to, rollout.wait_reason.as_ref()?);
     Some(format!("the rolling update to {version} is waiting: {reason}"))
 }

@@ -39,13 +39,13 @@ use self::membership::network::ClusterProtocolDriver;
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
-use super::instances::lithos::LithosStateReader;
+use super::instances::lithos::LithosInstanceStatusReader;
 use super::schedule::disk;
 use super::scheduler::standalone;
 use crate::cli::output::print_stderr;
 use crate::cluster::{AuthChallengeIssuer, ClockReading, WallAndMonotonicClock};
 use crate::daemon::signals::SignalPipe;
-use crate::daemon::usage::ResourceUsageMonitor;
+use crate::daemon::usage::CpuMemoryIoMonitor;
 use crate::graphql::GraphqlSubscriptions;
 use crate::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
@@ -98,7 +98,7 @@ struct VerwalterDaemon {
     subscriptions: GraphqlSubscriptions,
     /// Time of the last update to GraphQL subscribers.
     subscribers_notified_at: MonotonicTime,
-    usage: Rc<ResourceUsageMonitor>,
+    usage: Rc<CpuMemoryIoMonitor>,
 }
 
 /// Entry point of the image distribution process. Returns the exit code.
@@ -159,8 +159,10 @@ impl VerwalterDaemon {
         });
         let saved_schedule = saved_schedule.map(Rc::new);
         let active_schedule = ActiveScheduleManager::new(&options, &poller, APPLY_TOKEN).map_err(fail)?;
-        let instances =
-            InstanceHealthTracker::new(&options.hostname, LithosStateReader::new(options.lithos.clone()));
+        let instances = InstanceHealthTracker::new(
+            &options.hostname,
+            LithosInstanceStatusReader::new(options.lithos.clone()),
+        );
         let network =
             ClusterProtocolDriver::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
                 .map_err(fail)?;

@@ -33,9 +33,9 @@ const ZONE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request to a peer, whose name is the first field of each variant.
 ///
-/// The caller must report the outcome of each request once with `ImageExchangeStateMachine::complete_request`.
+/// The caller must report the outcome of each request once with `ImageTransferStateMachine::complete_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ImageDistributionRequest {
+pub enum ImageTransferPeerRequest {
     /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
     Announce(String, u64),
     /// Fetches the manifest of the named release.
@@ -46,14 +46,14 @@ pub enum ImageDistributionRequest {
     Blocks(String, String, ImageBlockShard),
 }
 
-impl ImageDistributionRequest {
+impl ImageTransferPeerRequest {
     /// Returns the name of the peer that receives the request.
     pub fn peer_name(&self) -> &str {
         match self {
-            ImageDistributionRequest::Announce(peer, _)
-            | ImageDistributionRequest::Manifest(peer, _)
-            | ImageDistributionRequest::Index(peer, _)
-            | ImageDistributionRequest::Blocks(peer, ..) => peer,
+            ImageTransferPeerRequest::Announce(peer, _)
+            | ImageTransferPeerRequest::Manifest(peer, _)
+            | ImageTransferPeerRequest::Index(peer, _)
+            | ImageTransferPeerRequest::Blocks(peer, ..) => peer,
         }
     }
 }
@@ -83,9 +83,9 @@ impl ImageBlockShard {
     }
 }
 
-/// The outcome of a `ImageDistributionRequest`.
+/// The outcome of a `ImageTransferPeerRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerRequestOutcome {
+pub enum ImagePeerRequestResult {
     /// The peer sent the requested data.
     Success,
     /// The peer currently has none of the requested data.
@@ -99,7 +99,7 @@ pub enum PeerRequestOutcome {
 }
 
 /// Reports which manifests, indexes and blocks the local image store still needs.
-pub trait MissingImageDataLookup {
+pub trait MissingImagePartsLookup {
     /// Returns whether this node should fetch the release manifest `name` that a peer has announced.
     /// `precedence_key` decides between different manifests with the same name.
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
@@ -124,23 +124,23 @@ struct ImageDownloadProgress {
 
 /// The state machine that decides which requests this node sends to its peers.
 #[derive(Debug)]
-pub struct ImageExchangeStateMachine {
+pub struct ImageTransferStateMachine {
     peers: BTreeMap<String, ImageDistributionPeer>,
     /// This node's current announcement. `revision` counts its changes.
     announcement: NodeReleaseAnnouncement,
     revision: u64,
     downloads: BTreeMap<String, ImageDownloadProgress>,
-    in_flight: Vec<ImageDistributionRequest>,
+    in_flight: Vec<ImageTransferPeerRequest>,
     /// Time before which no blocks are requested.
     paused_until: MonotonicTime,
     random: SeededRng,
     now: MonotonicTime,
 }
 
-impl ImageExchangeStateMachine {
+impl ImageTransferStateMachine {
     /// Creates an exchange without peers.
-    pub fn new(seed: u64) -> ImageExchangeStateMachine {
-        ImageExchangeStateMachine {
+    pub fn new(seed: u64) -> ImageTransferStateMachine {
+        ImageTransferStateMachine {
             peers: BTreeMap::new(),
             announcement: NodeReleaseAnnouncement::default(),
             revision: 0,
@@ -245,7 +245,7 @@ impl ImageExchangeStateMachine {
     pub fn is_fetching_manifests(&self) -> bool {
         self.in_flight
             .iter()
-            .any(|request| matches!(request, ImageDistributionRequest::Manifest(..)))
+            .any(|request| matches!(request, ImageTransferPeerRequest::Manifest(..)))
     }
 
     /// Suspends block requests until the time `until`.
@@ -256,9 +256,9 @@ impl ImageExchangeStateMachine {
     /// Returns the requests to send now and marks them as in flight.
     pub fn next_requests(
         &mut self,
-        local_store: &dyn MissingImageDataLookup,
+        local_store: &dyn MissingImagePartsLookup,
         now: MonotonicTime,
-    ) -> Vec<ImageDistributionRequest> {
+    ) -> Vec<ImageTransferPeerRequest> {
         self.now = now;
         for peer in self.peers.values_mut() {
             peer.ban.take_if(|(until, _)| *until <= now);
@@ -314,18 +314,18 @@ impl ImageExchangeStateMachine {
 
     fn plan_announcements(&mut self) {
         for (name, peer) in &self.peers {
-            let is_announcement_to_peer = |request: &ImageDistributionRequest| matches!(request, ImageDistributionRequest::Announce(recipient, _) if recipient == name);
+            let is_announcement_to_peer = |request: &ImageTransferPeerRequest| matches!(request, ImageTransferPeerRequest::Announce(recipient, _) if recipient == name);
             if peer.acked_revision != self.revision
                 && peer.next_announce_at <= self.now
                 && !self.in_flight.iter().any(is_announcement_to_peer)
             {
                 self.in_flight
-                    .push(ImageDistributionRequest::Announce(name.clone(), self.revision));
+                    .push(ImageTransferPeerRequest::Announce(name.clone(), self.revision));
             }
         }
     }
 
-    fn plan_manifest_requests(&mut self, local_store: &dyn MissingImageDataLookup) {
+    fn plan_manifest_requests(&mut self, local_store: &dyn MissingImagePartsLookup) {
         for (node, peer) in &mut self.peers {
             if !peer.may_have_new_releases || !peer.can_request(self.now) {
                 continue;
@@ -341,7 +341,7 @@ impl ImageExchangeStateMachine {
                 // return a different manifest with the same name.
                 peer.may_have_new_releases = true;
                 let requested = self.in_flight.iter().filter_map(|request| match request {
-                    ImageDistributionRequest::Manifest(_, name) => Some(name),
+                    ImageTransferPeerRequest::Manifest(_, name) => Some(name),
                     _ => None,
                 });
                 if requested.clone().count() >= MAX_MANIFEST_REQUESTS {
@@ -349,7 +349,7 @@ impl ImageExchangeStateMachine {
                 }
                 if requested.clone().all(|requested_name| requested_name != name) {
                     self.in_flight
-                        .push(ImageDistributionRequest::Manifest(node.clone(), name.clone()));
+                        .push(ImageTransferPeerRequest::Manifest(node.clone(), name.clone()));
                 }
             }
         }
@@ -357,7 +357,7 @@ impl ImageExchangeStateMachine {
 
     fn plan_index_request(&mut self, image: String) {
         if self.in_flight.iter().any(
-            |request| matches!(request, ImageDistributionRequest::Index(_, requested) if *requested == image),
+            |request| matches!(request, ImageTransferPeerRequest::Index(_, requested) if *requested == image),
         ) {
             return;
         }
@@ -366,7 +366,7 @@ impl ImageExchangeStateMachine {
             self.choose_source(&image, true)
         });
         self.in_flight
-            .extend(from.map(|from| ImageDistributionRequest::Index(from, image)));
+            .extend(from.map(|from| ImageTransferPeerRequest::Index(from, image)));
     }
 
     /// Plans block requests for one image after another, so that the first image becomes usable early.
@@ -379,13 +379,13 @@ impl ImageExchangeStateMachine {
             })
         });
         for zone_shard in zone_shards.chain([None]) {
-            let is_in_flight = |request: &ImageDistributionRequest| matches!(request, ImageDistributionRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
+            let is_in_flight = |request: &ImageTransferPeerRequest| matches!(request, ImageTransferPeerRequest::Blocks(.., shard) if zone_shard.map_or(shard.is_cross_zone, |near| near == *shard));
             if self.in_flight.iter().any(is_in_flight) {
                 continue;
             }
             let request = images.iter().find_map(|image| {
                 let shard = zone_shard.or_else(|| self.cross_zone_shard(image))?;
-                Some(ImageDistributionRequest::Blocks(
+                Some(ImageTransferPeerRequest::Blocks(
                     self.choose_source(image, shard.is_cross_zone)?,
                     image.clone(),
                     shard,
@@ -456,7 +456,7 @@ impl ImageExchangeStateMachine {
         let request_count = |name: &str| {
             let all = self.in_flight.iter();
             all.filter(|request| {
-                !matches!(request, ImageDistributionRequest::Announce(..)) && request.peer_name() == name
+                !matches!(request, ImageTransferPeerRequest::Announce(..)) && request.peer_name() == name
             })
             .count()
         };
@@ -480,8 +480,8 @@ impl ImageExchangeStateMachine {
     /// Records the outcome of a request that `next_requests` returned.
     pub fn complete_request(
         &mut self,
-        request: &ImageDistributionRequest,
-        outcome: PeerRequestOutcome,
+        request: &ImageTransferPeerRequest,
+        outcome: ImagePeerRequestResult,
         now: MonotonicTime,
     ) {
         self.in_flight.retain(|pending| pending != request);
@@ -497,26 +497,26 @@ impl ImageExchangeStateMachine {
 
     fn record_progress(
         &mut self,
-        request: &ImageDistributionRequest,
-        outcome: PeerRequestOutcome,
+        request: &ImageTransferPeerRequest,
+        outcome: ImagePeerRequestResult,
         now: MonotonicTime,
     ) {
-        let ImageDistributionRequest::Blocks(node, image, shard) = request else {
+        let ImageTransferPeerRequest::Blocks(node, image, shard) = request else {
             return;
         };
         let Some(download) = self.downloads.get_mut(image) else {
             return;
         };
         match (outcome, shard.is_cross_zone, &mut download.exhausted_peers) {
-            (PeerRequestOutcome::NotAvailable, false, Some(exhausted)) => {
+            (ImagePeerRequestResult::NotAvailable, false, Some(exhausted)) => {
                 exhausted.insert(node.clone());
             }
-            (PeerRequestOutcome::Success, true, exhausted) => *exhausted = None,
+            (ImagePeerRequestResult::Success, true, exhausted) => *exhausted = None,
             _ => {}
         }
         // After a stall, this node requests all missing blocks from other zones. Receiving those blocks does
         // not count as progress, because it does not show that the peers in this zone have recovered.
-        if outcome == PeerRequestOutcome::Success
+        if outcome == ImagePeerRequestResult::Success
             && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT)
         {
             download.last_progress_at = now;

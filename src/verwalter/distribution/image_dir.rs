@@ -7,7 +7,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::image::layout::{ImageBlockLayout, ImageEntryKind, ImageLayoutEntry};
+use crate::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 
 /// Returns whether users other than the owner and root's group can enter `dir`.
 ///
@@ -39,9 +39,9 @@ pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageBlockLayout
     }
 }
 
-fn privilege_kind(entry: &ImageLayoutEntry) -> Option<&'static str> {
+fn privilege_kind(entry: &ImageLayoutFileNode) -> Option<&'static str> {
     let attributes = &entry.attributes;
-    if !matches!(entry.kind, ImageEntryKind::File { .. }) {
+    if !matches!(entry.kind, ImageFileKind::File { .. }) {
         None
     } else if attributes.mode & 0o6000 != 0 {
         Some("a setuid or setgid file")
@@ -57,11 +57,11 @@ fn privilege_kind(entry: &ImageLayoutEntry) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::description::ImageEntryAttributes;
+    use crate::image::description::ImageFileExtraAttributes;
 
     #[test]
     fn only_regular_files_carry_privileges() {
-        let file = ImageEntryKind::File {
+        let file = ImageFileKind::File {
             size: 0,
             content: [0; 32],
             first_block: 0,
@@ -71,15 +71,15 @@ mod tests {
             (&file, 0o2755, "user.note", true),
             (&file, 0o755, "security.capability", true),
             (&file, 0o1755, "user.note", false),
-            (&ImageEntryKind::Dir, 0o2775, "user.note", false),
+            (&ImageFileKind::Dir, 0o2775, "user.note", false),
         ] {
-            let entry = ImageLayoutEntry {
+            let entry = ImageLayoutFileNode {
                 path: "bin/tool".into(),
                 kind: what.clone(),
-                attributes: ImageEntryAttributes {
+                attributes: ImageFileExtraAttributes {
                     mode,
                     xattrs: vec![(attribute.into(), vec![1])],
-                    ..ImageEntryAttributes::default()
+                    ..ImageFileExtraAttributes::default()
                 },
             };
             assert_eq!(privilege_kind(&entry).is_some(), is_privileged, "{entry:?}");

@@ -14,7 +14,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::manifest::is_image_name;
-use super::volumes::PersistentVolumeConfigs;
+use super::volumes::StatefulContainerConfigPaths;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -42,7 +42,7 @@ pub struct ImageDistributionSettings {
 
 /// The cluster and schedule state that the verwalter daemon sends to the distribution process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ImageDistributionInputs {
+pub struct DaemonToDistributionUpdate {
     /// Addresses of the distribution processes on other nodes, indexed by node name.
     #[serde(rename = "machines")]
     pub peers: BTreeMap<String, SocketAddr>,
@@ -55,7 +55,7 @@ pub struct ImageDistributionInputs {
     #[serde(rename = "needed")]
     pub needed_images: BTreeSet<String>,
     /// The roles whose variables name images, indexed by role name.
-    pub roles: BTreeMap<String, RoleImageUsage>,
+    pub roles: BTreeMap<String, RoleImagesAndHealth>,
     /// The rollout of each role, indexed by role name.
     #[serde(rename = "upgrades")]
     pub rollouts: BTreeMap<String, RolloutSummary>,
@@ -94,7 +94,7 @@ pub struct ConfigActivationReport {
 
 /// The images that a role uses on one node, and the role's health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RoleImageUsage {
+pub struct RoleImagesAndHealth {
     /// Image names that occur in the role's variables.
     pub images: BTreeSet<String>,
     /// The role's `version` variable. It distinguishes versions that share one image.
@@ -105,11 +105,13 @@ pub struct RoleImageUsage {
     pub is_observed: bool,
 }
 
-impl RoleImageUsage {
+impl RoleImagesAndHealth {
     /// Collects the image names and the version from a role's variables. `sources` are maps of variables,
     /// ordered from the highest to the lowest priority.
-    pub fn from_variables<'a>(sources: impl IntoIterator<Item = &'a Map<String, Value>>) -> RoleImageUsage {
-        let mut role = RoleImageUsage::default();
+    pub fn from_variables<'a>(
+        sources: impl IntoIterator<Item = &'a Map<String, Value>>,
+    ) -> RoleImagesAndHealth {
+        let mut role = RoleImagesAndHealth::default();
         for variables in sources {
             variables
                 .values()
@@ -177,26 +179,26 @@ pub struct ImageDistributionReport {
     pub configuration: Option<String>,
     /// Further metadata of the releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
-    pub deployments: DeploymentMetadata,
+    pub deployments: DeployedReleaseCatalog,
 }
 
 /// Metadata of deployed releases, apart from their variables. Both fields are passed to the scheduler
 /// unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeploymentMetadata {
+pub struct DeployedReleaseCatalog {
     /// Releases, indexed by application and version.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub releases: BTreeMap<String, BTreeMap<String, ReleaseInfo>>,
+    pub releases: BTreeMap<String, BTreeMap<String, DeployedReleaseSummary>>,
     /// For each image, the paths of the lithos container configuration files that declare a persistent
     /// volume.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub persistent: PersistentVolumeConfigs,
+    pub persistent: StatefulContainerConfigPaths,
 }
 
 /// Metadata of one deployed release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ReleaseInfo {
+pub struct DeployedReleaseSummary {
     /// The name of the release's image.
     pub image: String,
     /// The release's position in deployment order, starting at 1 for the oldest known release.
@@ -356,10 +358,10 @@ mod tests {
             JsonLineChannel::new(receiver).unwrap(),
         );
         assert_eq!(
-            receiver.receive_latest::<ImageDistributionInputs>().unwrap(),
+            receiver.receive_latest::<DaemonToDistributionUpdate>().unwrap(),
             None
         );
-        let mut inputs = ImageDistributionInputs::default();
+        let mut inputs = DaemonToDistributionUpdate::default();
         for number in 0..3 {
             inputs.files_revision = number;
             sender.send(&inputs);
@@ -375,6 +377,6 @@ mod tests {
         }
         assert_eq!(received, Some(inputs));
         drop(sender);
-        assert!(receiver.receive_latest::<ImageDistributionInputs>().is_err());
+        assert!(receiver.receive_latest::<DaemonToDistributionUpdate>().is_err());
     }
 }

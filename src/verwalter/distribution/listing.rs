@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
 
-use crate::image::layout::{ImageBlockLayout, ImageEntryKind};
+use crate::image::layout::{ImageBlockLayout, ImageFileKind};
 use crate::image::scan::describe;
 use crate::sys::path::ConfinedRootDir;
 
@@ -19,9 +19,9 @@ pub fn from_layout(layout: &ImageBlockLayout, dir: &Path) -> ConfigDirListing {
         let path = entry.path.strip_prefix(dir).ok()?;
         let mode = entry.attributes.mode;
         let text = match &entry.kind {
-            ImageEntryKind::Dir => format!("{mode:o}"),
-            ImageEntryKind::File { content, .. } => format!("{mode:o} {}", content.to_hex()),
-            ImageEntryKind::Link(text) => format!("-> {}", text.to_string_lossy()),
+            ImageFileKind::Dir => format!("{mode:o}"),
+            ImageFileKind::File { content, .. } => format!("{mode:o} {}", content.to_hex()),
+            ImageFileKind::Link(text) => format!("-> {}", text.to_string_lossy()),
         };
         Some((path.to_string_lossy().into_owned(), text))
     });

@@ -11,7 +11,7 @@ use super::ipc::{ConfigActivationReport, RoleHealthLevel, RolloutSummary};
 use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
 use super::sandbox::SandboxIdMaps;
-use super::volumes::PersistentVolumeConfigs;
+use super::volumes::StatefulContainerConfigPaths;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct NodeReleaseAnnouncement {
     pub active_uploads: BTreeSet<String>,
     /// The active version of each application on the node.
     #[serde(rename = "runs")]
-    pub active_versions: BTreeMap<String, ActiveVersionStatus>,
+    pub active_versions: BTreeMap<String, ActiveAppVersionHealth>,
     /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
     pub grants: Option<DeployKeyGrants>,
     /// Whether the node's scheduler and roles work with its most recently installed configuration. Release
@@ -46,7 +46,7 @@ pub struct NodeReleaseAnnouncement {
     pub activation: Option<ConfigActivationReport>,
     /// For each image that is complete on the node, the paths of the lithos container configuration files
     /// that declare a persistent volume. Empty if the node runs release 0.10.
-    pub persistent: PersistentVolumeConfigs,
+    pub persistent: StatefulContainerConfigPaths,
 }
 
 impl NodeReleaseAnnouncement {
@@ -58,7 +58,7 @@ impl NodeReleaseAnnouncement {
 
 /// The version of an application that is active on a node, and its health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ActiveVersionStatus {
+pub struct ActiveAppVersionHealth {
     /// The version name.
     pub version: String,
     /// The health of the roles that use this version.
@@ -71,7 +71,7 @@ pub struct ActiveVersionStatus {
 /// The information that a client needs before it deploys an application to a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeployPreflightInfo {
+pub struct DeployPreflightResponse {
     /// The name of the responding node.
     #[serde(rename = "machine")]
     pub node: String,
@@ -94,7 +94,7 @@ pub struct DeployPreflightInfo {
 /// A node's response to a manifest upload: the image data that the client still has to send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum MissingImageData {
+pub enum ImagePartsToUpload {
     /// The image index and the file attributes are missing.
     Description,
     /// The node is still searching its images for reusable blocks. The client must send the manifest again.
@@ -144,7 +144,7 @@ pub struct NodeRolloutStatus {
     pub scheduled: Option<String>,
     /// The version that is active on the node.
     #[serde(rename = "runs")]
-    pub active_version: Option<ActiveVersionStatus>,
+    pub active_version: Option<ActiveAppVersionHealth>,
     /// In a configuration deployment, whether the node's scheduler and roles work with the new configuration.
     /// `None` if the node runs release 0.10.0.
     pub activation: Option<ConfigActivationReport>,
@@ -153,7 +153,7 @@ pub struct NodeRolloutStatus {
 /// The settings that a new node needs to join the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ClusterJoinInfo {
+pub struct ClusterJoinSettings {
     /// The name of the responding node.
     #[serde(rename = "machine")]
     pub node: String,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::document::read_limited;
-use crate::image::description::ImageEntryAttributes;
+use crate::image::description::ImageFileExtraAttributes;
 use crate::image::layout::ImageBlockLayout;
 use crate::image::signature::ImageSignature;
 use crate::lithos_config::ids::IdMappingConfig;
@@ -33,7 +33,7 @@ impl SandboxIdMaps {
     ///
     /// IDs that are already in the host range are kept, so an image that was built for this map does not
     /// change.
-    pub fn apply(&self, file: &mut ImageEntryAttributes) {
+    pub fn apply(&self, file: &mut ImageFileExtraAttributes) {
         let (uid, gid) = (
             to_host_id(&self.users, file.uid),
             to_host_id(&self.groups, file.gid),
@@ -201,11 +201,11 @@ mod tests {
             (310_000, (310_000, 0o6755)),
             (2, (NOBODY, 0o2755)),
         ] {
-            let mut file = ImageEntryAttributes {
+            let mut file = ImageFileExtraAttributes {
                 uid,
                 gid: 7,
                 mode: 0o6755,
-                ..ImageEntryAttributes::default()
+                ..ImageFileExtraAttributes::default()
             };
             ids.apply(&mut file);
             assert_eq!(((file.uid, file.mode), file.gid), (expected, 7));

@@ -25,10 +25,10 @@ const MAX_FILES_PER_IMAGE: usize = 256;
 ///
 /// An image has no entry if it could not be scanned, because it is incomplete, unreadable, or an erofs or
 /// squashfs file.
-pub type PersistentVolumeConfigs = BTreeMap<String, BTreeSet<String>>;
+pub type StatefulContainerConfigPaths = BTreeMap<String, BTreeSet<String>>;
 
 /// Scans newly completed images and drops the entries of removed images.
-pub fn update(configs: &mut PersistentVolumeConfigs, store: &ImageStore) {
+pub fn update(configs: &mut StatefulContainerConfigPaths, store: &ImageStore) {
     configs.retain(|image, _| store.path(image).is_some());
     for release in store.image_releases() {
         let image = &release.image().name;

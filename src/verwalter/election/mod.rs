@@ -21,8 +21,8 @@
 //! # use orchestration::verwalter::election::*;
 //! # use orchestration::sys::time::MonotonicTime;
 //! # fn wait(_: MonotonicTime) -> MonotonicTime { todo!() }
-//! # fn load() -> DurableElectionState { DurableElectionState::default() }
-//! # fn store(_: DurableElectionState) -> std::io::Result<()> { Ok(()) }
+//! # fn load() -> PersistedElectionVote { PersistedElectionVote::default() }
+//! # fn store(_: PersistedElectionVote) -> std::io::Result<()> { Ok(()) }
 //! # fn address(_: MachineId) -> std::net::SocketAddr { todo!() }
 //! # fn run(id: MachineId, socket: UdpSocket, codec: ElectionPacketCodec) -> std::io::Result<()> {
 //! let mut now = MonotonicTime::now();
@@ -88,9 +88,9 @@ pub use message::{ElectionMessage, ElectionMessageBody};
 pub use packet::{ElectionPacket, ElectionPacketCodec, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use packet_filter::ElectionPacketFilter;
 pub use state_machine::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionSettings, LeaderElectionStateMachine,
+    ElectionAction, ElectionEvent, ElectionSettings, LeaderElectionStateMachine, PersistedElectionVote,
 };
-pub use status::{ElectionStatus, LeaderReachability};
+pub use status::{ElectionStatus, LeaderReachableClusterShare};
 
 #[cfg(test)]
 mod tests;

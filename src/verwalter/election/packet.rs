@@ -9,7 +9,7 @@ use minicbor::{Decoder, Encoder};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
@@ -44,7 +44,7 @@ pub struct ElectionPacket {
     /// release.
     pub hostname: String,
     /// The sender's zone, memory and CPU count.
-    pub facts: NodeZoneAndResources,
+    pub facts: NodeZoneAndCapacity,
 }
 
 /// The reason why an election datagram was rejected.
@@ -289,7 +289,7 @@ impl<'a> RawElectionPacket<'a> {
             errors: self.errors,
             services_revision: self.services_revision,
             hostname: self.hostname.to_string(),
-            facts: NodeZoneAndResources {
+            facts: NodeZoneAndCapacity {
                 zone: self.zone.to_string(),
                 memory: self.memory,
                 cpus: self.cpus,

@@ -28,7 +28,7 @@ pub struct ElectionSettings {
 
 /// The election state that must survive a restart, so that a node cannot vote twice in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct DurableElectionState {
+pub struct PersistedElectionVote {
     /// The last epoch in which this node voted, or 0 if it has never voted.
     pub epoch: u64,
     /// The node that received the vote in `epoch`.
@@ -57,7 +57,7 @@ pub enum ElectionEvent<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ElectionAction {
     /// Write the state to disk and fsync it. If that fails, the following actions must be skipped.
-    Persist(DurableElectionState),
+    Persist(PersistedElectionVote),
     /// Send the message to one node.
     Send(MachineId, ElectionMessage),
     /// Send the message to every known peer.
@@ -70,7 +70,7 @@ pub struct LeaderElectionStateMachine {
     pub(super) settings: ElectionSettings,
     pub(super) random: SeededRng,
     pub(super) members: ElectionMembership,
-    pub(super) durable: DurableElectionState,
+    pub(super) durable: PersistedElectionVote,
     pub(super) epoch: u64,
     pub(super) role: ElectionRole,
     pub(super) deadline: MonotonicTime,
@@ -93,7 +93,7 @@ impl LeaderElectionStateMachine {
     /// the default.
     pub fn new(
         settings: ElectionSettings,
-        durable: DurableElectionState,
+        durable: PersistedElectionVote,
         mut random: SeededRng,
         now: MonotonicTime,
     ) -> LeaderElectionStateMachine {

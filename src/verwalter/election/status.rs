@@ -11,7 +11,7 @@ use crate::sys::time::MonotonicTime;
 
 /// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct LeaderReachability {
+pub struct LeaderReachableClusterShare {
     /// The number of nodes that are up, including the leader.
     pub reachable: u32,
     /// The number of known nodes, including the leader.
@@ -42,7 +42,7 @@ pub struct ElectionStatus {
     /// Whether the leader lacks a quorum.
     pub minority: bool,
     /// The share of the cluster that this node can reach, if it is the leader.
-    pub partition: Option<LeaderReachability>,
+    pub partition: Option<LeaderReachableClusterShare>,
     /// The previous leader, whose timeout triggered the last election.
     #[serde(skip)]
     pub lost: Option<MachineId>,
@@ -89,7 +89,7 @@ impl LeaderElectionStateMachine {
             ElectionRole::Leader { minority, .. } => {
                 (status.is_leader, status.is_stable) = (true, true);
                 status.minority = *minority;
-                status.partition = Some(LeaderReachability {
+                status.partition = Some(LeaderReachableClusterShare {
                     reachable: self.members.reachable(),
                     known: self.members.cluster_size(),
                 });

@@ -4,7 +4,7 @@
 //! Election packets announce which schedule each node has. The leader fetches every schedule that its
 //! scheduler has not processed, from any reachable node. It does so right after its election, before the
 //! scheduler may run, and again when a network partition heals. A follower fetches the schedule that its
-//! leader has computed. `ScheduleExchangeStateMachine::report` shows the leader which schedule is active on each node.
+//! leader has computed. `ScheduleReplicationStateMachine::report` shows the leader which schedule is active on each node.
 //!
 //! # Driving the state machine
 //!
@@ -21,45 +21,45 @@
 //! # fn get_schedule(_: MachineId) {}
 //! # fn store_and_render(_: Rc<ClusterSchedule>) {}
 //! # fn run(from_disk: Option<Rc<ClusterSchedule>>) {
-//! let mut exchange = ScheduleExchangeStateMachine::new(from_disk, SeededRng::new(7));
+//! let mut exchange = ScheduleReplicationStateMachine::new(from_disk, SeededRng::new(7));
 //! loop {
 //!     let Inputs { now, peers, packets, status, responses, computed } = wait(exchange.deadline());
 //!     let mut actions = Vec::new();
 //!     if let Some(peers) = &peers {
 //!         // The IDs from `LeaderElectionStateMachine::members`.
-//!         exchange.step(ScheduleExchangeEvent::Peers(peers), now, &mut actions);
+//!         exchange.step(ScheduleReplicationEvent::Peers(peers), now, &mut actions);
 //!     }
 //!     for packet in &packets {
 //!         // Only packets that pass `LeaderElectionStateMachine::is_fresh_message`.
-//!         exchange.step(ScheduleExchangeEvent::Packet(packet), now, &mut actions);
+//!         exchange.step(ScheduleReplicationEvent::Packet(packet), now, &mut actions);
 //!     }
-//!     exchange.step(ScheduleExchangeEvent::Election(&status), now, &mut actions);
+//!     exchange.step(ScheduleReplicationEvent::Election(&status), now, &mut actions);
 //!     for (peer, body) in responses {
 //!         let schedule = ClusterSchedule::read(&body).ok().map(Rc::new);
-//!         exchange.step(ScheduleExchangeEvent::Fetched(peer, schedule), now, &mut actions);
+//!         exchange.step(ScheduleReplicationEvent::Fetched(peer, schedule), now, &mut actions);
 //!     }
 //!     if let Some(schedule) = computed {
 //!         // Also send `ElectionEvent::Announce`, so that the followers are notified immediately.
-//!         exchange.step(ScheduleExchangeEvent::Computed(schedule), now, &mut actions);
+//!         exchange.step(ScheduleReplicationEvent::Computed(schedule), now, &mut actions);
 //!     }
-//!     exchange.step(ScheduleExchangeEvent::Timer, now, &mut actions);
+//!     exchange.step(ScheduleReplicationEvent::Timer, now, &mut actions);
 //!     for action in actions {
 //!         match action {
-//!             ScheduleExchangeAction::Fetch(peer) => get_schedule(peer),
+//!             ScheduleReplicationAction::Fetch(peer) => get_schedule(peer),
 //!             // Start the scheduler, and pass `exchange.parents()` to each run.
-//!             ScheduleExchangeAction::ParentsCollected => {}
+//!             ScheduleReplicationAction::ParentsCollected => {}
 //!             // Request another scheduler run.
-//!             ScheduleExchangeAction::ParentAdded => {}
-//!             ScheduleExchangeAction::Confirmed(schedule) => store_and_render(schedule),
+//!             ScheduleReplicationAction::ParentAdded => {}
+//!             ScheduleReplicationAction::Confirmed(schedule) => store_and_render(schedule),
 //!         }
 //!     }
 //! }
 //! # }
 //! ```
 //!
-//! Outgoing packets carry `ScheduleExchangeStateMachine::stamp`. The scheduler must stop when this node is no longer the
+//! Outgoing packets carry `ScheduleReplicationStateMachine::stamp`. The scheduler must stop when this node is no longer the
 //! leader or the epoch changes. A result that it computes after that must not be passed as
-//! `ScheduleExchangeEvent::Computed`.
+//! `ScheduleReplicationEvent::Computed`.
 
 mod parents;
 mod sources;
@@ -69,7 +69,8 @@ use std::time::Duration;
 
 pub use parents::ParentSchedules;
 pub use state_machine::{
-    ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
+    ScheduleReplicationAction, ScheduleReplicationEvent, ScheduleReplicationStateMachine,
+    ScheduleReplicationStatus,
 };
 
 /// Time for which a new leader waits for its peers to report their schedules, before it runs the scheduler.

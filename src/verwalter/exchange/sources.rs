@@ -23,7 +23,7 @@ pub struct PeerScheduleReport {
 }
 
 #[derive(Debug, Clone, Default)]
-struct ScheduleSourcePeer {
+struct ScheduleProvidingPeer {
     report: Option<PeerScheduleReport>,
     /// The hash of the schedule that is being fetched from this peer, and the start time of the request.
     pending_request: Option<(String, MonotonicTime)>,
@@ -34,9 +34,9 @@ struct ScheduleSourcePeer {
 
 /// The peers from which schedules can be fetched.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ScheduleSourcePeerTable(BTreeMap<MachineId, ScheduleSourcePeer>);
+pub(super) struct ScheduleProvidingPeerTable(BTreeMap<MachineId, ScheduleProvidingPeer>);
 
-impl ScheduleSourcePeerTable {
+impl ScheduleProvidingPeerTable {
     /// Replaces the set of peers with `ids`. Peers that remain keep their state.
     pub fn replace(&mut self, ids: &[MachineId]) {
         let mut before = std::mem::take(&mut self.0);
@@ -63,7 +63,8 @@ impl ScheduleSourcePeerTable {
 
     /// Returns whether every peer other than `except` has reported at or after `since`.
     pub fn all_reported_since(&self, since: MonotonicTime, except: Option<MachineId>) -> bool {
-        let has_reported = |s: &ScheduleSourcePeer| s.report.as_ref().is_some_and(|r| r.received_at >= since);
+        let has_reported =
+            |s: &ScheduleProvidingPeer| s.report.as_ref().is_some_and(|r| r.received_at >= since);
         self.0
             .iter()
             .all(|(id, s)| has_reported(s) || Some(*id) == except)
@@ -84,7 +85,7 @@ impl ScheduleSourcePeerTable {
         random: &mut SeededRng,
         now: MonotonicTime,
     ) -> Option<MachineId> {
-        let is_recent = |s: &ScheduleSourcePeer| {
+        let is_recent = |s: &ScheduleProvidingPeer| {
             s.pending_request
                 .as_ref()
                 .is_some_and(|(h, at)| h == hash && now < *at + HEDGE_DELAY)
@@ -92,8 +93,9 @@ impl ScheduleSourcePeerTable {
         if self.0.values().any(is_recent) {
             return None;
         }
-        let has = |s: &ScheduleSourcePeer| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
-        let free = |s: &ScheduleSourcePeer| has(s) && s.pending_request.is_none() && now >= s.backoff_until;
+        let has = |s: &ScheduleProvidingPeer| s.offer(now).is_some_and(|stamp| stamp.hash == hash);
+        let free =
+            |s: &ScheduleProvidingPeer| has(s) && s.pending_request.is_none() && now >= s.backoff_until;
         let mut free: Vec<_> = self.0.iter_mut().filter(|(_, s)| free(s)).collect();
         let chosen = random.between(0, free.len() as u64) as usize;
         let (id, source) = free.get_mut(chosen)?;
@@ -123,7 +125,7 @@ impl ScheduleSourcePeerTable {
     }
 }
 
-impl ScheduleSourcePeer {
+impl ScheduleProvidingPeer {
     fn offer(&self, now: MonotonicTime) -> Option<&ScheduleIdentityStamp> {
         let report = self
             .report

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use serde_derive::Serialize;
 
 use super::parents::ParentSchedules;
-use super::sources::{PeerScheduleReport, ScheduleSourcePeerTable};
+use super::sources::{PeerScheduleReport, ScheduleProvidingPeerTable};
 use super::{
     ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE, REPORT_WAIT,
 };
@@ -16,8 +16,8 @@ use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// An input of the schedule exchange state machine.
 #[derive(Debug, Clone)]
-pub enum ScheduleExchangeEvent<'a> {
-    /// A timer tick. It must be sent once `ScheduleExchangeStateMachine::deadline` is reached, and is ignored before
+pub enum ScheduleReplicationEvent<'a> {
+    /// A timer tick. It must be sent once `ScheduleReplicationStateMachine::deadline` is reached, and is ignored before
     /// that.
     Timer,
     /// A peer list has arrived. It does not include this node.
@@ -29,15 +29,15 @@ pub enum ScheduleExchangeEvent<'a> {
     Packet(&'a ElectionPacket),
     /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
     Fetched(MachineId, Option<Rc<ClusterSchedule>>),
-    /// The local scheduler has computed a schedule from `ScheduleExchangeStateMachine::parents` during the current
+    /// The local scheduler has computed a schedule from `ScheduleReplicationStateMachine::parents` during the current
     /// leadership term.
     Computed(Rc<ClusterSchedule>),
 }
 
 /// A side effect that the schedule exchange requests from its caller.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ScheduleExchangeAction {
-    /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleExchangeEvent::Fetched` must follow
+pub enum ScheduleReplicationAction {
+    /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleReplicationEvent::Fetched` must follow
     /// within about 3 s.
     Fetch(MachineId),
     /// This node is the leader and has collected the existing schedules from its peers, so the scheduler may
@@ -53,7 +53,7 @@ pub enum ScheduleExchangeAction {
 /// The state of the schedule exchange, serialized as `fetch_state` in `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state")]
-pub enum ScheduleFetchState {
+pub enum ScheduleReplicationStatus {
     /// The cluster has no leader.
     Unstable,
     /// This node is the leader and has collected the parent schedules.
@@ -71,7 +71,7 @@ pub enum ScheduleFetchState {
 
 /// This node's role in the schedule exchange, which follows from the election result.
 #[derive(Debug, Clone, Copy)]
-enum ScheduleExchangeRole {
+enum ScheduleReplicationRole {
     None,
     Leader {
         epoch: u64,
@@ -93,11 +93,11 @@ enum ScheduleExchangeRole {
 
 /// The state machine that replicates schedules to and from this node.
 #[derive(Debug, Clone)]
-pub struct ScheduleExchangeStateMachine {
+pub struct ScheduleReplicationStateMachine {
     random: SeededRng,
-    sources: ScheduleSourcePeerTable,
+    sources: ScheduleProvidingPeerTable,
     parents: ParentSchedules,
-    role: ScheduleExchangeRole,
+    role: ScheduleReplicationRole,
     /// The latest known schedule, regardless of which node computed it.
     last: Option<Rc<ClusterSchedule>>,
     /// The name of this node in schedules.
@@ -114,15 +114,15 @@ pub struct ScheduleExchangeStateMachine {
     deadline: MonotonicTime,
 }
 
-impl ScheduleExchangeStateMachine {
+impl ScheduleReplicationStateMachine {
     /// Creates the state machine for a node that has just started. `last` is the schedule that was loaded
     /// from disk.
-    pub fn new(last: Option<Rc<ClusterSchedule>>, random: SeededRng) -> ScheduleExchangeStateMachine {
-        ScheduleExchangeStateMachine {
+    pub fn new(last: Option<Rc<ClusterSchedule>>, random: SeededRng) -> ScheduleReplicationStateMachine {
+        ScheduleReplicationStateMachine {
             random,
-            sources: ScheduleSourcePeerTable::default(),
+            sources: ScheduleProvidingPeerTable::default(),
             parents: ParentSchedules::default(),
-            role: ScheduleExchangeRole::None,
+            role: ScheduleReplicationRole::None,
             last,
             hostname: String::new(),
             last_ping_at: None,
@@ -133,7 +133,7 @@ impl ScheduleExchangeStateMachine {
     }
 
     /// Sets the name that this node has in schedules.
-    pub fn with_hostname(mut self, hostname: &str) -> ScheduleExchangeStateMachine {
+    pub fn with_hostname(mut self, hostname: &str) -> ScheduleReplicationStateMachine {
         self.hostname = hostname.into();
         self
     }
@@ -141,24 +141,24 @@ impl ScheduleExchangeStateMachine {
     /// Processes `event` and appends the resulting actions to `actions`.
     pub fn step(
         &mut self,
-        event: ScheduleExchangeEvent<'_>,
+        event: ScheduleReplicationEvent<'_>,
         now: MonotonicTime,
-        actions: &mut Vec<ScheduleExchangeAction>,
+        actions: &mut Vec<ScheduleReplicationAction>,
     ) {
         let changed = match event {
-            ScheduleExchangeEvent::Timer => now >= self.deadline,
-            ScheduleExchangeEvent::Peers(ids) => {
+            ScheduleReplicationEvent::Timer => now >= self.deadline,
+            ScheduleReplicationEvent::Peers(ids) => {
                 self.sources.replace(ids);
                 false
             }
-            ScheduleExchangeEvent::Election(status) => self.update_role(status, now),
-            ScheduleExchangeEvent::Packet(packet) => self.on_packet(packet, now),
-            ScheduleExchangeEvent::Fetched(from, schedule) => {
+            ScheduleReplicationEvent::Election(status) => self.update_role(status, now),
+            ScheduleReplicationEvent::Packet(packet) => self.on_packet(packet, now),
+            ScheduleReplicationEvent::Fetched(from, schedule) => {
                 let is_useful = schedule.is_some_and(|schedule| self.on_fetched(schedule, now, actions));
                 self.sources.finish_fetch(from, is_useful, &mut self.random, now);
                 true
             }
-            ScheduleExchangeEvent::Computed(schedule) => {
+            ScheduleReplicationEvent::Computed(schedule) => {
                 self.on_computed(schedule);
                 false
             }
@@ -168,9 +168,9 @@ impl ScheduleExchangeStateMachine {
         }
         self.deadline = MonotonicTime::MAX;
         match self.role {
-            ScheduleExchangeRole::None => {}
-            ScheduleExchangeRole::Leader { .. } => self.collect(now, actions),
-            ScheduleExchangeRole::Follower { leader, .. } => self.replicate(leader, now, actions),
+            ScheduleReplicationRole::None => {}
+            ScheduleReplicationRole::Leader { .. } => self.collect(now, actions),
+            ScheduleReplicationRole::Follower { leader, .. } => self.replicate(leader, now, actions),
         }
     }
 
@@ -180,7 +180,7 @@ impl ScheduleExchangeStateMachine {
     }
 
     /// Returns the schedules from which a starting scheduler run continues, newest first. They are kept until
-    /// `ScheduleExchangeEvent::Computed` delivers the result of that run.
+    /// `ScheduleReplicationEvent::Computed` delivers the result of that run.
     pub fn parents(&mut self) -> Vec<Rc<ClusterSchedule>> {
         self.parents.begin_run()
     }
@@ -193,8 +193,8 @@ impl ScheduleExchangeStateMachine {
     /// Returns the schedule that the current leader has computed since its election, if this node has that
     /// schedule.
     pub fn stable(&self) -> Option<&Rc<ClusterSchedule>> {
-        let (ScheduleExchangeRole::Leader { computed: true, .. }
-        | ScheduleExchangeRole::Follower { confirmed: true, .. }) = self.role
+        let (ScheduleReplicationRole::Leader { computed: true, .. }
+        | ScheduleReplicationRole::Follower { confirmed: true, .. }) = self.role
         else {
             return None;
         };
@@ -205,7 +205,7 @@ impl ScheduleExchangeStateMachine {
     /// computed in its current term.
     pub fn stamp(&self) -> Option<&ScheduleIdentityStamp> {
         let schedule = match self.role {
-            ScheduleExchangeRole::Leader { .. } => self.stable(),
+            ScheduleReplicationRole::Leader { .. } => self.stable(),
             _ => self.last(),
         };
         schedule.map(|s| s.stamp())
@@ -218,14 +218,16 @@ impl ScheduleExchangeStateMachine {
     }
 
     /// Returns the current state, for status output.
-    pub fn state(&self) -> ScheduleFetchState {
+    pub fn state(&self) -> ScheduleReplicationStatus {
         match self.role {
-            ScheduleExchangeRole::None => ScheduleFetchState::Unstable,
-            ScheduleExchangeRole::Leader { collected: true, .. } => ScheduleFetchState::StableLeader,
-            ScheduleExchangeRole::Leader { .. } => ScheduleFetchState::Prefetching,
-            ScheduleExchangeRole::Follower {
+            ScheduleReplicationRole::None => ScheduleReplicationStatus::Unstable,
+            ScheduleReplicationRole::Leader { collected: true, .. } => {
+                ScheduleReplicationStatus::StableLeader
+            }
+            ScheduleReplicationRole::Leader { .. } => ScheduleReplicationStatus::Prefetching,
+            ScheduleReplicationRole::Follower {
                 leader, confirmed, ..
-            } => ScheduleFetchState::Replicating {
+            } => ScheduleReplicationStatus::Replicating {
                 leader,
                 schedule: self
                     .announced_by(leader)
@@ -243,9 +245,9 @@ impl ScheduleExchangeStateMachine {
     /// Updates this node's role from the election status. Returns whether the role has changed.
     fn update_role(&mut self, status: &ElectionStatus, now: MonotonicTime) -> bool {
         let same = match self.role {
-            ScheduleExchangeRole::None => !status.is_stable,
-            ScheduleExchangeRole::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
-            ScheduleExchangeRole::Follower { epoch, leader, .. } => {
+            ScheduleReplicationRole::None => !status.is_stable,
+            ScheduleReplicationRole::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
+            ScheduleReplicationRole::Follower { epoch, leader, .. } => {
                 (Some(leader), epoch) == (status.leader, status.epoch)
             }
         };
@@ -254,19 +256,19 @@ impl ScheduleExchangeStateMachine {
         }
         let epoch = status.epoch;
         self.role = match status.leader {
-            _ if status.is_leader => ScheduleExchangeRole::Leader {
+            _ if status.is_leader => ScheduleReplicationRole::Leader {
                 epoch,
                 since: now,
                 lost_leader: status.lost,
                 collected: false,
                 computed: false,
             },
-            Some(leader) => ScheduleExchangeRole::Follower {
+            Some(leader) => ScheduleReplicationRole::Follower {
                 epoch,
                 leader,
                 confirmed: false,
             },
-            None => ScheduleExchangeRole::None,
+            None => ScheduleReplicationRole::None,
         };
         self.deferred = None;
         self.parents
@@ -298,18 +300,18 @@ impl ScheduleExchangeStateMachine {
         &mut self,
         schedule: Rc<ClusterSchedule>,
         now: MonotonicTime,
-        actions: &mut Vec<ScheduleExchangeAction>,
+        actions: &mut Vec<ScheduleReplicationAction>,
     ) -> bool {
         match self.role {
-            ScheduleExchangeRole::None => true,
-            ScheduleExchangeRole::Leader { collected, .. } => {
+            ScheduleReplicationRole::None => true,
+            ScheduleReplicationRole::Leader { collected, .. } => {
                 let is_new = self.parents.add(schedule);
                 if is_new && collected {
-                    actions.push(ScheduleExchangeAction::ParentAdded);
+                    actions.push(ScheduleReplicationAction::ParentAdded);
                 }
                 is_new
             }
-            ScheduleExchangeRole::Follower { leader, .. } => {
+            ScheduleReplicationRole::Follower { leader, .. } => {
                 let stamp = schedule.stamp();
                 // The leader may have computed a newer schedule since its last ping.
                 let satisfies =
@@ -343,15 +345,17 @@ impl ScheduleExchangeStateMachine {
             && !has_roles(schedule)
     }
 
-    fn confirm(&mut self, actions: &mut Vec<ScheduleExchangeAction>) {
-        if let (ScheduleExchangeRole::Follower { confirmed, .. }, Some(last)) = (&mut self.role, &self.last) {
+    fn confirm(&mut self, actions: &mut Vec<ScheduleReplicationAction>) {
+        if let (ScheduleReplicationRole::Follower { confirmed, .. }, Some(last)) =
+            (&mut self.role, &self.last)
+        {
             *confirmed = true;
-            actions.push(ScheduleExchangeAction::Confirmed(last.clone()));
+            actions.push(ScheduleReplicationAction::Confirmed(last.clone()));
         }
     }
 
     fn on_computed(&mut self, schedule: Rc<ClusterSchedule>) {
-        if let ScheduleExchangeRole::Leader { computed, .. } = &mut self.role {
+        if let ScheduleReplicationRole::Leader { computed, .. } = &mut self.role {
             *computed = true;
             self.last = Some(schedule.clone());
             self.parents.finish_run(schedule);
@@ -362,7 +366,7 @@ impl ScheduleExchangeStateMachine {
     ///
     /// The leader keeps doing this throughout its term. When a network partition heals, it thereby obtains
     /// the schedule of the other partition.
-    fn collect(&mut self, now: MonotonicTime, actions: &mut Vec<ScheduleExchangeAction>) {
+    fn collect(&mut self, now: MonotonicTime, actions: &mut Vec<ScheduleReplicationAction>) {
         let mut missing: Vec<&ScheduleIdentityStamp> = self.sources.offers(now).collect();
         missing.retain(|stamp| self.parents.is_new(stamp));
         missing.sort_by_key(|stamp| &stamp.hash);
@@ -370,9 +374,9 @@ impl ScheduleExchangeStateMachine {
         let missing: Vec<String> = missing.iter().map(|stamp| stamp.hash.clone()).collect();
         for hash in &missing {
             let from = self.sources.start_fetch(hash, &mut self.random, now);
-            actions.extend(from.map(ScheduleExchangeAction::Fetch));
+            actions.extend(from.map(ScheduleReplicationAction::Fetch));
         }
-        let ScheduleExchangeRole::Leader {
+        let ScheduleReplicationRole::Leader {
             since,
             lost_leader: lost,
             collected,
@@ -385,7 +389,7 @@ impl ScheduleExchangeStateMachine {
             now >= *since + REPORT_WAIT || self.sources.all_reported_since(*since - REPORT_MAX_AGE, *lost);
         if !*collected && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT) {
             *collected = true;
-            actions.push(ScheduleExchangeAction::ParentsCollected);
+            actions.push(ScheduleReplicationAction::ParentsCollected);
         }
         if !*collected || !missing.is_empty() {
             self.deadline = now + FETCH_POLL_INTERVAL;
@@ -397,7 +401,7 @@ impl ScheduleExchangeStateMachine {
         &mut self,
         leader: MachineId,
         now: MonotonicTime,
-        actions: &mut Vec<ScheduleExchangeAction>,
+        actions: &mut Vec<ScheduleReplicationAction>,
     ) {
         let Some(leader_hash) = self.announced_by(leader).map(|s| s.hash.clone()) else {
             return;
@@ -411,7 +415,7 @@ impl ScheduleExchangeStateMachine {
             self.last = Some(early);
         }
         let have = self.last.as_ref().is_some_and(|s| s.stamp().hash == leader_hash);
-        let ScheduleExchangeRole::Follower { confirmed, .. } = &mut self.role else {
+        let ScheduleReplicationRole::Follower { confirmed, .. } = &mut self.role else {
             return;
         };
         match (have, *confirmed) {
@@ -420,7 +424,7 @@ impl ScheduleExchangeStateMachine {
             (false, _) => {
                 *confirmed = false;
                 let from = self.sources.start_fetch(&leader_hash, &mut self.random, now);
-                actions.extend(from.map(ScheduleExchangeAction::Fetch));
+                actions.extend(from.map(ScheduleReplicationAction::Fetch));
                 self.deadline = now + FETCH_POLL_INTERVAL;
             }
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::{
-    ScheduleExchangeAction, ScheduleExchangeEvent, ScheduleExchangeStateMachine, ScheduleFetchState,
+    ScheduleReplicationAction, ScheduleReplicationEvent, ScheduleReplicationStateMachine,
+    ScheduleReplicationStatus,
 };
 use super::{ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD, REPORT_WAIT};
 use crate::cluster::{MachineId, SeededRng};
@@ -35,31 +36,31 @@ fn schedule(origin: u8, timestamp: u64) -> Rc<ClusterSchedule> {
 }
 
 /// The node under test, which has ID 1.
-struct ScheduleExchangeTestNode {
-    exchange: ScheduleExchangeStateMachine,
+struct ScheduleReplicationTestNode {
+    exchange: ScheduleReplicationStateMachine,
     now: MonotonicTime,
 }
 
-impl ScheduleExchangeTestNode {
-    fn new(last: Option<Rc<ClusterSchedule>>) -> ScheduleExchangeTestNode {
-        let exchange = ScheduleExchangeStateMachine::new(last, SeededRng::new(1));
-        let mut node = ScheduleExchangeTestNode {
+impl ScheduleReplicationTestNode {
+    fn new(last: Option<Rc<ClusterSchedule>>) -> ScheduleReplicationTestNode {
+        let exchange = ScheduleReplicationStateMachine::new(last, SeededRng::new(1));
+        let mut node = ScheduleReplicationTestNode {
             exchange,
             now: START_TIME,
         };
-        node.step(ScheduleExchangeEvent::Peers(&[id(2), id(3), id(4)]));
+        node.step(ScheduleReplicationEvent::Peers(&[id(2), id(3), id(4)]));
         node
     }
 
-    fn step(&mut self, event: ScheduleExchangeEvent<'_>) -> Vec<ScheduleExchangeAction> {
+    fn step(&mut self, event: ScheduleReplicationEvent<'_>) -> Vec<ScheduleReplicationAction> {
         let mut actions = Vec::new();
         self.exchange.step(event, self.now, &mut actions);
         actions
     }
 
     /// Makes node `leader` the leader for `epoch`. The node under test is node 1.
-    fn elect(&mut self, leader: u8, epoch: u64) -> Vec<ScheduleExchangeAction> {
-        self.step(ScheduleExchangeEvent::Election(&ElectionStatus {
+    fn elect(&mut self, leader: u8, epoch: u64) -> Vec<ScheduleReplicationAction> {
+        self.step(ScheduleReplicationEvent::Election(&ElectionStatus {
             is_leader: leader == 1,
             is_stable: true,
             leader: (leader != 1).then(|| id(leader)),
@@ -80,8 +81,8 @@ impl ScheduleExchangeTestNode {
         from: u8,
         body: ElectionMessageBody,
         schedule: Option<&Rc<ClusterSchedule>>,
-    ) -> Vec<ScheduleExchangeAction> {
-        self.step(ScheduleExchangeEvent::Packet(&ElectionPacket {
+    ) -> Vec<ScheduleReplicationAction> {
+        self.step(ScheduleReplicationEvent::Packet(&ElectionPacket {
             id: id(from),
             message: ElectionMessage {
                 epoch: 1,
@@ -97,7 +98,7 @@ impl ScheduleExchangeTestNode {
         }))
     }
 
-    fn ping(&mut self, from: u8, schedule: &Rc<ClusterSchedule>) -> Vec<ScheduleExchangeAction> {
+    fn ping(&mut self, from: u8, schedule: &Rc<ClusterSchedule>) -> Vec<ScheduleReplicationAction> {
         self.receive(
             from,
             ElectionMessageBody::Ping { minority: false },
@@ -110,14 +111,14 @@ impl ScheduleExchangeTestNode {
         &mut self,
         duration: Duration,
         others: &[(u8, &Rc<ClusterSchedule>)],
-    ) -> Vec<ScheduleExchangeAction> {
+    ) -> Vec<ScheduleReplicationAction> {
         let mut actions = Vec::new();
         for _ in 0..duration.as_millis() / 100 {
             self.now += ms(100);
             for (from, schedule) in others {
                 actions.extend(self.receive(*from, ElectionMessageBody::Pong, Some(schedule)));
             }
-            actions.extend(self.step(ScheduleExchangeEvent::Timer));
+            actions.extend(self.step(ScheduleReplicationEvent::Timer));
         }
         actions
     }
@@ -126,14 +127,14 @@ impl ScheduleExchangeTestNode {
         &mut self,
         from: MachineId,
         schedule: Option<&Rc<ClusterSchedule>>,
-    ) -> Vec<ScheduleExchangeAction> {
-        self.step(ScheduleExchangeEvent::Fetched(from, schedule.cloned()))
+    ) -> Vec<ScheduleReplicationAction> {
+        self.step(ScheduleReplicationEvent::Fetched(from, schedule.cloned()))
     }
 }
 
 /// Returns the peer of the single `Fetch` action in `actions`.
-fn fetch_target(actions: &[ScheduleExchangeAction]) -> MachineId {
-    let [ScheduleExchangeAction::Fetch(from)] = actions else {
+fn fetch_target(actions: &[ScheduleReplicationAction]) -> MachineId {
+    let [ScheduleReplicationAction::Fetch(from)] = actions else {
         panic!("one request expected: {actions:?}");
     };
     *from
@@ -142,9 +143,9 @@ fn fetch_target(actions: &[ScheduleExchangeAction]) -> MachineId {
 #[test]
 fn new_leader_has_parents_once_all_peers_have_reported() {
     let (old, new, other) = (schedule(1, 100), schedule(2, 300), schedule(3, 200));
-    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleReplicationTestNode::new(Some(old.clone()));
     assert_eq!(node.elect(1, 1), []);
-    assert_eq!(node.exchange.state(), ScheduleFetchState::Prefetching);
+    assert_eq!(node.exchange.state(), ScheduleReplicationStatus::Prefetching);
     let first = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&new)));
     assert_eq!(node.receive(3, ElectionMessageBody::Pong, Some(&new)), []);
     let second = fetch_target(&node.receive(4, ElectionMessageBody::Pong, Some(&other)));
@@ -152,7 +153,7 @@ fn new_leader_has_parents_once_all_peers_have_reported() {
     assert_eq!(node.fetched(first, Some(&new)), []);
     assert_eq!(
         node.fetched(second, Some(&other)),
-        [ScheduleExchangeAction::ParentsCollected]
+        [ScheduleReplicationAction::ParentsCollected]
     );
     assert_eq!(node.exchange.parents(), [new, other, old]);
     assert_eq!(node.exchange.stamp(), None);
@@ -161,13 +162,13 @@ fn new_leader_has_parents_once_all_peers_have_reported() {
 
 #[test]
 fn new_leader_does_not_wait_for_unreachable_peers() {
-    let mut node = ScheduleExchangeTestNode::new(None);
+    let mut node = ScheduleReplicationTestNode::new(None);
     node.elect(1, 1);
     node.receive(2, ElectionMessageBody::Pong, None);
     assert_eq!(node.advance(REPORT_WAIT - ms(100), &[]), []);
     assert_eq!(
         node.advance(ms(100), &[]),
-        [ScheduleExchangeAction::ParentsCollected]
+        [ScheduleReplicationAction::ParentsCollected]
     );
     assert!(node.exchange.parents().is_empty());
 }
@@ -176,7 +177,7 @@ fn new_leader_does_not_wait_for_unreachable_peers() {
 fn hedges_slow_fetch_and_skips_unavailable_schedule() {
     let (available, unavailable) = (schedule(2, 300), schedule(4, 200));
     let others = [(2, &available), (3, &available), (4, &unavailable)];
-    let mut node = ScheduleExchangeTestNode::new(None);
+    let mut node = ScheduleReplicationTestNode::new(None);
     node.elect(1, 1);
     let slow = fetch_target(&node.receive(2, ElectionMessageBody::Pong, Some(&available)));
     assert_eq!(fetch_target(&node.advance(ms(100), &others)), id(4));
@@ -185,13 +186,13 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
     assert_eq!(node.fetched(quick, Some(&available)), []);
     // Every fetch from node 4 fails.
     let (mut requests, mut is_fetching) = (1, true);
-    while node.exchange.state() == ScheduleFetchState::Prefetching {
+    while node.exchange.state() == ScheduleReplicationStatus::Prefetching {
         if is_fetching {
             node.fetched(id(4), None);
         }
         is_fetching = node
             .advance(ms(100), &others)
-            .contains(&ScheduleExchangeAction::Fetch(id(4)));
+            .contains(&ScheduleReplicationAction::Fetch(id(4)));
         requests += u32::from(is_fetching);
     }
     assert_eq!(node.now, START_TIME + COLLECT_TIMEOUT);
@@ -199,11 +200,11 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
     assert_eq!(node.exchange.parents(), std::slice::from_ref(&available));
     // Node 4 finally delivers its schedule.
     while !is_fetching {
-        is_fetching = node.advance(ms(100), &others) == [ScheduleExchangeAction::Fetch(id(4))];
+        is_fetching = node.advance(ms(100), &others) == [ScheduleReplicationAction::Fetch(id(4))];
     }
     assert_eq!(
         node.fetched(id(4), Some(&unavailable)),
-        [ScheduleExchangeAction::ParentAdded]
+        [ScheduleReplicationAction::ParentAdded]
     );
     assert_eq!(node.exchange.parents(), [available, unavailable]);
 }
@@ -211,7 +212,7 @@ fn hedges_slow_fetch_and_skips_unavailable_schedule() {
 #[test]
 fn processed_schedule_does_not_become_a_parent_again() {
     let (first, late) = (schedule(2, 100), schedule(3, 200));
-    let mut node = ScheduleExchangeTestNode::new(Some(first.clone()));
+    let mut node = ScheduleReplicationTestNode::new(Some(first.clone()));
     node.elect(1, 1);
     node.advance(REPORT_WAIT, &[(2, &first)]);
     assert_eq!(node.exchange.parents(), std::slice::from_ref(&first));
@@ -219,14 +220,14 @@ fn processed_schedule_does_not_become_a_parent_again() {
     let from = fetch_target(&node.receive(3, ElectionMessageBody::Pong, Some(&late)));
     assert_eq!(
         node.fetched(from, Some(&late)),
-        [ScheduleExchangeAction::ParentAdded]
+        [ScheduleReplicationAction::ParentAdded]
     );
     let result = schedule(1, 300);
-    node.step(ScheduleExchangeEvent::Computed(result.clone()));
+    node.step(ScheduleReplicationEvent::Computed(result.clone()));
     assert_eq!(node.exchange.stamp(), Some(result.stamp()));
     assert_eq!(node.exchange.parents(), [result, late.clone()]);
     let merged = schedule(1, 400);
-    node.step(ScheduleExchangeEvent::Computed(merged.clone()));
+    node.step(ScheduleReplicationEvent::Computed(merged.clone()));
     let older = schedule(3, 150);
     assert_eq!(
         node.advance(ms(3000), &[(2, &first), (3, &late), (4, &older)]),
@@ -238,11 +239,11 @@ fn processed_schedule_does_not_become_a_parent_again() {
 #[test]
 fn follower_accepts_only_the_leaders_schedule() {
     let (old, new) = (schedule(2, 100), schedule(2, 200));
-    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleReplicationTestNode::new(Some(old.clone()));
     node.elect(2, 1);
     assert_eq!(
         node.ping(2, &old),
-        [ScheduleExchangeAction::Confirmed(old.clone())]
+        [ScheduleReplicationAction::Confirmed(old.clone())]
     );
     let from = fetch_target(&node.ping(2, &new));
     for invalid in [Some(&old), Some(&schedule(3, 300)), None] {
@@ -253,13 +254,13 @@ fn follower_accepts_only_the_leaders_schedule() {
         while actions.is_empty() {
             node.now += ms(100);
             node.ping(2, &new);
-            actions = node.step(ScheduleExchangeEvent::Timer);
+            actions = node.step(ScheduleReplicationEvent::Timer);
         }
         assert_eq!(fetch_target(&actions), from);
     }
     assert_eq!(
         node.fetched(from, Some(&new)),
-        [ScheduleExchangeAction::Confirmed(new.clone())]
+        [ScheduleReplicationAction::Confirmed(new.clone())]
     );
     for _ in 0..10 {
         node.now += ms(400);
@@ -272,7 +273,7 @@ fn follower_accepts_only_the_leaders_schedule() {
 #[test]
 fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
     let old = schedule(3, 100);
-    let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
+    let mut node = ScheduleReplicationTestNode::new(Some(old.clone()));
     // The candidate announces its latest schedule, which another node computed.
     let vote = ElectionMessageBody::Vote {
         target: id(2),
@@ -291,12 +292,12 @@ fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
 #[test]
 fn backs_off_from_peer_that_serves_invalid_schedules() {
     let invalid = schedule(2, 300);
-    let mut node = ScheduleExchangeTestNode::new(None);
+    let mut node = ScheduleReplicationTestNode::new(None);
     node.elect(1, 1);
     let mut requests = 0;
     for _ in 0..36_000 {
         for action in node.advance(ms(100), &[(2, &invalid)]) {
-            if let ScheduleExchangeAction::Fetch(from) = action {
+            if let ScheduleReplicationAction::Fetch(from) = action {
                 requests += 1;
                 node.fetched(from, None);
             }
@@ -328,7 +329,7 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         schedule_with_role(300, true),
     );
     let away = |absence: Duration| {
-        let mut node = ScheduleExchangeTestNode::new(Some(old.clone()));
+        let mut node = ScheduleReplicationTestNode::new(Some(old.clone()));
         node.exchange = node.exchange.with_hostname("one");
         node.elect(2, 1);
         node.ping(2, &old);
@@ -344,7 +345,7 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
     // The node was never absent, so the schedule removes its role on purpose.
     assert_eq!(
         away(ABSENCE_THRESHOLD - ms(1)).1,
-        [ScheduleExchangeAction::Confirmed(without.clone())]
+        [ScheduleReplicationAction::Confirmed(without.clone())]
     );
     let (mut node, done) = away(ABSENCE_THRESHOLD);
     assert_eq!(done, []);
@@ -352,14 +353,14 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         (node.exchange.stable(), node.exchange.stamp()),
         (None, Some(old.stamp()))
     );
-    let mut other = ScheduleExchangeTestNode {
+    let mut other = ScheduleReplicationTestNode {
         exchange: node.exchange.clone(),
         now: node.now,
     };
     let from = fetch_target(&node.ping(2, &with));
     assert_eq!(
         node.fetched(from, Some(&with)),
-        [ScheduleExchangeAction::Confirmed(with.clone())]
+        [ScheduleReplicationAction::Confirmed(with.clone())]
     );
     // If no newer schedule arrives, the deferred schedule is confirmed after the grace period.
     let end = other.now + REJOIN_GRACE_PERIOD;
@@ -370,7 +371,7 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
     }
     other.now = end;
     assert_eq!(
-        other.step(ScheduleExchangeEvent::Timer),
-        [ScheduleExchangeAction::Confirmed(without)]
+        other.step(ScheduleReplicationEvent::Timer),
+        [ScheduleReplicationAction::Confirmed(without)]
     );
 }

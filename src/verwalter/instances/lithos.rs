@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
-use super::state::{ReportedInstanceExitCause, ServiceInstanceState};
+use super::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use super::{InstancesByRole, ServiceInstanceStatus};
 use crate::cluster::ClockReading;
 use crate::daemon::pid_file;
@@ -27,10 +27,10 @@ const STALE_STATE_GRACE_PERIOD: Duration = Duration::from_millis(1500);
 
 /// A reader for the metric files of lithos that caches the last reported instance states.
 #[derive(Debug)]
-pub struct LithosStateReader {
+pub struct LithosInstanceStatusReader {
     prefix: PathBuf,
     files: Option<RawMetricFiles>,
-    observations: BTreeMap<String, ObservedInstanceState>,
+    observations: BTreeMap<String, ObservedInstancePhase>,
     /// The time at which lithos stopped reporting. `None` while lithos is reporting.
     stale_since: Option<ClockReading>,
     /// True if lithos runs containers but reports no instance states, as old versions do.
@@ -38,7 +38,7 @@ pub struct LithosStateReader {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct ObservedInstanceState {
+struct ObservedInstancePhase {
     instance: Known,
     /// The time at which the instance entered this state.
     since: UnixTime,
@@ -46,10 +46,10 @@ struct ObservedInstanceState {
     first_seen_at: MonotonicTime,
 }
 
-impl LithosStateReader {
+impl LithosInstanceStatusReader {
     /// Creates a reader. `prefix` is the path of the metric files without their extensions.
-    pub fn new(prefix: PathBuf) -> LithosStateReader {
-        LithosStateReader {
+    pub fn new(prefix: PathBuf) -> LithosInstanceStatusReader {
+        LithosInstanceStatusReader {
             prefix,
             files: None,
             observations: BTreeMap::new(),
@@ -62,7 +62,7 @@ impl LithosStateReader {
     /// states.
     ///
     /// Containers outlive a killed `lithos_tree`. When lithos stops reporting, the instances of roles that
-    /// are still scheduled on this node are therefore reported as [`ServiceInstanceState::Unknown`].
+    /// are still scheduled on this node are therefore reported as [`ReportedInstancePhase::Unknown`].
     pub fn poll(&mut self, is_scheduled: impl Fn(&str) -> bool, now: ClockReading) -> InstancesByRole {
         let is_reporting = self.read(now).is_ok() && !self.has_lithos_exited();
         self.stale_since = (!is_reporting).then(|| self.stale_since.unwrap_or(now));
@@ -74,7 +74,7 @@ impl LithosStateReader {
             services.retain(|role, _| is_scheduled(role));
             for instance in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
                 (instance.state, instance.since, instance.crashes) =
-                    (ServiceInstanceState::Unknown, stale_since.wall, false);
+                    (ReportedInstancePhase::Unknown, stale_since.wall, false);
             }
         }
         services
@@ -131,7 +131,7 @@ impl LithosStateReader {
                 {
                     previous
                 }
-                (Some(instance), _) => ObservedInstanceState {
+                (Some(instance), _) => ObservedInstancePhase {
                     instance,
                     since,
                     first_seen_at: now.monotonic,
@@ -149,7 +149,7 @@ impl LithosStateReader {
             let Some((role, daemon, number)) = split_instance_name(name) else {
                 continue;
             };
-            let ObservedInstanceState {
+            let ObservedInstancePhase {
                 instance,
                 since,
                 first_seen_at,
@@ -167,7 +167,7 @@ impl LithosStateReader {
                 .or_default();
             instances.push(ServiceInstanceStatus {
                 number,
-                state: ServiceInstanceState::Reported(instance.phase),
+                state: ReportedInstancePhase::Reported(instance.phase),
                 since,
                 restarts: instance.restarts,
                 cause: instance.cause.map(ReportedInstanceExitCause::Reported),
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn detects_legacy_lithos_that_reports_no_states() {
         let t = TestTempDir::new();
-        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));
         let writer = MetricsWriter::open(
             &t.0.join("metrics"),
             &[PublishedMetricSpec::level("containers", "running")],
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn parses_instances_from_state_metrics() {
         let t = TestTempDir::new();
-        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));
         assert!(lithos.poll(|_| true, at(0)).is_empty());
         let names = ["shop/web.10", "shop/web.9", "sql", "<b>/x.0"];
         let mut metrics = vec![PublishedMetricSpec::counter("master", "restarts")];
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn states_become_unknown_when_lithos_stops_reporting() {
         let t = TestTempDir::new();
-        let mut lithos = LithosStateReader::new(t.0.join("metrics"));
+        let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));
         let metrics = ["shop/web.0", "old/web.0"].map(PublishedMetricSpec::state);
         let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
         (0..2).for_each(|index| writer.set_state(0, index, UnixTime::from_millis(5), "ready"));

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
-use self::state::{ReportedInstanceExitCause, ServiceInstanceState};
+use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use crate::sys::time::UnixTime;
 
@@ -32,7 +32,7 @@ pub struct ServiceInstanceStatus {
     /// The instance number, starting at 0.
     pub number: u32,
     /// The lifecycle state of the instance.
-    pub state: ServiceInstanceState,
+    pub state: ReportedInstancePhase,
     /// The time of the last start or exit.
     pub since: UnixTime,
     /// The number of restarts after a failure since the instance got its current configuration.
@@ -48,12 +48,12 @@ impl ServiceInstanceStatus {
     /// Returns whether the instance is ready. An instance in a crash loop is never ready, even if it has just
     /// started again.
     pub fn is_ready(&self) -> bool {
-        self.state == ServiceInstanceState::Reported(ServiceInstancePhase::Ready) && !self.crashes
+        self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Ready) && !self.crashes
     }
 
     /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
     fn is_failing(&self) -> bool {
-        self.crashes || self.state == ServiceInstanceState::Reported(ServiceInstancePhase::Unready)
+        self.crashes || self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Unready)
     }
 }
 
@@ -188,7 +188,7 @@ pub fn misplaced_daemon_error(
 fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     if instances
         .iter()
-        .any(|instance| instance.state == ServiceInstanceState::Unknown)
+        .any(|instance| instance.state == ReportedInstancePhase::Unknown)
     {
         return Some(
             "has an unknown status: lithos_tree is not running, or its metric files are unreadable".into(),

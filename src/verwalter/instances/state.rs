@@ -14,7 +14,7 @@ const UNKNOWN: &str = "unknown";
 /// The lifecycle state of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub enum ServiceInstanceState {
+pub enum ReportedInstancePhase {
     /// The phase that lithos reports.
     Reported(ServiceInstancePhase),
     /// lithos has stopped reporting the instance.
@@ -23,13 +23,13 @@ pub enum ServiceInstanceState {
     Unrecognized(String),
 }
 
-impl Default for ServiceInstanceState {
+impl Default for ReportedInstancePhase {
     fn default() -> Self {
         Self::Unrecognized(String::new())
     }
 }
 
-impl From<String> for ServiceInstanceState {
+impl From<String> for ReportedInstancePhase {
     fn from(text: String) -> Self {
         match ServiceInstancePhase::parse(&text) {
             Some(phase) => Self::Reported(phase),
@@ -39,12 +39,12 @@ impl From<String> for ServiceInstanceState {
     }
 }
 
-impl From<ServiceInstanceState> for String {
-    fn from(state: ServiceInstanceState) -> Self {
+impl From<ReportedInstancePhase> for String {
+    fn from(state: ReportedInstancePhase) -> Self {
         match state {
-            ServiceInstanceState::Reported(phase) => phase.to_string(),
-            ServiceInstanceState::Unknown => UNKNOWN.into(),
-            ServiceInstanceState::Unrecognized(text) => text,
+            ReportedInstancePhase::Reported(phase) => phase.to_string(),
+            ReportedInstancePhase::Unknown => UNKNOWN.into(),
+            ReportedInstancePhase::Unrecognized(text) => text,
         }
     }
 }
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn released_and_future_states_survive_a_round_trip() {
-        use ServiceInstanceState::{Reported, Unknown, Unrecognized};
+        use ReportedInstancePhase::{Reported, Unknown, Unrecognized};
         for (text, state) in [
             ("waiting", Reported(ServiceInstancePhase::Waiting)),
             ("starting", Reported(ServiceInstancePhase::Starting)),
@@ -98,7 +98,7 @@ mod tests {
             ("unknown", Unknown),
             ("frozen", Unrecognized("frozen".into())),
         ] {
-            assert_eq!(from_value::<ServiceInstanceState>(json!(text)).unwrap(), state);
+            assert_eq!(from_value::<ReportedInstancePhase>(json!(text)).unwrap(), state);
             assert_eq!(json!(state), text);
         }
     }

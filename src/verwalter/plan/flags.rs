@@ -1,7 +1,7 @@
 //! The command line definition of `verwalter_plan`.
 
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 
 /// The exit code that indicates that the scheduler would change something.
@@ -44,9 +44,9 @@ pub const TOOL: CliProgramSpec<VerwalterPlanFlag> = CliProgramSpec {
         arity: PositionalArgArity::Optional,
         help: "IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for \
             standard input",
-        completion: ShellCompletionSource::Files,
+        completion: ShellCompletionKind::Files,
     }],
-    value_completions: &[("DIR", ShellCompletionSource::Directories)],
+    value_completions: &[("DIR", ShellCompletionKind::Directories)],
     manual: ManPageContent {
         section: 1,
         description: &[

@@ -2,7 +2,7 @@
 
 use super::exit;
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 
 /// A command line option of `verwalter_render`.
@@ -103,11 +103,11 @@ pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
         arity: PositionalArgArity::Optional,
         help:
             "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     }],
     value_completions: &[
-        ("FILE", ShellCompletionSource::Files),
-        ("DIR", ShellCompletionSource::Directories),
+        ("FILE", ShellCompletionKind::Files),
+        ("DIR", ShellCompletionKind::Directories),
     ],
     manual: ManPageContent {
         section: 8,

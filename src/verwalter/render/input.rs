@@ -20,7 +20,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The validated variables and arguments for rendering one role.
 #[derive(Debug)]
-pub struct RoleRenderInput {
+pub struct RoleRenderParams {
     /// The template variables.
     pub variables: Map<String, Value>,
     /// The name of the role to render.
@@ -45,9 +45,9 @@ pub struct RoleRenderInput {
     pub timeout: Duration,
 }
 
-impl RoleRenderInput {
+impl RoleRenderParams {
     /// Reads the input that the command line specifies. Errors have exit code 3, 4 or 5.
-    pub fn read(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<RoleRenderInput, RoleRenderError> {
+    pub fn read(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<RoleRenderParams, RoleRenderError> {
         let mut variables = read_variables(parsed)?;
         let check_dir = parsed.last(VerwalterRenderFlag::Check);
         if check_dir.is_some() {
@@ -79,7 +79,7 @@ impl RoleRenderInput {
                 .unwrap_or("/etc/verwalter"),
         );
         let is_removal = parsed.has(VerwalterRenderFlag::Remove);
-        let input = RoleRenderInput {
+        let input = RoleRenderParams {
             deployment_id: string_variable(&variables, "deployment_id")?,
             template_dir: check_dir.map_or_else(
                 || find_template_dir(&config, &variables, is_removal),

@@ -25,7 +25,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use self::flags::{VerwalterRenderFlag, TOOL};
-use self::input::RoleRenderInput;
+use self::input::RoleRenderParams;
 use self::process::RenderCommandRunner;
 use self::run::RoleRenderSession;
 use super::logs::external::ExternalLogDirs;
@@ -69,7 +69,7 @@ pub fn main() -> i32 {
 }
 
 fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderError> {
-    let input = RoleRenderInput::read(parsed)?;
+    let input = RoleRenderParams::read(parsed)?;
     let external_log_dirs = if input.is_check {
         ExternalLogDirs::default()
     } else {
@@ -155,7 +155,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
 ///
 /// If there is no log directory, the template directory is locked instead. That lock serializes all roles
 /// with the same templates.
-fn lock_role(logs: &DeploymentLogWriter, input: &RoleRenderInput) -> Result<FileLock, RoleRenderError> {
+fn lock_role(logs: &DeploymentLogWriter, input: &RoleRenderParams) -> Result<FileLock, RoleRenderError> {
     let role = &input.role;
     let try_lock = || {
         logs.try_lock_role(role)

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::sys::poll::{wait, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// The time between SIGTERM and SIGKILL for a process group.
 const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl RenderCommandRunner {
         let argv: Vec<OsString> = argv.iter().map(OsString::from).collect();
         let forked =
             process::fork(NamespaceFlags::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
-        let ForkOutcome::Parent(child) = forked else {
+        let ForkParentOrChild::Parent(child) = forked else {
             let error = exec_in_child(&program, &argv, extra_environment, &null, log);
             crate::tell!("{}: {error}", program.display());
             process::exit_now(127);

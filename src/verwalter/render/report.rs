@@ -10,7 +10,7 @@ use super::commands::digest;
 
 /// The state of a target file at the end of a render.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RenderedFileState {
+pub struct RenderedFileFingerprint {
     /// The absolute path of the file.
     pub path: PathBuf,
     /// The digest of the file contents.
@@ -25,11 +25,11 @@ pub struct RenderedFileState {
     pub correct_drift: bool,
 }
 
-impl RenderedFileState {
+impl RenderedFileFingerprint {
     /// Creates an entry for `path` without reading the file. The digest and the mode are left empty.
-    pub fn new(path: impl AsRef<Path>) -> RenderedFileState {
+    pub fn new(path: impl AsRef<Path>) -> RenderedFileFingerprint {
         let path = path.as_ref();
-        RenderedFileState {
+        RenderedFileFingerprint {
             path: std::path::absolute(path).unwrap_or_else(|_| path.into()),
             digest: String::new(),
             mode: 0,
@@ -38,9 +38,9 @@ impl RenderedFileState {
     }
 
     /// Returns a copy with the file's current digest and mode. Fails if the file is missing or unreadable.
-    pub fn read_current_state(&self) -> io::Result<RenderedFileState> {
+    pub fn read_current_state(&self) -> io::Result<RenderedFileFingerprint> {
         let mode = std::fs::metadata(&self.path)?.permissions().mode() & 0o7777;
-        Ok(RenderedFileState {
+        Ok(RenderedFileFingerprint {
             digest: digest::file_digest(&self.path)?,
             mode,
             ..self.clone()
@@ -50,10 +50,10 @@ impl RenderedFileState {
 
 /// Prints the digest and mode of the `written` files as JSON, with one entry per file. The files are read
 /// only now, because a later command may have changed or removed a file after it was written.
-pub fn print(mut written: Vec<RenderedFileState>) -> io::Result<()> {
+pub fn print(mut written: Vec<RenderedFileFingerprint>) -> io::Result<()> {
     written.sort_by(|a, b| (&a.path, !a.correct_drift).cmp(&(&b.path, !b.correct_drift)));
     written.dedup_by(|a, b| a.path == b.path);
-    let files: Vec<RenderedFileState> = written
+    let files: Vec<RenderedFileFingerprint> = written
         .iter()
         .filter_map(|file| file.read_current_state().ok())
         .collect();

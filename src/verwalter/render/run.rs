@@ -7,10 +7,10 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use super::commands::{digest, files, PreparedRenderCommand};
-use super::input::RoleRenderInput;
+use super::input::RoleRenderParams;
 use super::prepare::RenderFileJob;
 use super::process::RenderCommandRunner;
-use super::report::RenderedFileState;
+use super::report::RenderedFileFingerprint;
 use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
 use crate::daemon::ONCE_VARIABLE;
 use crate::verwalter::logs::external::ExternalLogDirs;
@@ -20,7 +20,7 @@ use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentL
 /// The state of one render of a role while its commands run.
 pub struct RoleRenderSession<'a> {
     /// The variables and arguments of this render.
-    pub input: &'a RoleRenderInput,
+    pub input: &'a RoleRenderParams,
     /// The deployment logs.
     pub logs: &'a DeploymentLogWriter,
     /// The open log file of the role.
@@ -31,7 +31,7 @@ pub struct RoleRenderSession<'a> {
     /// The last output of the program that failed.
     pub failure_output: String,
     /// The target files that have been written so far.
-    pub written_files: Vec<RenderedFileState>,
+    pub written_files: Vec<RenderedFileFingerprint>,
     /// The digest of each directory that a `!Condition` checks for changes. The digests are taken before the
     /// first command of the current render file runs.
     pub initial_digests: BTreeMap<String, Option<String>>,
@@ -73,7 +73,7 @@ impl RoleRenderSession<'_> {
             let result = self.snapshot_condition_dirs(job);
             let result = result.and_then(|()| job.steps.iter().try_for_each(|step| self.run_step(step)));
             self.written_files
-                .extend(job.targets.iter().map(RenderedFileState::new));
+                .extend(job.targets.iter().map(RenderedFileFingerprint::new));
             for written in self.written_files.iter_mut().skip(first) {
                 written.correct_drift = job.correct_drift;
             }
@@ -131,7 +131,7 @@ impl RoleRenderSession<'_> {
                 if !files::copy(Path::new(src), Path::new(dest), *mode)? {
                     self.log_line("The destination is already up to date");
                 }
-                self.written_files.push(RenderedFileState::new(dest));
+                self.written_files.push(RenderedFileFingerprint::new(dest));
                 Ok(())
             }
             PreparedRenderCommand::PeekLog(name) => {
@@ -169,7 +169,7 @@ impl RoleRenderSession<'_> {
         }
         let paths = files::write_sections(&sections, dest, *mode)?;
         self.written_files
-            .extend(paths.iter().map(RenderedFileState::new));
+            .extend(paths.iter().map(RenderedFileFingerprint::new));
         Ok(())
     }
 

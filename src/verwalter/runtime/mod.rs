@@ -37,7 +37,7 @@ type MetadataFileParser = fn(&str) -> Result<(Value, Option<String>), String>;
 
 /// The result of reading the runtime metadata, including any errors and warnings.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct RuntimeMetadataScan {
+pub struct LoadedRuntimeMetadata {
     /// The metadata tree, in the form that is cached for the next scan.
     pub cache: RuntimeMetadataCache,
     /// One message for each unreadable file or directory, in the form `runtime/FILE:LINE:COLUMN: message`.
@@ -67,8 +67,8 @@ pub fn read(
     root: &io::Result<Option<ConfinedRootDir>>,
     previous: &RuntimeMetadataCache,
     now: UnixTime,
-) -> RuntimeMetadataScan {
-    let mut runtime = RuntimeMetadataScan::default();
+) -> LoadedRuntimeMetadata {
+    let mut runtime = LoadedRuntimeMetadata::default();
     let (root, listing) = match root {
         Ok(Some(root)) => (Some(root), files::list(root)),
         Ok(None) => (None, MetadataTreeListing::default()),
@@ -130,7 +130,7 @@ pub fn read(
     runtime
 }
 
-impl RuntimeMetadataScan {
+impl LoadedRuntimeMetadata {
     /// Reports `path` as unreadable and keeps its previous value, if there is one.
     fn report_unreadable(&mut self, previous: &RuntimeMetadataCache, path: &Path, reason: &str) {
         let suffix = if self.keep_previous(previous, &path_to_keys(path)) {

@@ -20,7 +20,11 @@ fn read_tree(t: &TestTempDir) -> (Value, Vec<String>) {
     (runtime.cache.tree.into(), runtime.problems)
 }
 
-fn read_with_cache(t: &TestTempDir, previous: &RuntimeMetadataCache, now_millis: u64) -> RuntimeMetadataScan {
+fn read_with_cache(
+    t: &TestTempDir,
+    previous: &RuntimeMetadataCache,
+    now_millis: u64,
+) -> LoadedRuntimeMetadata {
     let root = if t.0.exists() {
         ConfinedRootDir::open(&t.0).map(Some)
     } else {
@@ -273,7 +277,7 @@ fn missing_directory_counts_as_removed_after_delay() {
     assert_eq!(missing.problems.len(), 1, "{:?}", missing.problems);
     assert_eq!(
         read_with_cache(&t, &missing.cache, 80_000),
-        RuntimeMetadataScan::default()
+        LoadedRuntimeMetadata::default()
     );
     fs::create_dir(&t.0).unwrap();
 }

@@ -53,7 +53,7 @@ fn format_with_position(at: &Marker, message: &str) -> String {
 }
 
 /// A YAML sequence or mapping whose end has not been parsed yet.
-struct OpenYamlCollection {
+struct UnfinishedYamlCollection {
     anchor: usize,
     /// The combined weight of the values inside this collection. A value's weight is the amount that it
     /// counts towards the document size limit, `MAX_NODES`.
@@ -69,7 +69,7 @@ enum YamlCollectionItems {
 
 #[derive(Default)]
 struct YamlToJsonBuilder {
-    open: Vec<OpenYamlCollection>,
+    open: Vec<UnfinishedYamlCollection>,
     /// The values that have a YAML anchor, by anchor ID. Each value is paired with the amount that it counts
     /// towards the document size limit.
     anchors: HashMap<usize, (Value, usize)>,
@@ -131,7 +131,7 @@ impl YamlToJsonBuilder {
         if self.expects_key() {
             return Err("a list or mapping cannot be a key".into());
         }
-        self.open.push(OpenYamlCollection {
+        self.open.push(UnfinishedYamlCollection {
             anchor,
             weight: 0,
             items,

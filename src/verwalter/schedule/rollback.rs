@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
 
-use super::rollout::{self, RoleRolloutState};
+use super::rollout::{self, RoleRolloutProgress};
 
 /// The schedule key of the daemons that must never run twice: `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE_KEY: &str = "once";
@@ -26,8 +26,8 @@ const DRAINED_KEY: &str = "drained";
 /// version only at an operator's request.
 pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
-    for (role, restored) in RoleRolloutState::all(earlier) {
-        match (restored, RoleRolloutState::for_role(active, role)) {
+    for (role, restored) in RoleRolloutProgress::all(earlier) {
+        match (restored, RoleRolloutProgress::for_role(active, role)) {
             (Ok(restored), Ok(Some(current))) if restored != current && !restored.from.is_empty() => {
                 data[rollout::KEY][role] = json!(abort_rollout(restored, current));
             }
@@ -52,18 +52,18 @@ pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) 
 ///
 /// In the result, no rollout is in progress and the role stays at `restored.from`. If `current` targets a
 /// different version, that version is marked as failed.
-fn abort_rollout(restored: RoleRolloutState, current: RoleRolloutState) -> RoleRolloutState {
+fn abort_rollout(restored: RoleRolloutProgress, current: RoleRolloutProgress) -> RoleRolloutProgress {
     let failed = if current.to != restored.from && !current.to.is_empty() {
         Some(current.to)
     } else {
         current.failed.or(restored.failed)
     };
-    RoleRolloutState {
+    RoleRolloutProgress {
         to: restored.from.clone(),
         from: restored.from,
         failed,
         unknown_fields: restored.unknown_fields,
-        ..RoleRolloutState::default()
+        ..RoleRolloutProgress::default()
     }
 }
 

@@ -23,7 +23,7 @@ type MapByNodeName<T> = BTreeMap<String, T>;
 /// `failed`, `why` and `waits`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RoleRolloutState {
+pub struct RoleRolloutProgress {
     /// The last version that reached all nodes, which is the target of a rollback.
     pub from: String,
     /// The version that is being rolled out. Equal to `from` between rollouts.
@@ -112,7 +112,7 @@ fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<M
     }
 }
 
-impl RoleRolloutState {
+impl RoleRolloutProgress {
     /// Reads the state of `role` from the data of a schedule. Returns `None` if the role has none.
     pub fn for_role(schedule: &Map<String, Value>, role: &str) -> Result<Option<Self>, String> {
         let value = schedule.get(KEY).and_then(|states| states.get(role));
@@ -152,8 +152,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn read(state: &Value) -> Result<Option<RoleRolloutState>, String> {
-        RoleRolloutState::for_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")
+    fn read(state: &Value) -> Result<Option<RoleRolloutProgress>, String> {
+        RoleRolloutProgress::for_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")
     }
 
     #[test]
@@ -172,7 +172,7 @@ mod tests {
     fn empty_lua_tables_and_partial_states_are_accepted() {
         let state = read(&json!({"to": "v2", "done": [], "at": {}})).unwrap().unwrap();
         assert_eq!(json!(state), json!({"from": "", "to": "v2"}));
-        assert_eq!(RoleRolloutState::for_role(&Map::new(), "shop"), Ok(None));
+        assert_eq!(RoleRolloutProgress::for_role(&Map::new(), "shop"), Ok(None));
     }
 
     #[test]

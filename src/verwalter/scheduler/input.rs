@@ -10,7 +10,7 @@
 //! * `images`: for each image, the fraction (0 to 1) that each node has received.
 //! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
 //! * `role_errors` and `unapplied_roles` for the same nodes. See [`NodeRoleHealthFields`].
-//! * `releases` and `persistent`. See `DeploymentMetadata`.
+//! * `releases` and `persistent`. See `DeployedReleaseCatalog`.
 //! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
 use std::borrow::Cow;
@@ -24,13 +24,13 @@ use serde_json::{Map, Value};
 use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::ipc::DeploymentMetadata;
-use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::distribution::ipc::DeployedReleaseCatalog;
+use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::roles::NodeRoleHealthFields;
 
 /// The state of the cluster at the start of a scheduler run.
 #[derive(Debug, Clone)]
-pub struct SchedulerInput {
+pub struct SchedulerClusterSnapshot {
     /// The current time. Schedulers have no other clock.
     pub now: UnixTime,
     /// The short hostname of this node, which is the leader.
@@ -38,12 +38,12 @@ pub struct SchedulerInput {
     /// The machine ID of this node.
     pub current_id: MachineId,
     /// The zone and the resources of this node.
-    pub facts: NodeZoneAndResources,
+    pub facts: NodeZoneAndCapacity,
     /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
     /// election, it is every schedule that the new leader collected.
     pub parents: Vec<Rc<ClusterSchedule>>,
     /// All other known nodes, including unreachable ones.
-    pub peers: Vec<SchedulerInputPeer>,
+    pub peers: Vec<SchedulerSnapshotPeer>,
     /// The number of addresses that this node was configured to join, as long as no peer has ever responded.
     /// Otherwise 0.
     pub unanswered: usize,
@@ -64,12 +64,12 @@ pub struct SchedulerInput {
     pub role_health: NodeRoleHealthFields,
     /// Metadata of the deployed releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
-    pub deployments: DeploymentMetadata,
+    pub deployments: DeployedReleaseCatalog,
 }
 
 /// Another node of the cluster, as described in the scheduler input.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct SchedulerInputPeer {
+pub struct SchedulerSnapshotPeer {
     /// The machine ID of the peer.
     pub id: MachineId,
     /// The address of the peer's verwalter daemon, if known.
@@ -88,7 +88,7 @@ pub struct SchedulerInputPeer {
     pub since: UnixTime,
     /// The zone and the resources of the peer.
     #[serde(flatten)]
-    pub facts: NodeZoneAndResources,
+    pub facts: NodeZoneAndCapacity,
     /// The stamp of the schedule that the peer last reported.
     pub schedule: Option<ScheduleIdentityStamp>,
     /// The number of failed roles and daemon errors on the peer.
@@ -106,12 +106,12 @@ pub struct SchedulerInputPeer {
 /// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
 /// appended afterwards.
 #[derive(Serialize)]
-struct SerializableSchedulerInput<'a> {
+struct SchedulerSnapshotJson<'a> {
     now: UnixTime,
     current_host: &'a str,
     current_id: MachineId,
     #[serde(flatten)]
-    facts: &'a NodeZoneAndResources,
+    facts: &'a NodeZoneAndCapacity,
     errors: u64,
     applied: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,10 +119,10 @@ struct SerializableSchedulerInput<'a> {
     #[serde(flatten)]
     role_health: &'a NodeRoleHealthFields,
     #[serde(flatten)]
-    deployments: &'a DeploymentMetadata,
+    deployments: &'a DeployedReleaseCatalog,
     parent_stamps: Vec<&'a ScheduleIdentityStamp>,
-    partition: ClusterReachability,
-    peers: BTreeMap<MachineId, &'a SchedulerInputPeer>,
+    partition: ReachableNodeCounts,
+    peers: BTreeMap<MachineId, &'a SchedulerSnapshotPeer>,
     metrics: &'a Value,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     images: &'a BTreeMap<String, BTreeMap<String, f64>>,
@@ -130,7 +130,7 @@ struct SerializableSchedulerInput<'a> {
 }
 
 #[derive(Serialize)]
-struct ClusterReachability {
+struct ReachableNodeCounts {
     reachable: usize,
     known: usize,
     #[serde(skip_serializing_if = "is_zero")]
@@ -141,13 +141,13 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-impl SchedulerInput {
+impl SchedulerClusterSnapshot {
     /// Serializes the scheduler input, including the given `actions` and the JSON text of the runtime
     /// metadata.
     pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
         let mut parents: Vec<&ClusterSchedule> = self.parents.iter().map(Rc::as_ref).collect();
         parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
-        let mut text = canonical::to_json(&SerializableSchedulerInput {
+        let mut text = canonical::to_json(&SchedulerSnapshotJson {
             now: self.now,
             current_host: &self.current_host,
             current_id: self.current_id,
@@ -158,7 +158,7 @@ impl SchedulerInput {
             role_health: &self.role_health,
             deployments: &self.deployments,
             parent_stamps: parents.iter().map(|parent| parent.stamp()).collect(),
-            partition: ClusterReachability {
+            partition: ReachableNodeCounts {
                 reachable: self.peers.iter().filter(|peer| peer.alive).count() + 1,
                 known: self.peers.len() + 1,
                 unanswered: self.unanswered,
@@ -220,8 +220,8 @@ pub(super) mod tests {
         digit.to_string().repeat(32).parse().unwrap()
     }
 
-    pub fn peer(digit: char, hostname: &str, alive: bool) -> SchedulerInputPeer {
-        SchedulerInputPeer {
+    pub fn peer(digit: char, hostname: &str, alive: bool) -> SchedulerSnapshotPeer {
+        SchedulerSnapshotPeer {
             id: id(digit),
             addr: Some(([10, 1, 0, 2], 8379).into()),
             name: format!("{hostname}.example.net"),
@@ -230,7 +230,7 @@ pub(super) mod tests {
             last_report_direct: None,
             alive,
             since: UnixTime::from_millis(1_900_000_100_000),
-            facts: NodeZoneAndResources::default(),
+            facts: NodeZoneAndCapacity::default(),
             schedule: None,
             errors: 0,
             applied: true,
@@ -239,12 +239,12 @@ pub(super) mod tests {
         }
     }
 
-    pub fn state() -> SchedulerInput {
-        SchedulerInput {
+    pub fn state() -> SchedulerClusterSnapshot {
+        SchedulerClusterSnapshot {
             now: UnixTime::from_millis(1_900_000_205_000),
             current_host: "alpha".into(),
             current_id: id('1'),
-            facts: NodeZoneAndResources::default(),
+            facts: NodeZoneAndCapacity::default(),
             parents: Vec::new(),
             peers: vec![peer('3', "gamma", false), peer('2', "beta", true)],
             unanswered: 0,
@@ -255,7 +255,7 @@ pub(super) mod tests {
             applied: true,
             instances: None,
             role_health: NodeRoleHealthFields::default(),
-            deployments: DeploymentMetadata::default(),
+            deployments: DeployedReleaseCatalog::default(),
         }
     }
 

@@ -18,8 +18,8 @@
 //! ```no_run
 //! # use std::path::Path;
 //! # use orchestration::sys::time::MonotonicTime;
-//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerInput, SchedulerResourceLimits, SchedulerRunner};
-//! # fn input() -> SchedulerInput { todo!() }
+//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerClusterSnapshot, SchedulerResourceLimits, SchedulerRunner};
+//! # fn input() -> SchedulerClusterSnapshot { todo!() }
 //! # fn wait<P>(_: &P, _: Option<MonotonicTime>) -> MonotonicTime { todo!() }
 //! # fn run() {
 //! # let poller = todo!();
@@ -68,17 +68,17 @@ use serde_json::Value;
 use self::actions::{RejectedOperatorAction, SchedulerActionQueue};
 use self::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
-use self::status::SchedulerStatusInfo;
+use self::status::SchedulerDiagnostics;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
-use super::error_subject::DaemonErrorSubject;
+use super::error_subject::FailingDaemonComponent;
 use super::schedule::ClusterSchedule;
 use crate::cluster::MachineId;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::{MonotonicTime, UnixTime};
 
-pub use self::input::{SchedulerInput, SchedulerInputPeer};
+pub use self::input::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 pub use self::one_shot::OneShotSchedulerWorker;
 pub use self::worker::SchedulerResourceLimits;
 
@@ -149,7 +149,7 @@ pub struct SchedulerRunner {
     run: Option<ActiveSchedulerRun>,
     /// True if the leader has loaded code that has not finished a run yet.
     awaits_first_run: bool,
-    status: SchedulerStatusInfo,
+    status: SchedulerDiagnostics,
 }
 
 impl SchedulerRunner {
@@ -188,7 +188,7 @@ impl SchedulerRunner {
             loaded: None,
             run: None,
             awaits_first_run: false,
-            status: SchedulerStatusInfo::default(),
+            status: SchedulerDiagnostics::default(),
         }
     }
 
@@ -215,7 +215,7 @@ impl SchedulerRunner {
         *self = SchedulerRunner::with_command(self.command.clone(), self.limits, &poller, self.token);
         (self.load_started, self.watch) = (load_started, watch);
         (self.status.stats, self.status.errors) = (status.stats, status.errors);
-        self.status.errors.remove(&DaemonErrorSubject::Scheduler);
+        self.status.errors.remove(&FailingDaemonComponent::Scheduler);
         pending_ids
     }
 
@@ -247,7 +247,7 @@ impl SchedulerRunner {
             && self
                 .status
                 .errors
-                .contains_key(&DaemonErrorSubject::SchedulerLoad)
+                .contains_key(&FailingDaemonComponent::SchedulerLoad)
     }
 
     /// Returns true if the scheduler's files have changed, and the reported errors and the schedule are still
@@ -275,7 +275,7 @@ impl SchedulerRunner {
     /// * `scheduler_load` if the scheduler script or module cannot be loaded.
     /// * `scheduler` if the last run failed.
     /// * `runtime` if metadata files cannot be read, with one line per file.
-    pub fn errors(&self) -> impl Iterator<Item = (DaemonErrorSubject, &str)> {
+    pub fn errors(&self) -> impl Iterator<Item = (FailingDaemonComponent, &str)> {
         self.status
             .errors
             .iter()
@@ -328,7 +328,7 @@ impl SchedulerRunner {
     pub fn poll(
         &mut self,
         now: MonotonicTime,
-        state: &mut dyn FnMut() -> SchedulerInput,
+        state: &mut dyn FnMut() -> SchedulerClusterSnapshot,
     ) -> Option<SchedulerEvent> {
         if !self.load_started {
             self.load(now);
@@ -420,7 +420,7 @@ impl SchedulerRunner {
                     self.timing.schedule_reload_retry(now);
                 }
                 self.status
-                    .set_error(DaemonErrorSubject::Runtime, Some(frame.text));
+                    .set_error(FailingDaemonComponent::Runtime, Some(frame.text));
             }
             SchedulerWorkerMessageKind::Runtime => self.status.runtime = frame.text,
             // The list of unreadable metadata files becomes an extra field of the scheduler input. Append it
@@ -432,7 +432,7 @@ impl SchedulerRunner {
             SchedulerWorkerMessageKind::Failed => {
                 self.loading = None;
                 self.status
-                    .set_error(DaemonErrorSubject::SchedulerLoad, Some(frame.text));
+                    .set_error(FailingDaemonComponent::SchedulerLoad, Some(frame.text));
                 // The new scheduler code cannot be loaded. If the old code is still loaded, run it with the
                 // new metadata. Otherwise, wait for the files to change.
                 match self.loaded {
@@ -442,7 +442,7 @@ impl SchedulerRunner {
             }
             SchedulerWorkerMessageKind::Loaded => {
                 let process = self.loading.take().map(|(process, _)| process);
-                self.status.set_error(DaemonErrorSubject::SchedulerLoad, None);
+                self.status.set_error(FailingDaemonComponent::SchedulerLoad, None);
                 self.timing.reset_backoff();
                 // A follower only checks that the code loads.
                 if self.is_leader {
@@ -475,11 +475,11 @@ impl SchedulerRunner {
         self.timing.schedule_reload_retry(now);
         self.loading = None;
         self.status
-            .set_error(DaemonErrorSubject::SchedulerLoad, Some(error));
+            .set_error(FailingDaemonComponent::SchedulerLoad, Some(error));
         self.timing.record_failure(now);
     }
 
-    fn start_run(&mut self, now: MonotonicTime, state: &SchedulerInput) {
+    fn start_run(&mut self, now: MonotonicTime, state: &SchedulerClusterSnapshot) {
         let Some(process) = &mut self.loaded else { return };
         let submitted_actions = self.actions.next_batch();
         let text = state.to_json(&submitted_actions, &self.status.runtime);
@@ -545,7 +545,7 @@ impl SchedulerRunner {
         self.status.stats.succeeded += 1;
         self.status.failing_since = None;
         self.status.stats.last_duration = now.duration_since(run.started_at);
-        self.status.set_error(DaemonErrorSubject::Scheduler, None);
+        self.status.set_error(FailingDaemonComponent::Scheduler, None);
         let schedule = ClusterSchedule::new(data, run.timestamp, run.origin);
         let hash = &schedule.stamp().hash;
         let changed = *hash != self.status.hash;
@@ -573,7 +573,7 @@ impl SchedulerRunner {
         self.status.failing_since.get_or_insert(now);
         self.status.stats.last_duration = now.duration_since(run.started_at);
         self.status
-            .set_error(DaemonErrorSubject::Scheduler, Some(error.to_string()));
+            .set_error(FailingDaemonComponent::Scheduler, Some(error.to_string()));
         self.status.log.push_str(error);
         self.status.log.push('\n');
         let (rejected, run_again) = self.actions.record_failure(&run.submitted_actions, error);

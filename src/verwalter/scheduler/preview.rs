@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::one_shot::OneShotSchedulerWorker;
-use super::{SchedulerInput, SchedulerRunner};
+use super::{SchedulerClusterSnapshot, SchedulerRunner};
 use crate::sys::time::MonotonicTime;
 
 impl SchedulerRunner {
@@ -18,7 +18,7 @@ impl SchedulerRunner {
     pub fn preview(
         &self,
         action: Value,
-        state: &SchedulerInput,
+        state: &SchedulerClusterSnapshot,
         now: MonotonicTime,
     ) -> io::Result<OneShotSchedulerWorker> {
         let actions = BTreeMap::from([(state.now.as_millis(), action)]);

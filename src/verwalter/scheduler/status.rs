@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::SchedulerRunStats;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::error_subject::DaemonErrorSubject;
+use crate::verwalter::error_subject::FailingDaemonComponent;
 
 /// The scheduler's errors, statistics, and last input and output.
 #[derive(Debug, Default)]
-pub struct SchedulerStatusInfo {
-    pub errors: BTreeMap<DaemonErrorSubject, String>,
+pub struct SchedulerDiagnostics {
+    pub errors: BTreeMap<FailingDaemonComponent, String>,
     pub runtime: String,
     pub input: Option<String>,
     pub log: String,
@@ -18,9 +18,9 @@ pub struct SchedulerStatusInfo {
     pub failing_since: Option<MonotonicTime>,
 }
 
-impl SchedulerStatusInfo {
+impl SchedulerDiagnostics {
     /// Sets the error for `subject`. `None` or an empty message clears the error.
-    pub fn set_error(&mut self, subject: DaemonErrorSubject, error: Option<String>) {
+    pub fn set_error(&mut self, subject: FailingDaemonComponent, error: Option<String>) {
         match error.filter(|text| !text.is_empty()) {
             Some(text) => drop(self.errors.insert(subject, text)),
             None => drop(self.errors.remove(&subject)),

@@ -55,7 +55,7 @@ struct SchedulerTestDaemon {
     files: TestTempDir,
     scheduler: SchedulerRunner,
     start: MonotonicTime,
-    state: SchedulerInput,
+    state: SchedulerClusterSnapshot,
 }
 
 impl SchedulerTestDaemon {
@@ -337,7 +337,7 @@ fn reloads_changed_files_and_reports_invalid_ones() {
     daemon.run_until(|scheduler, _| {
         scheduler
             .errors()
-            .any(|(name, _)| name == DaemonErrorSubject::SchedulerLoad)
+            .any(|(name, _)| name == FailingDaemonComponent::SchedulerLoad)
     });
     assert!(daemon
         .error("scheduler_load")

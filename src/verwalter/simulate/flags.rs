@@ -1,7 +1,7 @@
 //! The command line definition of `verwalter_simulate`.
 
 use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionSource,
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 
 /// The exit code for a failed expectation or a scheduler error.
@@ -50,9 +50,9 @@ pub const TOOL: CliProgramSpec<VerwalterSimulateFlag> = CliProgramSpec {
         name: "script",
         arity: PositionalArgArity::Required,
         help: "Scenario file with one event per line",
-        completion: ShellCompletionSource::Files,
+        completion: ShellCompletionKind::Files,
     }],
-    value_completions: &[("DIR", ShellCompletionSource::Directories)],
+    value_completions: &[("DIR", ShellCompletionKind::Directories)],
     manual: ManPageContent {
         section: 1,
         description: &[

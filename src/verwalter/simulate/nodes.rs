@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use super::script::expand_range;
-use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::facts::NodeZoneAndCapacity;
 
 /// Parses a node list such as `alpha beta zone=east | rack{1..3} zone=west memory=4096 cpus=2`. Fails on a
 /// duplicate name or an invalid attribute.
-pub fn parse_nodes(words: &[String]) -> Result<Vec<(String, NodeZoneAndResources)>, String> {
+pub fn parse_nodes(words: &[String]) -> Result<Vec<(String, NodeZoneAndCapacity)>, String> {
     let mut nodes = Vec::new();
     let mut seen_names = BTreeSet::new();
     for group in words.split(|word| word == "|") {
         let (facts, names): (Vec<&String>, Vec<&String>) = group.iter().partition(|word| word.contains('='));
         let facts = facts
             .into_iter()
-            .try_fold(NodeZoneAndResources::default(), apply_attribute)?;
+            .try_fold(NodeZoneAndCapacity::default(), apply_attribute)?;
         for name in names {
             for name in expand_range(name)? {
                 if !seen_names.insert(name.clone()) {
@@ -27,7 +27,7 @@ pub fn parse_nodes(words: &[String]) -> Result<Vec<(String, NodeZoneAndResources
     Ok(nodes)
 }
 
-fn apply_attribute(mut facts: NodeZoneAndResources, word: &String) -> Result<NodeZoneAndResources, String> {
+fn apply_attribute(mut facts: NodeZoneAndCapacity, word: &String) -> Result<NodeZoneAndCapacity, String> {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
     let number = || value.parse().map_err(|_| format!("{word}: expected a number"));
     match name {
@@ -43,14 +43,14 @@ fn apply_attribute(mut facts: NodeZoneAndResources, word: &String) -> Result<Nod
 mod tests {
     use super::*;
 
-    fn parse_line(line: &str) -> Result<Vec<(String, NodeZoneAndResources)>, String> {
+    fn parse_line(line: &str) -> Result<Vec<(String, NodeZoneAndCapacity)>, String> {
         parse_nodes(&line.split(' ').map(String::from).collect::<Vec<_>>())
     }
 
     #[test]
     fn nodes_in_a_group_share_attributes() {
         let nodes = parse_line("a{1..2} zone=east | b memory=4096 cpus=2").unwrap();
-        let facts = |zone: &str, memory, cpus| NodeZoneAndResources {
+        let facts = |zone: &str, memory, cpus| NodeZoneAndCapacity {
             zone: zone.into(),
             memory,
             cpus,

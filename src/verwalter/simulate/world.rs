@@ -17,11 +17,11 @@ use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
 use crate::verwalter::election::majority;
 use crate::verwalter::exchange::ParentSchedules;
-use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::schedule::diff::{first_difference, RoleVariableChange};
 use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::worker::SchedulerRunReport;
-use crate::verwalter::scheduler::{SchedulerInput, SchedulerInputPeer};
+use crate::verwalter::scheduler::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 
 /// The time at which a simulation starts: 1 January 2030.
 const START_TIME: UnixTime = UnixTime::from_secs(1_893_456_000);
@@ -45,7 +45,7 @@ type ScheduleTransition = (Option<Rc<ClusterSchedule>>, Rc<ClusterSchedule>);
 #[derive(Debug, Clone)]
 pub struct SimulatedNode {
     pub name: String,
-    facts: NodeZoneAndResources,
+    facts: NodeZoneAndCapacity,
     pub is_up: bool,
     /// The network partition that contains this node. All nodes are in partition 0 while the network is
     /// intact.
@@ -428,13 +428,13 @@ impl SimulatedCluster {
     }
 
     /// Builds the scheduler input as the node at index `leader` sees the cluster.
-    fn scheduler_input(&self, leader: usize, parents: Vec<Rc<ClusterSchedule>>) -> SchedulerInput {
+    fn scheduler_input(&self, leader: usize, parents: Vec<Rc<ClusterSchedule>>) -> SchedulerClusterSnapshot {
         let leader_node = &self.nodes[leader];
         let newest = parents.first().map(|parent| parent.stamp().hash.clone());
         let hash = |node: &SimulatedNode| Some(node.schedule.as_ref()?.stamp().hash.clone());
         let applied =
             |node: &SimulatedNode| !self.checks_transient_states() || node.is_settled && hash(node) == newest;
-        let peer = |node: &SimulatedNode| SchedulerInputPeer {
+        let peer = |node: &SimulatedNode| SchedulerSnapshotPeer {
             id: node.id,
             addr: None,
             name: node.name.clone(),
@@ -455,7 +455,7 @@ impl SimulatedCluster {
             role_health: Default::default(),
         };
         let others = self.nodes.iter().filter(|node| node.id != leader_node.id);
-        SchedulerInput {
+        SchedulerClusterSnapshot {
             now: self.now,
             current_host: leader_node.name.clone(),
             current_id: leader_node.id,

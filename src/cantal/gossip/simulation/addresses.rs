@@ -4,7 +4,7 @@
 use super::*;
 
 struct DualHomedCluster {
-    nodes: Vec<GossipProtocolState>,
+    nodes: Vec<GossipStateMachine>,
     /// The site of each node. Private addresses are reachable only within a site.
     sites: Vec<u8>,
     /// The node whose private link is down.
@@ -41,13 +41,13 @@ impl DualHomedCluster {
         }
     }
 
-    fn boot(&self, node: usize, networks: &[&str]) -> GossipProtocolState {
+    fn boot(&self, node: usize, networks: &[&str]) -> GossipStateMachine {
         let local_identity = GossipNodeIdentity {
             addresses: vec![public(node), private(node)],
             ..identity(node)
         };
         let networks = networks.iter().map(|text| text.parse().unwrap()).collect();
-        GossipProtocolState::new(local_identity, node as u64 + 7, self.now()).with_networks(networks)
+        GossipStateMachine::new(local_identity, node as u64 + 7, self.now()).with_networks(networks)
     }
 
     fn restart(&mut self, node: usize, networks: &[&str]) {

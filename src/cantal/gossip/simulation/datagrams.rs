@@ -4,25 +4,25 @@ use super::super::packet::tests::{hex, PING};
 use super::*;
 
 /// Returns a node with no peers, and the current time.
-fn isolated_node() -> (GossipProtocolState, ClockReading) {
+fn isolated_node() -> (GossipStateMachine, ClockReading) {
     let now = SimulatedGossipCluster::new(1).now(0);
     let local_identity = GossipNodeIdentity {
         cluster: "prod".into(),
         ..identity(0)
     };
-    (GossipProtocolState::new(local_identity, 1, now), now)
+    (GossipStateMachine::new(local_identity, 1, now), now)
 }
 
 /// Encodes a ping from another node that shares the given peers.
-fn ping_with_peers(shared_peers: Vec<RelayedPeerInfo>, now: UnixTime) -> Vec<u8> {
+fn ping_with_peers(shared_peers: Vec<RelayedPeerDescription>, now: UnixTime) -> Vec<u8> {
     let mut packet = GossipPacket::decode(&hex(PING)).unwrap();
     packet.kind = GossipPacketKind::Ping { now };
     packet.shared_peers = shared_peers;
     packet.encode()
 }
 
-fn relayed_peer(number: u128, primary: &str) -> RelayedPeerInfo {
-    RelayedPeerInfo {
+fn relayed_peer(number: u128, primary: &str) -> RelayedPeerDescription {
+    RelayedPeerDescription {
         id: format!("{number:032x}").parse().unwrap(),
         primary: primary.parse().ok(),
         addresses: primary.parse().into_iter().collect(),
@@ -122,7 +122,7 @@ fn never_pings_unusable_or_own_addresses() {
         .zip(unusable)
         .map(|(number, to)| relayed_peer(number, to))
         .collect();
-    shared_peers.push(RelayedPeerInfo {
+    shared_peers.push(RelayedPeerDescription {
         id: identity(0).id,
         ..relayed_peer(1, "10.9.0.2:5")
     });
@@ -159,7 +159,7 @@ fn impossible_report_times_do_not_block_newer_reports() {
     for time in [1 << 63, u64::MAX, 1_900_000_000_000 + 86_400_000, 0] {
         let (mut node, now) = isolated_node();
         let report = Some((UnixTime::from_millis(time), GossipStatusReport::default()));
-        let beta = RelayedPeerInfo {
+        let beta = RelayedPeerDescription {
             report,
             ..relayed_peer(5, BETA)
         };

@@ -46,7 +46,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
     // The node repeatedly restarts with an empty peer table and leaves again.
     for away in [1, 60].map(Duration::from_secs) {
         let now = cluster.now(3);
-        cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
+        cluster.nodes[3] = GossipStateMachine::new(identity(3), 1, now);
         cluster.down[3] = false;
         cluster.run(Duration::from_secs(600));
         assert_eq!(cluster.alive_counts(), [4; 5]);
@@ -54,7 +54,7 @@ fn departed_node_is_neither_alive_nor_stale_and_is_rediscovered() {
         cluster.run(away);
     }
     let now = cluster.now(3);
-    cluster.nodes[3] = GossipProtocolState::new(identity(3), 1, now);
+    cluster.nodes[3] = GossipStateMachine::new(identity(3), 1, now);
     cluster.down[3] = false;
     cluster.run(Duration::from_secs(70));
     assert_eq!(cluster.alive_counts(), [4; 5], "it was away for a minute");

@@ -71,7 +71,7 @@ fn dead_node_expires_after_two_days_and_can_be_added_again() {
     cluster.down[1] = true;
     let mut now = cluster.now(0);
     let node = &mut cluster.nodes[0];
-    let advance = |node: &mut GossipProtocolState, now: &mut ClockReading, hours: u64| {
+    let advance = |node: &mut GossipStateMachine, now: &mut ClockReading, hours: u64| {
         for _ in 0..hours * 600 {
             now.monotonic += Duration::from_secs(6);
             now.wall += Duration::from_secs(6);

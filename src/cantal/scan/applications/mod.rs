@@ -23,10 +23,10 @@ use std::path::{Path, PathBuf};
 
 use files::ApplicationMetricFiles;
 
-use super::helper::command_line::ProcessLaunchInfo;
+use super::helper::command_line::ProcessCmdlineAndEnv;
 use super::helper::metric_files::{OpenMetricFilesRequest, OpenedMetricFiles, MAX_PATH_BYTES};
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
-use super::processes::{ProcessSnapshot, TrackedProcess};
+use super::processes::{ProcessSnapshot, ProcessStatsReader};
 use crate::cantal::history::MetricHistory;
 use crate::sys::proc::{find_field, parse_numbers, ProcfsReader};
 
@@ -102,9 +102,9 @@ impl ApplicationMetricCollector {
         &mut self,
         proc: &mut ProcfsReader,
         process: &ProcessSnapshot,
-        started: &ProcessLaunchInfo<'_>,
+        started: &ProcessCmdlineAndEnv<'_>,
     ) {
-        let ProcessLaunchInfo { path, name, .. } = *started;
+        let ProcessCmdlineAndEnv { path, name, .. } = *started;
         if !(1..=MAX_PATH_BYTES).contains(&path.len()) {
             self.publishers.remove(&process.pid);
             return;
@@ -140,7 +140,7 @@ impl ApplicationMetricCollector {
     /// PID.
     pub fn record(
         &mut self,
-        processes: &BTreeMap<u32, TrackedProcess>,
+        processes: &BTreeMap<u32, ProcessStatsReader>,
         helper: &mut ScanHelperClient,
         history: &mut MetricHistory,
     ) {
@@ -189,7 +189,7 @@ impl ApplicationMetricCollector {
     /// Records the metrics from the files that the helper process has opened. Called at the end of a scan.
     pub fn record_responses(
         &mut self,
-        processes: &BTreeMap<u32, TrackedProcess>,
+        processes: &BTreeMap<u32, ProcessStatsReader>,
         history: &mut MetricHistory,
     ) {
         let mut seen = std::mem::take(&mut self.seen);

@@ -211,10 +211,10 @@ fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
 /// Forks the helper instead of executing it, because executing the test binary would run the tests.
 #[cfg(test)]
 fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
-    use crate::sys::process::{exit_now, fork, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
     match fork(NamespaceFlags::empty())? {
-        ForkOutcome::Parent(child) => Ok(child),
-        ForkOutcome::Child => {
+        ForkParentOrChild::Parent(child) => Ok(child),
+        ForkParentOrChild::Child => {
             let _ = crate::sys::descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
             let _ = server::serve(&socket);
             exit_now(0)

@@ -23,7 +23,7 @@ pub struct ReadProcessCmdlineRequest {
 /// The command line and cantal environment variables of a process. A field is empty if it is unset or not
 /// accessible.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ProcessLaunchInfo<'a> {
+pub struct ProcessCmdlineAndEnv<'a> {
     /// The value of `CANTAL_PATH`.
     pub path: &'a [u8],
     /// The value of `CANTAL_APPNAME`.
@@ -66,12 +66,12 @@ fn is_overwritten(environment: &[u8]) -> bool {
     !environment.is_empty() && (!environment.contains(&b'=') || has_padding())
 }
 
-impl ProcessLaunchInfo<'_> {
+impl ProcessCmdlineAndEnv<'_> {
     /// Decodes a response from the helper process.
-    pub fn new(response: &ScanHelperResponse) -> ProcessLaunchInfo<'_> {
+    pub fn new(response: &ScanHelperResponse) -> ProcessCmdlineAndEnv<'_> {
         let mut parts = response.text.splitn(3, |b| *b == 0);
         let mut part = || parts.next().unwrap_or_default();
-        ProcessLaunchInfo {
+        ProcessCmdlineAndEnv {
             path: part(),
             name: part(),
             command_line: part(),
@@ -124,12 +124,12 @@ mod tests {
         };
         let response = send_request().unwrap();
         let line = format!("sh\0-c\0echo; read line\0{word}");
-        let expected = ProcessLaunchInfo {
+        let expected = ProcessCmdlineAndEnv {
             path: path.as_bytes(),
             name: b"shop",
             command_line: &line.as_bytes()[..MAX_VALUE_BYTES],
         };
-        assert_eq!(ProcessLaunchInfo::new(&response), expected);
+        assert_eq!(ProcessCmdlineAndEnv::new(&response), expected);
         child.wait().unwrap();
         assert_eq!(send_request().unwrap_err().kind(), io::ErrorKind::NotFound);
     }

@@ -18,7 +18,7 @@ const MAX_LISTED_SOCKETS: usize = 1000;
 
 /// One TCP socket from `/proc/net/tcp` or `/proc/net/tcp6`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct TcpSocketInfo {
+pub struct ParsedTcpSocketLine {
     pub local_address: SocketAddr,
     pub remote_address: SocketAddr,
     pub state: String,
@@ -37,7 +37,7 @@ struct TcpSocketStats {
 }
 
 impl TcpSocketStats {
-    fn add(&mut self, socket: &TcpSocketInfo) {
+    fn add(&mut self, socket: &ParsedTcpSocketLine) {
         *self.by_state.entry(socket.state.clone()).or_default() += 1;
         self.rx_queue = self.rx_queue.saturating_add(socket.rx_queue);
         self.tx_queue = self.tx_queue.saturating_add(socket.tx_queue);
@@ -47,14 +47,14 @@ impl TcpSocketStats {
 #[derive(Debug, Default, PartialEq, Serialize)]
 struct InboundPortSockets {
     stats: TcpSocketStats,
-    listeners: Vec<TcpSocketInfo>,
-    clients: Option<Vec<TcpSocketInfo>>,
+    listeners: Vec<ParsedTcpSocketLine>,
+    clients: Option<Vec<ParsedTcpSocketLine>>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize)]
 struct OutboundPortSockets {
     stats: TcpSocketStats,
-    connections: Option<Vec<TcpSocketInfo>>,
+    connections: Option<Vec<ParsedTcpSocketLine>>,
 }
 
 /// Sockets grouped by UID and then by port: the local port for passive sockets, the remote port for active
@@ -83,9 +83,9 @@ impl TcpConnectionReport {
         Some(TcpConnectionReport::new(sockets))
     }
 
-    fn new(sockets: Vec<TcpSocketInfo>) -> TcpConnectionReport {
+    fn new(sockets: Vec<ParsedTcpSocketLine>) -> TcpConnectionReport {
         let mut report = TcpConnectionReport::default();
-        let is_listener = |socket: &TcpSocketInfo| socket.state == "LISTEN";
+        let is_listener = |socket: &ParsedTcpSocketLine| socket.state == "LISTEN";
         let listening_ports: BTreeSet<u16> = sockets
             .iter()
             .filter(|s| is_listener(s))
@@ -128,7 +128,7 @@ impl TcpConnectionReport {
     }
 }
 
-fn push_limited(list: &mut Option<Vec<TcpSocketInfo>>, socket: TcpSocketInfo) {
+fn push_limited(list: &mut Option<Vec<ParsedTcpSocketLine>>, socket: ParsedTcpSocketLine) {
     match list {
         Some(sockets) if sockets.len() < MAX_LISTED_SOCKETS => sockets.push(socket),
         _ => *list = None,
@@ -137,10 +137,10 @@ fn push_limited(list: &mut Option<Vec<TcpSocketInfo>>, socket: TcpSocketInfo) {
 
 /// Parses a line of `/proc/net/tcp`: `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000
 /// 00000000 33 …`
-pub fn parse_socket(line: &[u8]) -> Option<TcpSocketInfo> {
+pub fn parse_socket(line: &[u8]) -> Option<ParsedTcpSocketLine> {
     let words: Vec<&[u8]> = words(line).collect();
     let (tx, rx) = words.get(4)?.split_at_checked(8)?;
-    Some(TcpSocketInfo {
+    Some(ParsedTcpSocketLine {
         local_address: parse_address(words.get(1)?)?,
         remote_address: parse_address(words.get(2)?)?,
         state: tcp_state_name(words.get(3)?).unwrap_or("unknown").to_uppercase(),

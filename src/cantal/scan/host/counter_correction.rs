@@ -15,7 +15,7 @@ use crate::sys::time::{millis, MonotonicTime};
 
 /// A CPU time counter that the kernel only estimates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum EstimatedCpuMode {
+enum KernelEstimatedCpuCounter {
     Idle,
     IoWait,
     /// Steal time. It may decrease continuously after a virtual machine has migrated to another host.
@@ -34,8 +34,8 @@ const ZERO_COUNTER_GRACE_SCANS: u64 = 30;
 pub struct KernelCounterCorrector {
     /// The highest CPU time seen so far, by CPU mode and CPU number (`None` for the total of all CPUs).
     /// Values that were read only for a Prometheus scrape count too.
-    highest: RefCell<BTreeMap<(EstimatedCpuMode, Option<u32>), u64>>,
-    totals: BTreeMap<EstimatedCpuMode, CpuTimeTotal>,
+    highest: RefCell<BTreeMap<(KernelEstimatedCpuCounter, Option<u32>), u64>>,
+    totals: BTreeMap<KernelEstimatedCpuCounter, CpuTimeJumpFilter>,
     /// Whether the interface that is currently being parsed has temporarily lost its counters.
     interface_is_zeroed: bool,
 }
@@ -43,7 +43,7 @@ pub struct KernelCounterCorrector {
 /// Tracks one CPU time counter that is summed over all CPUs, and removes jumps from it. When a CPU goes
 /// offline, the kernel takes its time from a different counter, so the raw total can jump by hours.
 #[derive(Debug, Default)]
-struct CpuTimeTotal {
+struct CpuTimeJumpFilter {
     /// The last raw value, and the time at which it was read.
     last: Option<(u64, MonotonicTime)>,
     /// Wrapping offset that cancels all jumps so far.
@@ -57,7 +57,7 @@ struct CpuTimeTotal {
     was_plausible: bool,
 }
 
-impl CpuTimeTotal {
+impl CpuTimeJumpFilter {
     fn update(&mut self, new: u64, now: MonotonicTime, cpu_count: u64) -> u64 {
         if let Some((old, then)) = self.last.replace((new, now)) {
             // An increase is plausible if, per CPU, it is at most twice the elapsed ticks plus
@@ -98,17 +98,17 @@ impl KernelCounterCorrector {
         }
         let value = match (&value, pairs) {
             (MetricValue::Counter(new), [("metric", "cpu.idle")]) => {
-                self.correct_total(EstimatedCpuMode::Idle, *new)
+                self.correct_total(KernelEstimatedCpuCounter::Idle, *new)
             }
             (MetricValue::Counter(new), [("metric", "cpu.iowait")]) => {
-                self.correct_total(EstimatedCpuMode::IoWait, *new)
+                self.correct_total(KernelEstimatedCpuCounter::IoWait, *new)
             }
             _ => self.correct(pairs, value),
         };
         history.record(pairs, value);
     }
 
-    fn correct_total(&mut self, mode: EstimatedCpuMode, new: u64) -> MetricValue {
+    fn correct_total(&mut self, mode: KernelEstimatedCpuCounter, new: u64) -> MetricValue {
         let cpu_count = self
             .highest
             .get_mut()
@@ -131,20 +131,20 @@ impl KernelCounterCorrector {
     }
 }
 
-fn estimated_counter(pairs: &[(&str, &str)]) -> Option<(EstimatedCpuMode, Option<u32>)> {
+fn estimated_counter(pairs: &[(&str, &str)]) -> Option<(KernelEstimatedCpuCounter, Option<u32>)> {
     let get = |name| pairs.iter().find(|pair| pair.0 == name).map(|pair| pair.1);
     let mode = match get("metric")? {
-        "cpu.idle" | "core.idle" => EstimatedCpuMode::Idle,
-        "cpu.iowait" | "core.iowait" => EstimatedCpuMode::IoWait,
-        "cpu.steal" | "core.steal" => EstimatedCpuMode::Steal,
+        "cpu.idle" | "core.idle" => KernelEstimatedCpuCounter::Idle,
+        "cpu.iowait" | "core.iowait" => KernelEstimatedCpuCounter::IoWait,
+        "cpu.steal" | "core.steal" => KernelEstimatedCpuCounter::Steal,
         _ => return None,
     };
     Some((mode, get("core").and_then(|core| core.parse().ok())))
 }
 
-fn hold_maximum(mode: EstimatedCpuMode, highest: u64, new: u64) -> u64 {
+fn hold_maximum(mode: KernelEstimatedCpuCounter, highest: u64, new: u64) -> u64 {
     let max_change = match mode {
-        EstimatedCpuMode::Steal => highest / 8,
+        KernelEstimatedCpuCounter::Steal => highest / 8,
         _ => MAX_CORRECTION_TICKS.min(highest / 8),
     };
     if new < highest && highest - new <= max_change {
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn cpu_hotplug_causes_no_jump_in_total() {
         let correct_all = |cpu_count, values: [u64; 6]| {
-            let mut sum = CpuTimeTotal::default();
+            let mut sum = CpuTimeJumpFilter::default();
             let times = (0..).step_by(2000).zip(values);
             times
                 .map(|(now, new)| sum.update(new, MonotonicTime::from_millis(now), cpu_count))

@@ -38,23 +38,25 @@ pub fn parse_zfs_arcstats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
 
 /// The system that `/proc/meminfo` describes: the host or a container.
 #[derive(Debug)]
-pub enum MeminfoScope {
+pub enum MeminfoHostOrContainer {
     Host,
     /// lxcfs has replaced the file with the values of a container. Holds the container's `memory.stat`, if it
     /// is visible.
     Container(Option<OpenProcFile>),
 }
 
-impl MeminfoScope {
+impl MeminfoHostOrContainer {
     /// Detects the scope from `mountinfo`. `root` is `/` except in tests.
-    pub fn new(root: &Path, mountinfo: &[u8]) -> MeminfoScope {
+    pub fn new(root: &Path, mountinfo: &[u8]) -> MeminfoHostOrContainer {
         if !lines(mountinfo).any(|line| words(line).nth(4) == Some(b"/proc/meminfo")) {
-            return MeminfoScope::Host;
+            return MeminfoHostOrContainer::Host;
         }
         // The root cgroup of the host has no `memory.current`, but the root of a container's cgroup namespace
         // does.
         let top = Some(root.join("sys/fs/cgroup")).filter(|top| top.join("memory.current").exists());
-        MeminfoScope::Container(top.and_then(|top| OpenProcFile::open(&top.join("memory.stat")).ok()))
+        MeminfoHostOrContainer::Container(
+            top.and_then(|top| OpenProcFile::open(&top.join("memory.stat")).ok()),
+        )
     }
 
     /// Derives `memory.available` from the values of the current scan and records it.
@@ -62,16 +64,16 @@ impl MeminfoScope {
         let size = |metric| history.latest(metric).unwrap_or(0);
         let extra_reclaimable = match self {
             // The kernel counts the whole ZFS ARC as used, although it can shrink to `c_min`.
-            MeminfoScope::Host => size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min")),
+            MeminfoHostOrContainer::Host => size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min")),
             // Until 2025, lxcfs counted the dentry cache as used and reported no slab memory.
-            MeminfoScope::Container(Some(stat)) if size("memory.Slab") == 0 => {
+            MeminfoHostOrContainer::Container(Some(stat)) if size("memory.Slab") == 0 => {
                 let text = stat.read_all(buffer).unwrap_or_default();
                 find_field(text, "slab_reclaimable")
                     .and_then(parse_number)
                     .unwrap_or(0)
             }
             // Inside a container, the ZFS ARC belongs to the host.
-            MeminfoScope::Container(_) => 0,
+            MeminfoHostOrContainer::Container(_) => 0,
         };
         if let Some(bytes) = available(|metric| history.latest(metric), extra_reclaimable) {
             history.record(&[("metric", "memory.available")], gauge(bytes));
@@ -117,7 +119,7 @@ mod tests {
             let (_, parse) = PROC_FILE_PARSERS.iter().find(|(name, _)| *name == file).unwrap();
             parse(text.as_bytes(), &mut |pairs, value| history.record(pairs, value));
         }
-        MeminfoScope::Host.record_available(&mut history, &mut Vec::new());
+        MeminfoHostOrContainer::Host.record_available(&mut history, &mut Vec::new());
         history.latest("memory.available").map(|bytes| bytes / 1024)
     }
 

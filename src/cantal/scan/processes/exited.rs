@@ -19,7 +19,7 @@ const MAX_REPORTED_NAMES: usize = 3;
 
 /// CPU usage of the processes that exited between the last two scans.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct ExitedProcessUsage<'a> {
+pub struct ExitedProcessCpuUsage<'a> {
     /// CPU usage in percent of one CPU.
     pub percent: u64,
     /// Process names, most frequent first.
@@ -28,7 +28,7 @@ pub struct ExitedProcessUsage<'a> {
 
 /// Accumulates the CPU time of processes that exited before a scan could measure it.
 #[derive(Debug, Default)]
-pub struct ExitedCpuTracker {
+pub struct ExitedProcessCpuAccumulator {
     /// Unmeasured CPU time of the current scan so far, in clock ticks.
     ticks: i64,
     /// A negative amount of unmeasured CPU time that is carried over from the previous scan. It arises when a
@@ -46,7 +46,7 @@ pub fn children_cpu_ticks(process: &ProcessSnapshot) -> i64 {
     (process.child_user_time + process.child_system_time) as i64
 }
 
-impl ExitedCpuTracker {
+impl ExitedProcessCpuAccumulator {
     /// Adds the increase in the child CPU time of `process` since its previous read. `before` is the value of
     /// `children_cpu_ticks` at that read.
     pub fn process_updated(&mut self, process: &ProcessSnapshot, before: i64) {
@@ -85,14 +85,14 @@ impl ExitedCpuTracker {
     }
 
     /// Returns the usage of exited processes, or `None` if it is below one percent.
-    pub fn usage(&self) -> Option<ExitedProcessUsage<'_>> {
+    pub fn usage(&self) -> Option<ExitedProcessCpuUsage<'_>> {
         let mut names: Vec<&str> = self.recent_names.iter().map(String::as_str).collect();
         let count = |name: &str| self.recent_names.iter().filter(|other| *other == name).count();
         names.sort_by_key(|name| (Reverse(count(name)), *name));
         names.dedup();
         names.truncate(MAX_REPORTED_NAMES);
         let percent = self.percent;
-        (percent > 0).then_some(ExitedProcessUsage { percent, names })
+        (percent > 0).then_some(ExitedProcessCpuUsage { percent, names })
     }
 }
 
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn reports_only_unmeasured_cpu_time() {
-        let mut missed = ExitedCpuTracker::default();
+        let mut missed = ExitedProcessCpuAccumulator::default();
         missed.process_added(&process("make", 0, 5000));
         missed.finish_scan(10_000, 100);
         assert_eq!(missed.usage(), None);
@@ -122,7 +122,7 @@ mod tests {
         }
         missed.finish_scan(12_000, 100);
         let names = vec!["cc1", "as"];
-        assert_eq!(missed.usage(), Some(ExitedProcessUsage { percent: 90, names }));
+        assert_eq!(missed.usage(), Some(ExitedProcessCpuUsage { percent: 90, names }));
         // A long-running process exits, and its time appears in its parent only in the next scan.
         missed.process_exited(&process("ld", 9000, 0));
         missed.finish_scan(14_000, 100);

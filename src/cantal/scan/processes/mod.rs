@@ -19,10 +19,10 @@ mod tracked;
 use std::collections::BTreeMap;
 use std::io;
 
-use exited::ExitedCpuTracker;
-pub use exited::ExitedProcessUsage;
+use exited::ExitedProcessCpuAccumulator;
+pub use exited::ExitedProcessCpuUsage;
 pub use snapshot::ProcessSnapshot;
-pub use tracked::TrackedProcess;
+pub use tracked::ProcessStatsReader;
 
 use super::cgroups::CgroupCollector;
 use super::helper::command_line::ReadProcessCmdlineRequest;
@@ -67,11 +67,11 @@ pub struct ProcessMetricCollector {
     hidepid_enabled: bool,
     /// Number of processes that exceeded `max_processes` in the last scan.
     pub untracked_count: usize,
-    pub tracked: BTreeMap<u32, TrackedProcess>,
+    pub tracked: BTreeMap<u32, ProcessStatsReader>,
     /// The state letters of new processes that are inside execve(2). These processes are counted, but their
     /// other files are not read.
     states_in_exec: Vec<char>,
-    pub exited_usage: ExitedCpuTracker,
+    pub exited_usage: ExitedProcessCpuAccumulator,
     buffer: Vec<u8>,
 }
 
@@ -94,7 +94,7 @@ impl ProcessMetricCollector {
             untracked_count: 0,
             tracked: BTreeMap::new(),
             states_in_exec: Vec::new(),
-            exited_usage: ExitedCpuTracker::default(),
+            exited_usage: ExitedProcessCpuAccumulator::default(),
             buffer: Vec::new(),
         }
     }
@@ -180,7 +180,7 @@ impl ProcessMetricCollector {
                 self.untracked_count += 1;
                 continue;
             }
-            let Some(mut new) = TrackedProcess::open(proc, pid) else {
+            let Some(mut new) = ProcessStatsReader::open(proc, pid) else {
                 continue;
             };
             if new.exec_detector.is_in_exec(proc, pid, false, &mut self.buffer) {
@@ -244,7 +244,7 @@ impl ProcessMetricCollector {
         // relative to the boot of the host.
         let uptime = monotonic::boot_time_millis();
         self.exited_usage.finish_scan(uptime, self.units.ticks_per_second);
-        for TrackedProcess {
+        for ProcessStatsReader {
             process,
             scan_count: passes,
             ..

@@ -31,9 +31,9 @@ fn sleeping_process_is_skipped_until_it_runs() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let mut tracked = TrackedProcess::open(&proc, child.id()).unwrap();
+    let mut tracked = ProcessStatsReader::open(&proc, child.id()).unwrap();
     let mut buffer = Vec::new();
-    let mut wait_until = |tracked: &mut TrackedProcess, sleeps: bool| {
+    let mut wait_until = |tracked: &mut ProcessStatsReader, sleeps: bool| {
         let start = MonotonicTime::now();
         while tracked.has_slept(&mut buffer) != sleeps {
             assert!(MonotonicTime::now() < start + Duration::from_secs(60), "{sleeps}");

@@ -15,7 +15,7 @@ use crate::sys::proc::{
 const ACTIVE_CHECK_SCANS: (u64, u64) = (3, 32);
 
 /// A process that the agent monitors, with its open `/proc/PID` files and its polling state.
-pub struct TrackedProcess {
+pub struct ProcessStatsReader {
     pub process: ProcessSnapshot,
     /// The open `schedstat` file, or `None` if the kernel has no scheduler statistics.
     schedstat: Option<OpenProcFile>,
@@ -51,9 +51,9 @@ pub struct TrackedProcess {
     slots: [CachedSeriesIndex; 8],
 }
 
-impl TrackedProcess {
-    pub(super) fn open(proc: &ProcfsReader, pid: u32) -> Option<TrackedProcess> {
-        Some(TrackedProcess {
+impl ProcessStatsReader {
+    pub(super) fn open(proc: &ProcfsReader, pid: u32) -> Option<ProcessStatsReader> {
+        Some(ProcessStatsReader {
             process: ProcessSnapshot {
                 pid,
                 ..ProcessSnapshot::default()

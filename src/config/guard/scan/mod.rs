@@ -16,7 +16,7 @@ use crate::config::problem::ConfigErrorStage;
 
 /// The tokens of a YAML text and the edits that make it parsable by quire.
 #[derive(Debug, Default)]
-pub struct YamlScanOutput {
+pub struct YamlTokensAndEdits {
     pub tokens: Vec<YamlToken>,
     /// The edits to apply before quire parses the text, in source order.
     pub edits: Vec<YamlTextEdit>,
@@ -46,7 +46,7 @@ type YamlScanResult<T> = Result<T, YamlPrecheckError>;
 
 /// Tokenizes `text`, which must not contain carriage returns or unprintable characters. Stops at the first
 /// error.
-pub fn scan(text: &str) -> YamlScanResult<YamlScanOutput> {
+pub fn scan(text: &str) -> YamlScanResult<YamlTokensAndEdits> {
     let mut scanner = YamlScanner::new(text);
     while let Some(c) = scanner.reader.peek() {
         scanner.token_at(c)?;
@@ -55,7 +55,7 @@ pub fn scan(text: &str) -> YamlScanResult<YamlScanOutput> {
         let text = format!("unclosed {:?}: the closing bracket is missing", bracket.character);
         return Err(error_at(ConfigErrorStage::Parse, bracket.position, text));
     }
-    Ok(YamlScanOutput {
+    Ok(YamlTokensAndEdits {
         tokens: scanner.tokens,
         edits: scanner.edits,
     })

@@ -1,12 +1,12 @@
 //! Builds the `ContainerSpec` from the master, sandbox, processes and container files.
 //!
-//! This module performs no I/O. Information from the host and the image is passed in as `HostAndImageFacts`.
+//! This module performs no I/O. Information from the host and the image is passed in as `ProbedHostImageFiles`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::container::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::lithos::instance::SubstitutedProbe;
 use crate::lithos::instance::TcpListenerSpec;
@@ -17,7 +17,7 @@ use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
 use crate::lithos::knot::planning::volumes::{
     disk_io_limits, has_private_shm, plan_volume, shared_memory, tmpfs_subdirs,
 };
-use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerKernelSettings};
+use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerHostnameAndSysctls};
 use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
 use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;
@@ -102,7 +102,7 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
         name: s.name.to_string(),
         root: MountPlan {
             base: RootfsBaseFilesystem::Bind {
-                source: MountOpSource::Beneath {
+                source: BindMountSource::Beneath {
                     dir: s.sandbox.image_dir.clone(),
                     path: s.image.into(),
                 },
@@ -125,20 +125,26 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
 }
 
 /// Returns the hostname and sysctls. A container with its own IP address gets its own hostname by default.
-fn kernel_settings(s: &ContainerSpecInputs<'_>, network: &ContainerNetworkMode) -> ContainerKernelSettings {
+fn kernel_settings(
+    s: &ContainerSpecInputs<'_>,
+    network: &ContainerNetworkMode,
+) -> ContainerHostnameAndSysctls {
     let default_name =
         || matches!(network, ContainerNetworkMode::Bridged(..)).then(|| default_host_name(s.name));
-    ContainerKernelSettings {
+    ContainerHostnameAndSysctls {
         host_name: s.values.host_name.clone().or_else(default_name),
         sysctls: s.sandbox.sysctls.clone(),
     }
 }
 
-fn ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Result<ContainerCredentials, String> {
+fn ids(
+    sandbox: &SandboxConfig,
+    container: &LithosContainerConfig,
+) -> Result<ContainerUidGidSettings, String> {
     let (uid_map, gid_map) = policy::id_maps(sandbox, container);
     let ids = policy::effective_ids(sandbox, container)
         .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
-    Ok(ContainerCredentials {
+    Ok(ContainerUidGidSettings {
         uid: ids.uid,
         gid: ids.gid,
         uid_map: policy::to_kernel_id_map(uid_map),
@@ -148,12 +154,12 @@ fn ids(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> Result<Con
 
 fn kernel_mounts(
     master: &LithosMasterConfig,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     own_network: bool,
 ) -> Vec<MountOperation> {
     let mut ops = vec![
         MountOperation::Volume {
-            source: MountOpSource::Host(master.devfs_dir.clone()),
+            source: BindMountSource::Host(master.devfs_dir.clone()),
             target: "/dev".into(),
             flags: MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NOEXEC,
         },
@@ -175,7 +181,11 @@ fn kernel_mounts(
     ops
 }
 
-fn process(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials, bridged: bool) -> ContainerProcessSpec {
+fn process(
+    s: &ContainerSpecInputs<'_>,
+    ids: &ContainerUidGidSettings,
+    bridged: bool,
+) -> ContainerProcessSpec {
     let root = ids.uid == 0;
     let capabilities = match (root, bridged) {
         (true, _) => ROOT_CAPABILITIES,
@@ -291,7 +301,7 @@ fn network(s: &ContainerSpecInputs<'_>) -> ContainerNetworkMode {
 fn supervision(
     s: &ContainerSpecInputs<'_>,
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
 ) -> Result<ProcessSupervisionSpec, String> {
     let container = s.container;
     let port = s.values.health_port.map(|port| probe_address(s, port));
@@ -324,7 +334,7 @@ fn service_probe(
     s: &ContainerSpecInputs<'_>,
     probe: &SubstitutedProbe,
     service: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
 ) -> ServiceProbe {
     match probe {
         SubstitutedProbe::Http(target) => ServiceProbe::Http {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
-use crate::lithos::knot::planning::inputs::HostAndImageFacts;
+use crate::lithos::knot::planning::inputs::ProbedHostImageFiles;
 use crate::lithos::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
 
 /// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
@@ -70,7 +70,7 @@ pub fn container_hosts_entry(name: Option<&String>, network: &ContainerNetworkMo
 pub fn generate_files(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    facts: &HostAndImageFacts,
+    facts: &ProbedHostImageFiles,
     self_entry: Option<String>,
 ) -> Result<Vec<GeneratedContainerFile>, String> {
     let mut files = Vec::new();
@@ -112,7 +112,7 @@ pub fn generate_files(
 fn generate_hosts(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    facts: &HostAndImageFacts,
+    facts: &ProbedHostImageFiles,
     self_entry: Option<String>,
 ) -> Option<GeneratedContainerFile> {
     let file = &container.hosts_file;

@@ -10,7 +10,7 @@ use crate::lithos::knot::planning::timezone::ContainerTimeZone;
 
 /// Information about the host and the image that is needed to build a container spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HostAndImageFacts {
+pub struct ProbedHostImageFiles {
     /// Whether the image's `/etc/hosts` is a regular file, with no symlink in its path.
     pub has_hosts: bool,
     /// Whether the image's `/etc/resolv.conf` is a regular file, with no symlink in its path.
@@ -49,5 +49,5 @@ pub struct ContainerSpecInputs<'a> {
     /// The container file's settings after template variable substitution.
     pub values: &'a SubstitutedContainerConfig,
     /// Information gathered from the host and the image.
-    pub facts: &'a HostAndImageFacts,
+    pub facts: &'a ProbedHostImageFiles,
 }

@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{
-    self, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, SandboxConfig,
+    self, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig,
 };
 use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
@@ -19,7 +19,7 @@ use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::lithos::knot::planning::account::ContainerUserAccount;
 use crate::lithos::knot::planning::compose::compose;
 use crate::lithos::knot::planning::hosts;
-use crate::lithos::knot::planning::inputs::{ContainerSpecInputs, HostAndImageFacts};
+use crate::lithos::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::lithos::knot::planning::spec::ContainerSpec;
 use crate::lithos::knot::planning::timezone::ContainerTimeZone;
 use crate::lithos::{image, policy};
@@ -103,7 +103,7 @@ impl LoadedContainerConfig {
             values: &values,
             facts: &facts,
         })?;
-        if self.instance.kind != ProcessEntryKind::Daemon {
+        if self.instance.kind != ConfiguredProcessKind::Daemon {
             // Commands and jobs have no liveness check, because they are never restarted. If a container
             // file can run as either a command or a daemon, `health` applies only to the daemon.
             spec.supervision.health = None;
@@ -116,10 +116,10 @@ impl LoadedContainerConfig {
     /// Returns `true` for a daemon or job that `lithos_tree` started. Returns `false` for one-off commands and
     /// manually started containers, where a user is waiting for the result.
     pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
-        channel.is_some() && self.instance.kind != ProcessEntryKind::Command
+        channel.is_some() && self.instance.kind != ConfiguredProcessKind::Command
     }
 
-    fn gather_facts(&self, term: Option<String>) -> Result<HostAndImageFacts, String> {
+    fn gather_facts(&self, term: Option<String>) -> Result<ProbedHostImageFiles, String> {
         let image = &self.image.root;
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
         let etc = image.open_with("/etc", flags, 0);
@@ -134,7 +134,7 @@ impl LoadedContainerConfig {
             .transpose()?;
         let ids = policy::effective_ids(&self.sandbox, &self.container);
         let account = ids.map(|ids| ContainerUserAccount::look_up(image, etc.as_ref(), &self.container, ids));
-        Ok(HostAndImageFacts {
+        Ok(ProbedHostImageFiles {
             account: account.unwrap_or_default(),
             has_hosts: is_regular_file("hosts"),
             has_resolv_conf: is_regular_file("resolv.conf"),

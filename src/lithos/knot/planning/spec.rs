@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::container::MountPlan;
 use crate::lithos::config::IoRateLimits;
-use crate::lithos::knot::message::RunningContainerState;
-use crate::lithos::knot::setup::sysctl::ContainerKernelSettings;
+use crate::lithos::knot::message::RunningContainerStatusRecord;
+use crate::lithos::knot::setup::sysctl::ContainerHostnameAndSysctls;
 use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
 use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;
@@ -35,9 +35,9 @@ pub struct ContainerSpec {
     /// Directories to create in `!Tmpfs` volumes, with their modes. A parent sorts before its children.
     pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
     /// The hostname and namespaced sysctls.
-    pub settings: ContainerKernelSettings,
+    pub settings: ContainerHostnameAndSysctls,
     /// The user and group IDs, and their mappings to host IDs.
-    pub ids: ContainerCredentials,
+    pub ids: ContainerUidGidSettings,
     /// The container's main process.
     pub process: ContainerProcessSpec,
     /// Listening sockets to pass to the process.
@@ -99,7 +99,7 @@ pub struct DiskIoLimit {
 
 /// The user and group of a container's process, and the ID mappings of its user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ContainerCredentials {
+pub struct ContainerUidGidSettings {
     /// User ID inside the container.
     pub uid: u32,
     /// Group ID inside the container.
@@ -110,7 +110,7 @@ pub struct ContainerCredentials {
     pub gid_map: UserNamespaceIdMap,
 }
 
-impl ContainerCredentials {
+impl ContainerUidGidSettings {
     /// Returns `true` if the container has its own user namespace.
     pub fn is_mapped(&self) -> bool {
         !self.uid_map.0.is_empty() || !self.gid_map.0.is_empty()
@@ -233,8 +233,8 @@ impl ProcessSupervisionSpec {
 
     /// Returns the initial runtime state of the container, which `lithos_tree` needs while the container
     /// runs.
-    pub fn initial_runtime_state(&self) -> RunningContainerState {
-        RunningContainerState {
+    pub fn initial_runtime_state(&self) -> RunningContainerStatusRecord {
+        RunningContainerStatusRecord {
             kill_timeout: self.kill_timeout,
             ready: None,
             stops_until: None,
@@ -369,7 +369,7 @@ impl fmt::Display for GeneratedContainerFile {
     }
 }
 
-impl fmt::Display for ContainerCredentials {
+impl fmt::Display for ContainerUidGidSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let format_id = |id: Option<u32>| id.map_or("not mapped".into(), |id| id.to_string());
         let (uid, gid) = (self.outside_uid(self.uid), self.outside_gid(self.gid));

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig};
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig};
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
-use crate::lithos::knot::planning::spec::{ContainerCredentials, DiskIoLimit, VolumeDirectorySpec};
+use crate::lithos::knot::planning::spec::{ContainerUidGidSettings, DiskIoLimit, VolumeDirectorySpec};
 use crate::lithos::policy;
 use crate::sys::mount::MountFlags;
 
@@ -21,7 +21,7 @@ const STICKY_DIRS: [&str; 3] = ["/tmp", "/var/tmp", SHM];
 /// Returns the default `/dev/shm` mount for shm_open(3) and sem_open(3), unless a volume replaces it.
 ///
 /// Its size is half of the container's memory limit, like the default on a host. See tmpfs(5).
-pub fn shared_memory(s: &ContainerSpecInputs<'_>, ids: &ContainerCredentials) -> Option<MountOperation> {
+pub fn shared_memory(s: &ContainerSpecInputs<'_>, ids: &ContainerUidGidSettings) -> Option<MountOperation> {
     let needs_default = s.facts.has_shm && !s.container.volumes.contains_key(Path::new(SHM));
     let memory = policy::effective_limits(s.sandbox, s.container).memory;
     if !needs_default {
@@ -48,7 +48,7 @@ pub fn has_private_shm(s: &ContainerSpecInputs<'_>) -> bool {
 /// appended to `directories`.
 pub fn plan_volume(
     s: &ContainerSpecInputs<'_>,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     point: &Path,
     volume: &LithosVolumeConfig,
     directories: &mut Vec<VolumeDirectorySpec>,
@@ -112,7 +112,7 @@ pub fn tmpfs_subdirs(container: &LithosContainerConfig) -> BTreeMap<PathBuf, u32
 
 fn persistent(
     s: &ContainerSpecInputs<'_>,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     volume: &PersistentVolumeConfig,
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<HostVolumeLocation, String> {
@@ -126,7 +126,7 @@ fn persistent(
 
 fn state_directory(
     s: &ContainerSpecInputs<'_>,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     volume: &StateDirVolumeConfig,
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<HostVolumeLocation, String> {
@@ -148,7 +148,7 @@ fn state_directory(
 }
 
 /// Maps a volume owner's container IDs to host IDs.
-fn host_owner(ids: &ContainerCredentials, uid: u32, gid: u32) -> Result<(u32, u32), String> {
+fn host_owner(ids: &ContainerUidGidSettings, uid: u32, gid: u32) -> Result<(u32, u32), String> {
     let mapped = ids.outside_uid(uid).zip(ids.outside_gid(gid));
     mapped.ok_or_else(|| {
         format!(
@@ -159,7 +159,7 @@ fn host_owner(ids: &ContainerCredentials, uid: u32, gid: u32) -> Result<(u32, u3
 }
 
 /// Returns the default owner of a tmpfs: the container's root, or the process's user if root is not mapped.
-fn tmpfs_owner(ids: &ContainerCredentials) -> FileOwnerOverride {
+fn tmpfs_owner(ids: &ContainerUidGidSettings) -> FileOwnerOverride {
     let root = |outside: Option<u32>, fallback: u32| if outside.is_some() { 0 } else { fallback };
     FileOwnerOverride {
         uid: Some(root(ids.outside_uid(0), ids.uid)),
@@ -187,8 +187,8 @@ struct HostVolumeLocation {
 }
 
 impl HostVolumeLocation {
-    fn into_source(self) -> MountOpSource {
-        MountOpSource::Beneath {
+    fn into_source(self) -> BindMountSource {
+        BindMountSource::Beneath {
             dir: self.beneath,
             path: self.path,
         }

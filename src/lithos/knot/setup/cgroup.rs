@@ -8,15 +8,17 @@ use std::path::Path;
 use log::Level;
 
 use crate::container::enter::CGROUP_MOUNT_POINT;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::daemon::pid_file;
-use crate::lithos::config::{LithosMasterConfig, ProcessEntryKind};
+use crate::lithos::config::{ConfiguredProcessKind, LithosMasterConfig};
 use crate::lithos::knot::planning::load::LoadedContainerConfig;
 use crate::lithos::knot::planning::spec::ContainerSpec;
 use crate::lithos::knot::setup::disks;
 use crate::lithos::knot::supervision::logger::ContainerLogger;
 use crate::lithos::running::TREE_PROCESS_NAME;
-use crate::sys::cgroup::{CgroupLimits, CgroupManager, CgroupOptions, CgroupVersion, ContainerCgroup};
+use crate::sys::cgroup::{
+    CgroupDetectionOptions, CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup,
+};
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
 
@@ -37,7 +39,7 @@ pub fn create(
     has_tree: bool,
 ) -> Result<Option<ContainerCgroup>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
-    let by_tree = has_tree && loaded.instance.kind != ProcessEntryKind::Command;
+    let by_tree = has_tree && loaded.instance.kind != ConfiguredProcessKind::Command;
     // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
     // this process's own cgroup.
     let detected = if by_tree {
@@ -77,7 +79,7 @@ pub fn find_tree_cgroups(master: &LithosMasterConfig) -> io::Result<Option<Cgrou
 }
 
 fn detect(master: &LithosMasterConfig, tree: Option<i32>) -> io::Result<Option<CgroupManager>> {
-    let options = |name| CgroupOptions {
+    let options = |name| CgroupDetectionOptions {
         name,
         controllers: &master.cgroup_controllers,
         tree_pid: tree,
@@ -97,7 +99,7 @@ fn running_tree(runtime: &Path) -> Option<i32> {
 /// With cgroup v1, each hierarchy that enforces a limit gets its own directory, as on a host.
 pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<MountOperation>)> {
     let mount_op = |tree: &OwnedFd, target: &Path| MountOperation::Volume {
-        source: MountOpSource::Detached(tree.as_raw_fd()),
+        source: BindMountSource::Detached(tree.as_raw_fd()),
         target: target.into(),
         flags: FLAGS,
     };

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 
 use crate::sys::cgroup::ContainerCgroup;
-use crate::sys::process::{self, ForkOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ForkOptions, ForkParentOrChild, NamespaceFlags};
 
 /// Stop signals that are blocked from the moment of the fork. They stay pending until the init process is
 /// ready to handle them.
@@ -21,7 +21,7 @@ pub fn fork(
     namespaces: NamespaceFlags,
     has_tree: bool,
     scope: Option<&ContainerCgroup>,
-) -> io::Result<ForkOutcome> {
+) -> io::Result<ForkParentOrChild> {
     let scope = scope.filter(|_| has_tree);
     let options = ForkOptions {
         blocked_signals: &STOP_SIGNALS,

@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use crate::container::PreparedMountPlan;
 use crate::lithos::knot::message::{self, exit};
 use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
-use crate::lithos::knot::setup::sysctl::{randomize_next_pid, ContainerKernelSettings};
+use crate::lithos::knot::setup::sysctl::{randomize_next_pid, ContainerHostnameAndSysctls};
 use crate::lithos::knot::supervision::init::ContainerInitProcess;
 use crate::lithos::knot::supervision::oom::OomKillMonitor;
 use crate::lithos::knot::supervision::relay::ServiceOutputRelay;
-use crate::lithos::log::reopen::LogFileReceiver;
+use crate::lithos::log::reopen::ReopenedLogFdReceiver;
 use crate::sys::capability::{self, CapabilitySet};
 use crate::sys::descriptors::{close_all_but, set_non_dumpable};
 use crate::sys::namespace::unshare;
@@ -29,7 +29,7 @@ use crate::sys::{keyring, listen};
 #[derive(Debug)]
 pub struct ContainerInitSetup {
     /// The hostname and sysctls.
-    pub settings: ContainerKernelSettings,
+    pub settings: ContainerHostnameAndSysctls,
     /// Directories to create in `!Tmpfs` volumes, with their modes.
     pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
     /// Sockets to open in the container's network namespace.
@@ -114,7 +114,7 @@ impl ContainerInitSetup {
         keep.extend(self.init.record.fd());
         keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
         keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
-        keep.extend(self.init.log_receiver.iter().flat_map(LogFileReceiver::fds));
+        keep.extend(self.init.log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));
         close_all_but(3, &keep)
     }
 

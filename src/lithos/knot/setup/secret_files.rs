@@ -7,8 +7,8 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::container::{MountOpSource, MountOperation};
-use crate::lithos::knot::planning::spec::ContainerCredentials;
+use crate::container::{BindMountSource, MountOperation};
+use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
 use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
 use crate::lithos::policy::SECRETS_DIR;
 use crate::sys::mount::{self, MountFlags};
@@ -23,7 +23,7 @@ const PAGE_BYTES: usize = 4096;
 /// The directory has mode 500 and the files have mode 400. All belong to the container's user.
 pub fn create(
     secrets: &[NamedPlaintextSecret],
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
 ) -> io::Result<(OwnedFd, MountOperation)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
         return Err(io::Error::other(
@@ -43,7 +43,7 @@ pub fn create(
     let flags = flags | MountFlags::READ_ONLY;
     mount::set_flags(tree.as_fd(), false, flags)?;
     let op = MountOperation::Volume {
-        source: MountOpSource::Detached(tree.as_raw_fd()),
+        source: BindMountSource::Detached(tree.as_raw_fd()),
         target: SECRETS_DIR.into(),
         flags,
     };

@@ -13,13 +13,13 @@ use std::time::Duration;
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
 use crate::lithos::knot::planning::seccomp_profile;
-use crate::lithos::knot::planning::spec::{ContainerCredentials, ContainerProcessSpec};
+use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::lithos::knot::setup::rlimits;
 use crate::sys::capability;
 use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use crate::sys::handover::inheritable;
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildProcess, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
 
 /// Maximum length of the error message that a failed child sends.
 const MAX_ERROR_BYTES: u64 = 4096;
@@ -42,7 +42,7 @@ pub struct ServiceFileDescriptors<'a> {
 /// An error names the step that failed and the cause.
 pub fn start(
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
     let (child, errors) = start_in_background(process, ids, descriptors)?;
@@ -67,7 +67,7 @@ fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
 /// `execve` after `EXEC_TIMEOUT`.
 pub fn start_with_timeout(
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<ChildProcess> {
     let (child, errors) = start_in_background(process, ids, descriptors)?;
@@ -78,7 +78,7 @@ pub fn start_with_timeout(
 /// sends its error message on the returned socket and exits with code 1.
 pub fn start_in_background(
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
 ) -> io::Result<(ChildProcess, UnixStream)> {
     let (parent_end, child_end) = UnixStream::pair()?;
@@ -93,13 +93,13 @@ pub fn start_in_background(
         child_end = dup_at_least(child_end.as_fd(), child_end.as_raw_fd() + 1)?;
     }
     match process::fork(NamespaceFlags::empty())? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(parent_end);
             let (step, error) = exec_service(process, ids, descriptors, child_end.as_fd());
             let _ = write!(File::from(child_end), "{}", describe_failure(&step, &error));
             process::exit_now(1)
         }
-        ForkOutcome::Parent(child) => Ok((child, parent_end)),
+        ForkParentOrChild::Parent(child) => Ok((child, parent_end)),
     }
 }
 
@@ -138,7 +138,7 @@ fn step(description: impl Into<String>) -> impl FnOnce(io::Error) -> ServiceStar
 /// `execve`.
 fn exec_service(
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
 ) -> ServiceStartFailure {
@@ -193,7 +193,7 @@ fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<Owned
 
 fn prepare(
     process: &ContainerProcessSpec,
-    ids: &ContainerCredentials,
+    ids: &ContainerUidGidSettings,
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
 ) -> Result<(), ServiceStartFailure> {
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn kills_process_that_is_suspended_before_exec() {
         let (parent_end, child_end) = UnixStream::pair().unwrap();
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).unwrap() else {
             drop(parent_end);
             let _ = nix::sys::signal::raise(nix::sys::signal::Signal::SIGSTOP);
             process::exit_now(0)

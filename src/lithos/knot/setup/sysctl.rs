@@ -7,21 +7,21 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use crate::sys::monotonic;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// Maximum length of a hostname label (RFC 1123, section 2.1).
 const MAX_LABEL_BYTES: usize = 63;
 
 /// A container's hostname and sysctls, which are applied before its root file system is entered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ContainerKernelSettings {
+pub struct ContainerHostnameAndSysctls {
     /// The container's hostname. `None` keeps the host's name.
     pub host_name: Option<String>,
     /// Sysctl values by dotted name.
     pub sysctls: BTreeMap<String, String>,
 }
 
-impl fmt::Display for ContainerKernelSettings {
+impl fmt::Display for ContainerHostnameAndSysctls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(name) = &self.host_name {
             writeln!(f, "host-name {name}")?;
@@ -33,7 +33,7 @@ impl fmt::Display for ContainerKernelSettings {
     }
 }
 
-impl ContainerKernelSettings {
+impl ContainerHostnameAndSysctls {
     /// Applies the settings. The caller must be in the container's namespaces, with all capabilities and with
     /// the host's procfs still mounted.
     ///
@@ -49,7 +49,7 @@ impl ContainerKernelSettings {
         }
         // Write the sysctls in a child process, because that may require switching users.
         let (error_read, error_write) = process::pipe()?;
-        let ForkOutcome::Parent(child) = process::fork(NamespaceFlags::empty())? else {
+        let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty())? else {
             let result = self.sysctls.iter().try_for_each(|(name, value)| set(name, value));
             if let Err(e) = &result {
                 let _ = write!(File::from(error_write), "{e}");
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn settings_are_printed() {
-        let settings = ContainerKernelSettings {
+        let settings = ContainerHostnameAndSysctls {
             host_name: Some("web-0".into()),
             sysctls: BTreeMap::from([("kernel.sem".into(), "250 32000".into())]),
         };
@@ -143,6 +143,6 @@ mod tests {
             settings.to_string(),
             "host-name web-0\nsysctl kernel.sem=\"250 32000\"\n"
         );
-        assert_eq!(ContainerKernelSettings::default().to_string(), "");
+        assert_eq!(ContainerHostnameAndSysctls::default().to_string(), "");
     }
 }

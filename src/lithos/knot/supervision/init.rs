@@ -16,10 +16,10 @@ use super::relay::ServiceOutputRelay;
 use super::supervise::{MainProcessAction, MainProcessStateMachine};
 use crate::lithos::knot::message::{self, KnotStartChannelMessage};
 use crate::lithos::knot::planning::spec::{
-    ContainerCredentials, ContainerProcessSpec, ProcessSupervisionSpec,
+    ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec,
 };
 use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
-use crate::lithos::log::reopen::LogFileReceiver;
+use crate::lithos::log::reopen::ReopenedLogFdReceiver;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
@@ -34,7 +34,7 @@ pub struct ContainerInitProcess {
     /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
     /// The user and group that the service runs as.
-    pub ids: ContainerCredentials,
+    pub ids: ContainerUidGidSettings,
     /// The program to run.
     pub process: ContainerProcessSpec,
     /// Stop, restart and health check settings.
@@ -56,7 +56,7 @@ pub struct ContainerInitProcess {
     /// start channel). `None` once it is closed.
     pub channel: Option<FdPassingSocket>,
     /// Receives reopened log files from `lithos_tree`. `None` unless it supervises this container.
-    pub log_receiver: Option<LogFileReceiver>,
+    pub log_receiver: Option<ReopenedLogFdReceiver>,
     /// Tracks OOM kills in the container's cgroup.
     pub oom_monitor: Option<OomKillMonitor>,
     /// Whether init still had child processes after it last reaped the exited ones.
@@ -69,8 +69,11 @@ pub struct ContainerInitProcess {
 const MEMORY_TRIM_DELAY: Duration = Duration::from_secs(1);
 
 /// A function that starts the service process.
-type SpawnServiceFn =
-    fn(&ContainerProcessSpec, &ContainerCredentials, &ServiceFileDescriptors<'_>) -> io::Result<ChildProcess>;
+type SpawnServiceFn = fn(
+    &ContainerProcessSpec,
+    &ContainerUidGidSettings,
+    &ServiceFileDescriptors<'_>,
+) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
     /// Logs that container setup failed, and reports `reason` on the start channel.
@@ -177,7 +180,7 @@ impl ContainerInitProcess {
             ];
             let deadline = deadlines.into_iter().flatten().min();
             let mut fds = vec![signals.fd()];
-            fds.extend(self.log_receiver.as_ref().map(LogFileReceiver::fd));
+            fds.extend(self.log_receiver.as_ref().map(ReopenedLogFdReceiver::fd));
             fds.extend(health.fd());
             fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
             let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
@@ -269,7 +272,7 @@ impl ContainerInitProcess {
     #[cold]
     #[inline(never)]
     fn receive_log_files(&mut self) {
-        for (kind, file) in self.log_receiver.iter().flat_map(LogFileReceiver::receive) {
+        for (kind, file) in self.log_receiver.iter().flat_map(ReopenedLogFdReceiver::receive) {
             self.report.replace(kind, file);
         }
     }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerState};
+use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerStatusRecord};
 use crate::sys::time::MonotonicTime;
 
 /// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
@@ -16,12 +16,12 @@ use crate::sys::time::MonotonicTime;
 pub struct ExitRecordWriter {
     /// The record file, or `None` if `lithos_knot` was started manually.
     file: Option<File>,
-    state: RunningContainerState,
+    state: RunningContainerStatusRecord,
 }
 
 impl ExitRecordWriter {
     /// Writes the initial `state` of a container to a new record file.
-    pub fn new(file: Option<File>, state: RunningContainerState) -> ExitRecordWriter {
+    pub fn new(file: Option<File>, state: RunningContainerStatusRecord) -> ExitRecordWriter {
         if let Some(file) = &file {
             let _ = file.write_all_at(state.to_line().as_bytes(), 0);
         }

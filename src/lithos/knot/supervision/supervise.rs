@@ -44,7 +44,7 @@ pub enum MainProcessAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MainProcessState {
+enum MainProcessLifecyclePhase {
     Running,
     /// A stop was requested. The process is killed at this deadline.
     Stopping(Instant),
@@ -63,7 +63,7 @@ enum MainProcessState {
 pub struct MainProcessStateMachine {
     config: ProcessSupervisionSpec,
     daemon: bool,
-    state: MainProcessState,
+    state: MainProcessLifecyclePhase,
     started: Instant,
     /// The time at which the stop signal was sent.
     stop_requested_at: Instant,
@@ -81,7 +81,7 @@ impl MainProcessStateMachine {
         MainProcessStateMachine {
             config,
             daemon,
-            state: MainProcessState::Running,
+            state: MainProcessLifecyclePhase::Running,
             started: now,
             stop_requested_at: now,
             is_last_run: false,
@@ -92,17 +92,17 @@ impl MainProcessStateMachine {
     /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            MainProcessState::Running => None,
-            MainProcessState::Stopping(at)
-            | MainProcessState::Interrupted(at)
-            | MainProcessState::AwaitingRestart(at) => Some(at),
-            MainProcessState::Unhealthy(at) => at,
+            MainProcessLifecyclePhase::Running => None,
+            MainProcessLifecyclePhase::Stopping(at)
+            | MainProcessLifecyclePhase::Interrupted(at)
+            | MainProcessLifecyclePhase::AwaitingRestart(at) => Some(at),
+            MainProcessLifecyclePhase::Unhealthy(at) => at,
         }
     }
 
     /// Returns `true` while the main process exists.
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, MainProcessState::AwaitingRestart(_)) && self.deferred_exit.is_none()
+        !matches!(self.state, MainProcessLifecyclePhase::AwaitingRestart(_)) && self.deferred_exit.is_none()
     }
 
     /// Gives a stopping process at least `extension` more time to exit, counted from `now`. The deadline is
@@ -111,7 +111,7 @@ impl MainProcessStateMachine {
     /// Returns the new deadline, or `None` if the process is not stopping.
     pub fn extend_stop_deadline(&mut self, extension: Duration, now: Instant) -> Option<Instant> {
         match &mut self.state {
-            MainProcessState::Stopping(at) | MainProcessState::Unhealthy(Some(at)) => {
+            MainProcessLifecyclePhase::Stopping(at) | MainProcessLifecyclePhase::Unhealthy(Some(at)) => {
                 *at = (*at).max((now + extension).min(self.stop_requested_at + MAX_REQUESTED_TIMEOUT));
                 Some(*at)
             }
@@ -123,27 +123,28 @@ impl MainProcessStateMachine {
     pub fn stop(&mut self, now: Instant) -> Vec<MainProcessAction> {
         self.is_last_run = true;
         match self.state {
-            MainProcessState::Running => {
+            MainProcessLifecyclePhase::Running => {
                 self.stop_requested_at = now;
-                self.state = MainProcessState::Stopping(now + self.config.kill_timeout);
+                self.state = MainProcessLifecyclePhase::Stopping(now + self.config.kill_timeout);
                 vec![MainProcessAction::Signal(self.config.stop_signal)]
             }
-            MainProcessState::Stopping(_) | MainProcessState::Interrupted(_) => Vec::new(),
-            MainProcessState::Unhealthy(at) => {
-                self.state = MainProcessState::Stopping(at.unwrap_or(now + self.config.kill_timeout));
+            MainProcessLifecyclePhase::Stopping(_) | MainProcessLifecyclePhase::Interrupted(_) => Vec::new(),
+            MainProcessLifecyclePhase::Unhealthy(at) => {
+                self.state =
+                    MainProcessLifecyclePhase::Stopping(at.unwrap_or(now + self.config.kill_timeout));
                 Vec::new()
             }
-            MainProcessState::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
+            MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
         }
     }
 
     /// Handles a failed liveness check.
     pub fn on_unhealthy(&mut self, now: Instant) -> Vec<MainProcessAction> {
-        if self.state != MainProcessState::Running {
+        if self.state != MainProcessLifecyclePhase::Running {
             return Vec::new();
         }
         self.stop_requested_at = now;
-        self.state = MainProcessState::Unhealthy(Some(now + self.config.kill_timeout));
+        self.state = MainProcessLifecyclePhase::Unhealthy(Some(now + self.config.kill_timeout));
         vec![MainProcessAction::Signal(self.config.stop_signal)]
     }
 
@@ -151,14 +152,14 @@ impl MainProcessStateMachine {
     pub fn disable_restart(&mut self) -> Vec<MainProcessAction> {
         self.is_last_run = true;
         match self.state {
-            MainProcessState::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
+            MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
             _ => Vec::new(),
         }
     }
 
     /// Records that the process was restarted.
     pub fn on_restart(&mut self, now: Instant) {
-        self.state = MainProcessState::Running;
+        self.state = MainProcessLifecyclePhase::Running;
         self.started = now;
     }
 
@@ -170,15 +171,15 @@ impl MainProcessStateMachine {
         now: Instant,
     ) -> Vec<MainProcessAction> {
         let signals = match self.state {
-            MainProcessState::Unhealthy(None) => vec![libc::SIGKILL],
+            MainProcessLifecyclePhase::Unhealthy(None) => vec![libc::SIGKILL],
             // A suspended process handles the stop signal only after SIGCONT.
-            MainProcessState::Stopping(_) | MainProcessState::Unhealthy(_) => {
+            MainProcessLifecyclePhase::Stopping(_) | MainProcessLifecyclePhase::Unhealthy(_) => {
                 vec![self.config.stop_signal, libc::SIGCONT]
             }
-            MainProcessState::Running
+            MainProcessLifecyclePhase::Running
                 if self.is_last_run && status == ChildWaitStatus::Signaled(libc::SIGINT) =>
             {
-                self.state = MainProcessState::Interrupted(now + self.config.kill_timeout);
+                self.state = MainProcessLifecyclePhase::Interrupted(now + self.config.kill_timeout);
                 Vec::new()
             }
             _ => return self.on_exit(status, oom, now),
@@ -202,8 +203,8 @@ impl MainProcessStateMachine {
     /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
     /// container.
     pub fn on_exit(&mut self, status: ChildWaitStatus, oom: bool, now: Instant) -> Vec<MainProcessAction> {
-        let stop = matches!(self.state, MainProcessState::Stopping(_));
-        let unhealthy = matches!(self.state, MainProcessState::Unhealthy(_));
+        let stop = matches!(self.state, MainProcessLifecyclePhase::Stopping(_));
+        let unhealthy = matches!(self.state, MainProcessLifecyclePhase::Unhealthy(_));
         let mut outcome = ContainerExitStatus {
             code: None,
             signal: None,
@@ -224,8 +225,9 @@ impl MainProcessStateMachine {
         }
         let code = outcome.knot_exit_code();
         if outcome.restarts {
-            self.state =
-                MainProcessState::AwaitingRestart((self.started + self.config.restart_timeout).max(now));
+            self.state = MainProcessLifecyclePhase::AwaitingRestart(
+                (self.started + self.config.restart_timeout).max(now),
+            );
             return vec![MainProcessAction::Record(outcome)];
         }
         vec![MainProcessAction::Record(outcome), MainProcessAction::Exit(code)]
@@ -234,7 +236,7 @@ impl MainProcessStateMachine {
     /// Returns the actions that are due if the current deadline has passed.
     pub fn deadline_passed(&mut self, now: Instant) -> Vec<MainProcessAction> {
         match self.state {
-            MainProcessState::Stopping(at) if now >= at => {
+            MainProcessLifecyclePhase::Stopping(at) if now >= at => {
                 let uptime = now.saturating_duration_since(self.started);
                 let after = self.config.kill_timeout;
                 vec![
@@ -242,15 +244,15 @@ impl MainProcessStateMachine {
                     MainProcessAction::Exit(3),
                 ]
             }
-            MainProcessState::Unhealthy(Some(at)) if now >= at => {
-                self.state = MainProcessState::Unhealthy(None);
+            MainProcessLifecyclePhase::Unhealthy(Some(at)) if now >= at => {
+                self.state = MainProcessLifecyclePhase::Unhealthy(None);
                 match self.deferred_exit {
                     Some(_) => vec![MainProcessAction::SignalRemaining(libc::SIGKILL)],
                     None => vec![MainProcessAction::Signal(libc::SIGKILL)],
                 }
             }
-            MainProcessState::Interrupted(at) if now >= at => self.on_remaining_exited(now),
-            MainProcessState::AwaitingRestart(at) if now >= at => vec![MainProcessAction::Start],
+            MainProcessLifecyclePhase::Interrupted(at) if now >= at => self.on_remaining_exited(now),
+            MainProcessLifecyclePhase::AwaitingRestart(at) if now >= at => vec![MainProcessAction::Start],
             _ => Vec::new(),
         }
     }

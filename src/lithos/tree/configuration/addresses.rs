@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::ProcessEntryKind;
+use crate::lithos::config::ConfiguredProcessKind;
 use crate::lithos::policy::{BridgeAddress, BridgeAddressRegistry};
 use crate::lithos::tree::lifecycle::{
-    look_up_entry, ConfigEntryLookup, ConfigReadResult, DesiredContainerInstance, DesiredProcessEntry,
-    SandboxReadResults,
+    look_up_entry, ConfigReadResult, DaemonConfigLookupResult, DesiredContainerInstance, DesiredDaemonConfig,
+    SandboxConfigReadResults,
 };
 
 /// Marks entries as invalid until no IP address is assigned twice. Returns one message per invalidated entry.
@@ -16,8 +16,8 @@ use crate::lithos::tree::lifecycle::{
 /// new entry therefore cannot take over the address of a running container. If no instance has the address
 /// yet, the first entry in name order gets it.
 pub fn resolve_conflicts(
-    readings: &mut SandboxReadResults,
-    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    readings: &mut SandboxConfigReadResults,
+    active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
     loop {
@@ -42,8 +42,8 @@ pub fn resolve_conflicts(
 
 /// Returns the sandbox name, process name and error message of each entry with a conflicting address.
 fn find_conflicts(
-    readings: &SandboxReadResults,
-    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    readings: &SandboxConfigReadResults,
+    active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
 ) -> Vec<(String, String, String)> {
     let mut addresses = BridgeAddressRegistry::default();
     for (key, old) in active_entries
@@ -51,9 +51,9 @@ fn find_conflicts(
         .filter(|(_, old)| old.all_instances().any(|i| i.address.is_some()))
     {
         let unchanged: Vec<&DesiredContainerInstance> = match look_up_entry(readings, key) {
-            ConfigEntryLookup::Removed => continue,
-            ConfigEntryLookup::Unreadable => old.all_instances().collect(),
-            ConfigEntryLookup::Configured(new) => {
+            DaemonConfigLookupResult::Removed => continue,
+            DaemonConfigLookupResult::Unreadable => old.all_instances().collect(),
+            DaemonConfigLookupResult::Configured(new) => {
                 let pairs = old.all_instances().zip(new.all_instances());
                 pairs
                     .filter(|(old, new)| old.address == new.address)
@@ -64,7 +64,10 @@ fn find_conflicts(
         for instance in unchanged {
             // Ignore duplicates in the active configuration, which an older version of lithos may have
             // accepted.
-            let _ = addresses.reserve(ProcessEntryKind::Daemon, address_request(instance).into_iter());
+            let _ = addresses.reserve(
+                ConfiguredProcessKind::Daemon,
+                address_request(instance).into_iter(),
+            );
         }
     }
     let mut conflicts = Vec::new();
@@ -80,7 +83,7 @@ fn find_conflicts(
                 continue;
             };
             if let Err(reason) = addresses.reserve(
-                ProcessEntryKind::Daemon,
+                ConfiguredProcessKind::Daemon,
                 entry.all_instances().filter_map(address_request),
             ) {
                 conflicts.push((sandbox.clone(), process.clone(), reason.to_string()));
@@ -99,7 +102,7 @@ mod tests {
     use super::*;
 
     /// Builds an entry with one instance for each address `10.0.0.N` in `last_octets`.
-    fn entry_with_addresses(key: &str, last_octets: &[u8]) -> DesiredProcessEntry {
+    fn entry_with_addresses(key: &str, last_octets: &[u8]) -> DesiredDaemonConfig {
         let instance = |(index, end): (usize, &u8)| DesiredContainerInstance {
             name: format!("{key}.{index}"),
             json: String::new(),
@@ -116,9 +119,9 @@ mod tests {
             }),
             directories: Some(Vec::new()),
         };
-        DesiredProcessEntry {
+        DesiredDaemonConfig {
             instances: last_octets.iter().enumerate().map(instance).collect(),
-            ..DesiredProcessEntry::default()
+            ..DesiredDaemonConfig::default()
         }
     }
 
@@ -138,7 +141,7 @@ mod tests {
         };
         let entries = ConfigReadResult::Good(now.iter().map(read).collect());
         let mut readings = ConfigReadResult::Good(BTreeMap::from([("app".to_string(), entries)]));
-        let before: BTreeMap<String, DesiredProcessEntry> = before
+        let before: BTreeMap<String, DesiredDaemonConfig> = before
             .iter()
             .map(|(name, last_octets)| {
                 (

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, ProcessesFileEntry, SandboxConfig};
+use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 use crate::lithos::instance::{
     self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec,
 };
@@ -19,7 +19,7 @@ use crate::lithos::tree::lifecycle::{
 pub fn describe_instance(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
-    entry: &ProcessesFileEntry,
+    entry: &ConfiguredProcess,
     index: u32,
     name: ContainerInstanceName,
 ) -> Result<DesiredContainerInstance, String> {

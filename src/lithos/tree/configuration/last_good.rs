@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::daemon::last_good;
 use crate::lithos::log::rotation::RotationRulesBySandbox;
 use crate::lithos::tree::lifecycle::{
-    ConfigReadResult, ContainerSupervisionStateMachine, DesiredProcessEntry, SandboxReadResults,
+    ConfigReadResult, ContainerSupervisionStateMachine, DesiredDaemonConfig, SandboxConfigReadResults,
 };
 use crate::sys::fs::replace;
 
@@ -25,7 +25,7 @@ pub fn write(runtime: &Path, lifecycle: &ContainerSupervisionStateMachine) -> io
 }
 
 /// Reads the saved entries, keyed by `SANDBOX/PROCESS`. Returns an empty map if the file does not exist.
-pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredProcessEntry>> {
+pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredDaemonConfig>> {
     Ok(last_good::read(&path(runtime))?.unwrap_or_default())
 }
 
@@ -36,7 +36,7 @@ pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredProcessEntry>>
 pub fn merge_rotation_rules(
     runtime: &Path,
     mut rules: RotationRulesBySandbox,
-    readings: &SandboxReadResults,
+    readings: &SandboxConfigReadResults,
 ) -> (RotationRulesBySandbox, Option<String>) {
     let path = runtime.join("last-good/rotation.json");
     let text = std::fs::read(&path).unwrap_or_default();
@@ -68,7 +68,7 @@ pub fn merge_rotation_rules(
 mod tests {
     use super::*;
     use crate::lithos::log::rotation::LogRotationRule;
-    use crate::lithos::tree::lifecycle::ProcessEntryReadResults;
+    use crate::lithos::tree::lifecycle::DaemonConfigReadResults;
 
     #[test]
     fn saves_and_reads_last_good_configuration() {
@@ -78,7 +78,7 @@ mod tests {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         let entries = [(
             "web".to_string(),
-            ConfigReadResult::Good(DesiredProcessEntry::default()),
+            ConfigReadResult::Good(DesiredDaemonConfig::default()),
         )]
         .into();
         lifecycle.configure(
@@ -101,10 +101,10 @@ mod tests {
             keep: 1,
         };
         let rules: RotationRulesBySandbox = [("app".into(), [("/log".into(), rule)].into())].into();
-        let sandbox = |sandbox: ConfigReadResult<ProcessEntryReadResults>| {
+        let sandbox = |sandbox: ConfigReadResult<DaemonConfigReadResults>| {
             ConfigReadResult::Good([("app".to_string(), sandbox)].into())
         };
-        let good = sandbox(ConfigReadResult::Good(ProcessEntryReadResults::new()));
+        let good = sandbox(ConfigReadResult::Good(DaemonConfigReadResults::new()));
         let none = || RotationRulesBySandbox::new();
         assert_eq!(merge_rotation_rules(&t.0, rules.clone(), &good).0, rules);
         for broken in [

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
-use super::lifecycle::DesiredProcessEntry;
+use super::lifecycle::DesiredDaemonConfig;
 use super::HELPER_PROCESS_NAME;
 use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::LithosMasterConfig;
@@ -28,13 +28,13 @@ const READ_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The inputs for loading the supervisor's configuration.
 #[derive(Debug, Clone)]
-pub struct ConfigLoadInputs<'a> {
+pub struct SupervisorConfigLoadParams<'a> {
     /// The parsed master file.
     pub master: &'a LithosMasterConfig,
     /// The absolute path of the master file.
     pub path: &'a Path,
     /// The currently active entries, which keep their IP addresses in case of a conflict.
-    pub active_entries: BTreeMap<&'a str, &'a DesiredProcessEntry>,
+    pub active_entries: BTreeMap<&'a str, &'a DesiredDaemonConfig>,
 }
 
 /// A loaded configuration and the time at which loading started.
@@ -78,13 +78,13 @@ impl ConfigLoadJob {
 impl BackgroundConfigLoader {
     /// Starts loading the configuration and cancels any load in progress. Returns the result immediately if
     /// no helper process could be started.
-    pub fn start(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
+    pub fn start(&mut self, source: &SupervisorConfigLoadParams<'_>) -> Option<TimestampedNodeConfig> {
         self.start_excluding(source, BTreeSet::new())
     }
 
     fn start_excluding(
         &mut self,
-        source: &ConfigLoadInputs<'_>,
+        source: &SupervisorConfigLoadParams<'_>,
         hung_sandboxes: BTreeSet<String>,
     ) -> Option<TimestampedNodeConfig> {
         self.cancel();
@@ -142,7 +142,7 @@ impl BackgroundConfigLoader {
     }
 
     /// Reads the helper's available output. Returns the configuration once loading is complete.
-    pub fn read_output(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
+    pub fn read_output(&mut self, source: &SupervisorConfigLoadParams<'_>) -> Option<TimestampedNodeConfig> {
         let job = self.0.as_mut()?;
         let before = job.process.received.len();
         if !job.process.read_output() {
@@ -162,7 +162,10 @@ impl BackgroundConfigLoader {
     }
 
     /// Kills the helper and restarts loading without the sandbox on which the helper hung or crashed.
-    pub fn skip_hung_sandbox(&mut self, source: &ConfigLoadInputs<'_>) -> Option<TimestampedNodeConfig> {
+    pub fn skip_hung_sandbox(
+        &mut self,
+        source: &SupervisorConfigLoadParams<'_>,
+    ) -> Option<TimestampedNodeConfig> {
         let failed_job = self.0.take()?;
         let (name, started_at) = (failed_job.last_sandbox_name(), failed_job.started_at);
         let mut hung_sandboxes = failed_job.hung_sandboxes;

@@ -14,22 +14,22 @@ use super::describe::describe_instance;
 use super::volume_paths::VolumePathResolver;
 use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{
-    self, sandboxes, LithosContainerConfig, LithosMasterConfig, ProcessEntryKind, ProcessesFileConfig,
-    ProcessesFileEntry, SandboxConfig,
+    self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
+    ProcessesFileConfig, SandboxConfig,
 };
 use crate::lithos::image::trust::ImageVerificationMode;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::instance::{self, ContainerInstanceName};
 use crate::lithos::log::rotation::{LogRotationRule, RotationRulesBySandbox};
 use crate::lithos::once::SingletonDaemonStateFiles;
-use crate::lithos::policy::OutputLogOwners;
+use crate::lithos::policy::SandboxesByLogFile;
 use crate::lithos::tree::lifecycle::{
-    split_name, ConfigReadResult, DesiredContainerInstance, DesiredProcessEntry, ProcessEntryReadResults,
-    SandboxReadResults,
+    split_name, ConfigReadResult, DaemonConfigReadResults, DesiredContainerInstance, DesiredDaemonConfig,
+    SandboxConfigReadResults,
 };
 use crate::lithos::{history, image, policy};
 use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 
 /// The error text for a configuration file whose read operation hangs. In a message, this text follows the
 /// file's name.
@@ -40,7 +40,7 @@ pub const READ_STALLED_MESSAGE: &str =
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LoadedNodeConfig {
     /// The per-sandbox and per-entry results, which are the input for the lifecycle state machine.
-    pub readings: SandboxReadResults,
+    pub readings: SandboxConfigReadResults,
     /// Error messages for the log.
     pub problems: Vec<String>,
     /// Log messages about settings that are accepted but may be unintended.
@@ -96,7 +96,7 @@ pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 pub fn read(
     master: &LithosMasterConfig,
     master_path: &Path,
-    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
     alternates: &ProcessesFileOverrides,
 ) -> LoadedNodeConfig {
     read_with_progress(
@@ -114,7 +114,7 @@ pub fn read(
 pub fn read_with_progress(
     master: &LithosMasterConfig,
     master_path: &Path,
-    active_entries: &BTreeMap<&str, &DesiredProcessEntry>,
+    active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
     alternates: &ProcessesFileOverrides,
     hung_sandboxes: &BTreeSet<String>,
     on_progress: &mut dyn FnMut(&str),
@@ -131,7 +131,7 @@ pub fn read_with_progress(
         warnings: Vec::new(),
         history: Vec::new(),
         rotation_rules: BTreeMap::new(),
-        logs: OutputLogOwners::default(),
+        logs: SandboxesByLogFile::default(),
         volume_paths: VolumePathResolver::default(),
     };
     let dir = master.sandboxes_dir(master_path);
@@ -165,15 +165,15 @@ pub fn read_with_progress(
 }
 
 /// Returns the desired state of an entry that must not run now. A job stays a job, so that its result is kept.
-fn without_instances(entry: &ProcessesFileEntry) -> DesiredProcessEntry {
-    DesiredProcessEntry {
-        is_job: entry.kind == ProcessEntryKind::Job,
-        ..DesiredProcessEntry::default()
+fn without_instances(entry: &ConfiguredProcess) -> DesiredDaemonConfig {
+    DesiredDaemonConfig {
+        is_job: entry.kind == ConfiguredProcessKind::Job,
+        ..DesiredDaemonConfig::default()
     }
 }
 
 /// A parsed container file, its fingerprint, and the identity of the image that contains it.
-type LoadedContainerFile = (LithosContainerConfig, u64, Option<FileIdentity>);
+type LoadedContainerFile = (LithosContainerConfig, u64, Option<InodeAndBirthTime>);
 
 /// The cache key for a container file: the image path, the file's path in the image, and the sandbox's
 /// `image-keys` and `image-files` settings.
@@ -192,7 +192,7 @@ struct ConfigFilesReader<'a> {
     warnings: Vec<String>,
     history: Vec<(String, String)>,
     rotation_rules: RotationRulesBySandbox,
-    logs: OutputLogOwners,
+    logs: SandboxesByLogFile,
     volume_paths: VolumePathResolver,
 }
 
@@ -202,7 +202,7 @@ impl ConfigFilesReader<'_> {
         text
     }
 
-    fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<ProcessEntryReadResults> {
+    fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<DaemonConfigReadResults> {
         if self.hung_sandboxes.contains(name) {
             return ConfigReadResult::Broken(self.record_problem(format!(
                 "sandbox {name}: a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold \
@@ -235,7 +235,7 @@ impl ConfigFilesReader<'_> {
         };
         let supervised = processes
             .iter()
-            .filter(|(_, entry)| entry.kind != ProcessEntryKind::Command);
+            .filter(|(_, entry)| entry.kind != ConfiguredProcessKind::Command);
         let entries = supervised.map(|(process, entry)| {
             if held.contains(process) {
                 self.warnings.push(format!(
@@ -286,8 +286,8 @@ impl ConfigFilesReader<'_> {
         sandbox_name: &str,
         sandbox: (&SandboxConfig, u64),
         process: &str,
-        entry: &ProcessesFileEntry,
-    ) -> ConfigReadResult<DesiredProcessEntry> {
+        entry: &ConfiguredProcess,
+    ) -> ConfigReadResult<DesiredDaemonConfig> {
         // An entry without instances does not need its image to exist.
         if entry.instances == 0 {
             return ConfigReadResult::Good(without_instances(entry));
@@ -306,8 +306,8 @@ impl ConfigFilesReader<'_> {
         sandbox_name: &str,
         (sandbox, sandbox_fingerprint): (&SandboxConfig, u64),
         process: &str,
-        entry: &ProcessesFileEntry,
-    ) -> Result<DesiredProcessEntry, String> {
+        entry: &ConfiguredProcess,
+    ) -> Result<DesiredDaemonConfig, String> {
         policy::ensure_no_violations(policy::check_instance_count(entry).into_iter().collect())?;
         policy::ensure_no_violations(policy::check_image(
             sandbox,
@@ -329,13 +329,13 @@ impl ConfigFilesReader<'_> {
         let key = format!("{sandbox_name}/{process}");
         self.volume_paths.add_entry(&key, sandbox, &container);
         self.origins.insert(key, origin);
-        Ok(DesiredProcessEntry {
+        Ok(DesiredDaemonConfig {
             surge_instances: (entry.instances..entry.instances + surge)
                 .map(build_instance)
                 .collect::<Result<_, String>>()?,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
-            is_job: entry.kind == ProcessEntryKind::Job,
+            is_job: entry.kind == ConfiguredProcessKind::Job,
         })
     }
 
@@ -343,7 +343,7 @@ impl ConfigFilesReader<'_> {
     fn read_container_file(
         &mut self,
         sandbox: &SandboxConfig,
-        entry: &ProcessesFileEntry,
+        entry: &ConfiguredProcess,
     ) -> Result<LoadedContainerFile, String> {
         let image = sandbox.image_dir.join(&entry.image);
         let trust_settings = (sandbox.image_keys.clone(), sandbox.image_files);
@@ -404,7 +404,7 @@ mod tests {
             super::read(&master, &path, &BTreeMap::new(), &ProcessesFileOverrides::new())
         }
 
-        fn web(&self) -> Option<ConfigReadResult<DesiredProcessEntry>> {
+        fn web(&self) -> Option<ConfigReadResult<DesiredDaemonConfig>> {
             match self.read().readings {
                 ConfigReadResult::Good(all) => match all.get("app") {
                     Some(ConfigReadResult::Good(entries)) => entries.get("web").cloned(),
@@ -478,7 +478,7 @@ mod tests {
         };
         assert_eq!(
             all.get("app"),
-            Some(&ConfigReadResult::Good(ProcessEntryReadResults::new()))
+            Some(&ConfigReadResult::Good(DaemonConfigReadResults::new()))
         );
         fs::remove_dir_all(host.0 .0.join("sandboxes")).unwrap();
         assert!(matches!(host.read().readings, ConfigReadResult::Broken(_)));
@@ -526,7 +526,7 @@ mod tests {
         );
         assert_eq!(
             host.web(),
-            Some(ConfigReadResult::Good(DesiredProcessEntry::default()))
+            Some(ConfigReadResult::Good(DesiredDaemonConfig::default()))
         );
         host.write(
             "processes/app.yaml",

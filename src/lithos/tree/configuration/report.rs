@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::tree::lifecycle::{ConfigReadResult, ProcessEntryReadResults, SandboxReadResults};
+use crate::lithos::tree::lifecycle::{ConfigReadResult, DaemonConfigReadResults, SandboxConfigReadResults};
 use crate::sys::fs::replace;
 use crate::sys::poll;
 use crate::sys::time::MonotonicTime;
@@ -98,7 +98,10 @@ pub fn wait_for_next(
 }
 
 /// Builds the reload report from the errors in `readings`.
-pub fn from_read_results(readings: &SandboxReadResults, started_at: MonotonicTime) -> ConfigReloadReport {
+pub fn from_read_results(
+    readings: &SandboxConfigReadResults,
+    started_at: MonotonicTime,
+) -> ConfigReloadReport {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut add_problem = |sandbox: &str, text: &String| {
         problems.entry(sandbox.into()).or_default().push(text.clone());
@@ -115,7 +118,7 @@ pub fn from_read_results(readings: &SandboxReadResults, started_at: MonotonicTim
 }
 
 fn sandbox_errors(
-    sandbox: &ConfigReadResult<ProcessEntryReadResults>,
+    sandbox: &ConfigReadResult<DaemonConfigReadResults>,
 ) -> Box<dyn Iterator<Item = &String> + '_> {
     match sandbox {
         ConfigReadResult::Broken(text) => Box::new(std::iter::once(text)),

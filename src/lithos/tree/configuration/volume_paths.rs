@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 use crate::lithos::policy;
-use crate::lithos::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxReadResults};
+use crate::lithos::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxConfigReadResults};
 use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll;
@@ -43,7 +43,7 @@ impl VolumePathResolver {
     }
 
     /// Resolves all recorded paths and stores the results in the instances of `readings`.
-    pub fn resolve_into(self, readings: &mut SandboxReadResults) {
+    pub fn resolve_into(self, readings: &mut SandboxConfigReadResults) {
         let all: BTreeSet<ConfiguredVolumePath> = self.0.values().flatten().cloned().collect();
         let resolved = resolve_with_timeout(&all);
         let ConfigReadResult::Good(sandboxes) = readings else {

@@ -8,8 +8,8 @@ use crate::daemon::handover::{claim, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::knot::message::{self, ContainerExitStatus, KnotStartChannelMessage};
-use crate::lithos::tree::lifecycle::{ContainerExitDetails, ContainerStateEvent};
-use crate::lithos::tree::takeover::handover::ContainerHandoverState;
+use crate::lithos::tree::lifecycle::{ContainerExitDetails, ContainerLifecycleEvent};
+use crate::lithos::tree::takeover::handover::ContainerReexecSnapshot;
 use crate::metrics::instance::InstanceExitCause;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::pidfd;
@@ -62,7 +62,7 @@ impl ContainerHandle {
     }
 
     /// Restores a handle that `lithos_tree` saved before it re-executed itself.
-    pub fn inherited(handover: ContainerHandoverState) -> ContainerHandle {
+    pub fn inherited(handover: ContainerReexecSnapshot) -> ContainerHandle {
         ContainerHandle {
             setup_process: handover.outer.map(|pid| ChildProcess {
                 pid,
@@ -79,9 +79,9 @@ impl ContainerHandle {
 
     /// Sets whether the handle's descriptors stay open when `lithos_tree` re-executes itself. Returns the
     /// data from which the new program restores the handle.
-    pub fn prepare_handover(&self, inheritable: bool) -> ContainerHandoverState {
+    pub fn prepare_handover(&self, inheritable: bool) -> ContainerReexecSnapshot {
         let channel = self.channel.as_ref();
-        ContainerHandoverState {
+        ContainerReexecSnapshot {
             outer: self.setup_process.as_ref().map(|child| child.pid),
             inner: self.init_pid,
             is_child: self.is_child,
@@ -116,7 +116,7 @@ impl ContainerHandle {
     }
 
     /// Reads all pending messages from `lithos_knot` and returns the resulting events.
-    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerStateEvent> {
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerLifecycleEvent> {
         let mut events = Vec::new();
         while let Some(channel) = &self.channel {
             match channel.receive() {
@@ -140,11 +140,11 @@ impl ContainerHandle {
         name: &str,
         message: KnotStartChannelMessage,
         journal: &DaemonLogger,
-    ) -> Option<ContainerStateEvent> {
+    ) -> Option<ContainerLifecycleEvent> {
         match message {
             KnotStartChannelMessage::Started(pid) if pid > 1 && self.init_pid.is_none() => {
                 (self.init_pid, self.is_child) = (Some(pid), true);
-                return Some(ContainerStateEvent::Started(pid));
+                return Some(ContainerLifecycleEvent::Started(pid));
             }
             KnotStartChannelMessage::Started(_) => {}
             KnotStartChannelMessage::Origin(origin) => self.origin = Some(origin),
@@ -154,7 +154,7 @@ impl ContainerHandle {
             }
             KnotStartChannelMessage::Exit(outcome) if outcome.restarts => {
                 journal.info(&format!("{name}: process {outcome}, restarting"));
-                return Some(ContainerStateEvent::Restarted(container_exit(
+                return Some(ContainerLifecycleEvent::Restarted(container_exit(
                     outcome.normal,
                     Some(&outcome),
                     None,
@@ -179,14 +179,14 @@ impl ContainerHandle {
 }
 
 /// Converts a readiness report into an event, and logs a warning if the readiness check timed out.
-pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerStateEvent {
+pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> ContainerLifecycleEvent {
     if !is_ready {
         journal.warn(&format!(
             "{name} did not become ready within its readiness timeout; check the container's log and \
              its `ready` settings"
         ));
     }
-    ContainerStateEvent::Ready(is_ready)
+    ContainerLifecycleEvent::Ready(is_ready)
 }
 
 /// Converts a container's outcome and wait status into the exit description that the lifecycle state machine

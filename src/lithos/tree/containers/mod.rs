@@ -20,12 +20,12 @@ use self::launcher::LithosKnotLauncher;
 use self::records::ContainerRecordStore;
 use self::sockets::{ListenSocketKey, ListenSocketPool};
 use super::lifecycle::{
-    ContainerStateEvent, DesiredContainerInstance, LiveContainerInfo, StartBlockingContainer,
+    ContainerLifecycleEvent, DesiredContainerInstance, RunningContainerRecordFields, StartBlockingContainer,
 };
-use super::takeover::handover::ContainerHandoverState;
+use super::takeover::handover::ContainerReexecSnapshot;
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerState};
+use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerStatusRecord};
 use crate::sys::process::{self, ChildWaitStatus};
 use crate::sys::time::MonotonicTime;
 
@@ -114,7 +114,7 @@ impl ContainerManager {
     }
 
     /// Reads the status that the `lithos_knot` of a running container has written to disk.
-    pub fn knot_status(&self, name: &str) -> Option<RunningContainerState> {
+    pub fn knot_status(&self, name: &str) -> Option<RunningContainerStatusRecord> {
         self.records.knot_status(name)
     }
 
@@ -130,7 +130,7 @@ impl ContainerManager {
         instance: &DesiredContainerInstance,
         in_use: &[&DesiredContainerInstance],
         journal: &DaemonLogger,
-    ) -> Option<ContainerStateEvent> {
+    ) -> Option<ContainerLifecycleEvent> {
         let name = &instance.name;
         self.sockets.reset_blocking_mode(instance, in_use.iter().copied());
         let opened = self.sockets.open_for(instance);
@@ -139,7 +139,7 @@ impl ContainerManager {
             Err(reason) => {
                 journal.error(&format!("{name}: {reason}"));
                 self.start_failures.push((name.clone(), reason.to_string()));
-                return Some(ContainerStateEvent::Failed { counted: false });
+                return Some(ContainerLifecycleEvent::Failed { counted: false });
             }
         };
         let mut sockets = self.sockets.fds_for(instance);
@@ -185,13 +185,13 @@ impl ContainerManager {
     }
 
     /// Reads pending messages from a container's `lithos_knot` and returns the resulting events.
-    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerStateEvent> {
+    pub fn read_messages(&mut self, name: &str, journal: &DaemonLogger) -> Vec<ContainerLifecycleEvent> {
         let Some(live) = self.handles.get_mut(name) else {
             return Vec::new();
         };
         let mut events = live.read_messages(name, journal);
         // The init process may have been killed and reaped before `lithos_knot` reported its PID.
-        let is_gone = |event: &ContainerStateEvent| matches!(event, ContainerStateEvent::Started(pid) if is_reaped(*pid));
+        let is_gone = |event: &ContainerLifecycleEvent| matches!(event, ContainerLifecycleEvent::Started(pid) if is_reaped(*pid));
         if events.iter().any(is_gone) {
             events.extend(self.remove_exited(name, None, journal));
         } else if live.is_lost() {
@@ -212,7 +212,7 @@ impl ContainerManager {
         name: &str,
         status: Option<ChildWaitStatus>,
         journal: &DaemonLogger,
-    ) -> Vec<ContainerStateEvent> {
+    ) -> Vec<ContainerLifecycleEvent> {
         let live = self.handles.get_mut(name);
         let mut events = live
             .map(|live| live.read_messages(name, journal))
@@ -226,7 +226,7 @@ impl ContainerManager {
         name: &str,
         status: Option<ChildWaitStatus>,
         journal: &DaemonLogger,
-    ) -> Option<ContainerStateEvent> {
+    ) -> Option<ContainerLifecycleEvent> {
         let live = self.handles.remove(name)?;
         if let Some(reason) = &live.failure {
             return Some(self.report_start_failure(name, reason, journal));
@@ -267,7 +267,7 @@ impl ContainerManager {
         } else {
             journal.error(&line)
         }
-        Some(ContainerStateEvent::Exited(container_exit(
+        Some(ContainerLifecycleEvent::Exited(container_exit(
             normal,
             outcome.as_deref(),
             status,
@@ -289,7 +289,7 @@ impl ContainerManager {
         pid: i32,
         status: ChildWaitStatus,
         journal: &DaemonLogger,
-    ) -> Option<(String, Vec<ContainerStateEvent>)> {
+    ) -> Option<(String, Vec<ContainerLifecycleEvent>)> {
         let is_setup_process =
             |live: &ContainerHandle| live.setup_process.as_ref().is_some_and(|child| child.pid == pid);
         let mut handles = self.handles.iter();
@@ -310,7 +310,7 @@ impl ContainerManager {
         name: &str,
         status: ChildWaitStatus,
         journal: &DaemonLogger,
-    ) -> Vec<ContainerStateEvent> {
+    ) -> Vec<ContainerLifecycleEvent> {
         let mut events = self.read_messages(name, journal);
         if let Some(live) = self.handles.get_mut(name) {
             live.setup_process = None;
@@ -334,7 +334,7 @@ impl ContainerManager {
         &mut self,
         now: MonotonicTime,
         journal: &DaemonLogger,
-    ) -> Vec<(String, ContainerStateEvent)> {
+    ) -> Vec<(String, ContainerLifecycleEvent)> {
         if self.next_readiness_poll.is_none_or(|at| at > now) {
             return Vec::new();
         }
@@ -408,7 +408,13 @@ impl ContainerManager {
     }
 
     /// Writes the on-disk record of a running container.
-    pub fn write_record(&self, name: &str, pid: i32, state: LiveContainerInfo<'_>, journal: &DaemonLogger) {
+    pub fn write_record(
+        &self,
+        name: &str,
+        pid: i32,
+        state: RunningContainerRecordFields<'_>,
+        journal: &DaemonLogger,
+    ) {
         let uses_cgroup = self.cleaner.cgroups.is_some();
         let record = records::ContainerRecord::new(name, pid, state, &self.launcher.master, uses_cgroup);
         let record = records::ContainerRecord {
@@ -459,7 +465,7 @@ impl ContainerManager {
         &self,
         inheritable: bool,
     ) -> (
-        BTreeMap<String, ContainerHandoverState>,
+        BTreeMap<String, ContainerReexecSnapshot>,
         Vec<(ListenSocketKey, i32)>,
     ) {
         let handles = self.handles.iter();
@@ -473,7 +479,7 @@ impl ContainerManager {
     /// were deleted or because `runtime-dir` has changed.
     pub fn inherit(
         &mut self,
-        handles: BTreeMap<String, ContainerHandoverState>,
+        handles: BTreeMap<String, ContainerReexecSnapshot>,
         sockets: Vec<(ListenSocketKey, i32)>,
         journal: &DaemonLogger,
     ) -> Vec<(String, i32)> {
@@ -524,10 +530,10 @@ impl ContainerManager {
         name: &str,
         reason: &str,
         journal: &DaemonLogger,
-    ) -> ContainerStateEvent {
+    ) -> ContainerLifecycleEvent {
         journal.error(&format!("Container {name:?} could not be started: {reason}"));
         self.start_failures.push((name.to_string(), reason.to_string()));
-        ContainerStateEvent::Failed { counted: true }
+        ContainerLifecycleEvent::Failed { counted: true }
     }
 
     /// Returns the name and reason of each start that has failed since the last call.

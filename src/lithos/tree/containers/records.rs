@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::RunningContainerState;
-use crate::lithos::tree::lifecycle::{split_name, ContainerResourceClaims, LiveContainerInfo};
+use crate::lithos::knot::message::RunningContainerStatusRecord;
+use crate::lithos::tree::lifecycle::{split_name, ClaimedDirsAndAddress, RunningContainerRecordFields};
 use crate::sys::cgroup::scope_name;
 use crate::sys::fs::replace;
 use crate::sys::proc;
@@ -36,20 +36,20 @@ pub struct ContainerRecord {
     /// The container's start time.
     pub started_at: MonotonicTime,
     /// The container's restart backoff state.
-    pub throttle: RestartThrottleState,
+    pub throttle: SavedRestartBackoff,
     /// The fingerprints of the files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<ContainerConfigFingerprints>,
     /// The persistent directories and IP address that the container uses. `None` in records written by older
     /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<ContainerResourceClaims>,
+    pub claims: Option<ClaimedDirsAndAddress>,
 }
 
 /// The persisted state that determines a container's restart backoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RestartThrottleState {
+pub struct SavedRestartBackoff {
     /// The number of consecutive times that the container exited soon after starting, before its current
     /// start.
     #[serde(rename = "ends")]
@@ -113,8 +113,8 @@ impl ContainerRecordStore {
 
     /// Reads the status of a running container's `lithos_knot`. Returns `None` if there is no status, as with
     /// older versions of `lithos_knot`.
-    pub fn knot_status(&self, name: &str) -> Option<RunningContainerState> {
-        RunningContainerState::parse(&self.exit_text(name)?)
+    pub fn knot_status(&self, name: &str) -> Option<RunningContainerStatusRecord> {
+        RunningContainerStatusRecord::parse(&self.exit_text(name)?)
     }
 
     /// Reads the `.exit` file in which `lithos_knot` stores its status or the exit outcome of the container's
@@ -124,8 +124,8 @@ impl ContainerRecordStore {
     }
 
     /// Reads all records and collects an error message for each unreadable one.
-    pub fn read_all(&self) -> ContainerRecordScan {
-        let mut found = ContainerRecordScan::default();
+    pub fn read_all(&self) -> LoadedContainerRecords {
+        let mut found = LoadedContainerRecords::default();
         for dir in found.entries(&self.0) {
             for path in found.entries(&dir) {
                 if path.extension().is_none_or(|extension| extension != "json") {
@@ -143,7 +143,7 @@ impl ContainerRecordStore {
 
 /// The result of reading all container records.
 #[derive(Debug, Default)]
-pub struct ContainerRecordScan {
+pub struct LoadedContainerRecords {
     /// The records that could be read.
     pub records: Vec<ContainerRecord>,
     /// One error message for each unreadable record or directory.
@@ -153,7 +153,7 @@ pub struct ContainerRecordScan {
     pub permission_error: Option<String>,
 }
 
-impl ContainerRecordScan {
+impl LoadedContainerRecords {
     fn add_error(&mut self, kind: &str, path: &Path, error: &io::Error) {
         let message = format!("{kind} {}: {error}", path.display());
         if error.kind() == io::ErrorKind::PermissionDenied {
@@ -192,7 +192,7 @@ impl ContainerRecord {
     pub fn new(
         name: &str,
         pid: i32,
-        alive: LiveContainerInfo<'_>,
+        alive: RunningContainerRecordFields<'_>,
         master: &Path,
         uses_cgroup: bool,
     ) -> ContainerRecord {
@@ -206,7 +206,7 @@ impl ContainerRecord {
             boot_id: proc::boot_id(),
             cgroup: group.unwrap_or_default(),
             started_at: alive.started.unwrap_or_default(),
-            throttle: RestartThrottleState {
+            throttle: SavedRestartBackoff {
                 rapid_exits: alive.rapid_exits,
             },
             origin: None,
@@ -232,7 +232,7 @@ mod tests {
             boot_id: "b".into(),
             cgroup: String::new(),
             started_at: MonotonicTime::from_millis(9),
-            throttle: RestartThrottleState { rapid_exits: 2 },
+            throttle: SavedRestartBackoff { rapid_exits: 2 },
             origin: None,
             claims: None,
         };

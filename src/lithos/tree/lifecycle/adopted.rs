@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::claims::ContainerResourceClaims;
-use super::desired::{split_name, DesiredProcessEntry};
+use super::claims::ClaimedDirsAndAddress;
+use super::desired::{split_name, DesiredDaemonConfig};
 use super::exit_history::ContainerExitHistory;
-use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
-use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
+use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerSupervisionStateMachine;
 use crate::lithos::instance::ContainerInstanceConfig;
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 use crate::sys::time::MonotonicTime;
 
 /// A container that was already running when the supervisor started.
@@ -23,7 +23,7 @@ pub struct DiscoveredContainer {
     /// The JSON description of the instance that the container runs.
     pub json: String,
     /// The identity of the container's image, if known.
-    pub image: Option<FileIdentity>,
+    pub image: Option<InodeAndBirthTime>,
     /// The start time. An unknown start time is treated as the time of adoption.
     pub started: Option<MonotonicTime>,
     /// The number of consecutive times that the container exited soon after starting, before its current
@@ -33,20 +33,20 @@ pub struct DiscoveredContainer {
     pub ready: Option<bool>,
     /// The directories and IP address listed in the container's record. `None` if an older version started
     /// the container.
-    pub claims: Option<ContainerResourceClaims>,
+    pub claims: Option<ClaimedDirsAndAddress>,
 }
 
 impl ContainerSupervisionStateMachine {
     /// Applies the saved configuration `last_good` to each entry whose configuration has not been read
     /// successfully yet.
-    pub fn restore(&mut self, last_good: BTreeMap<String, DesiredProcessEntry>) {
+    pub fn restore(&mut self, last_good: BTreeMap<String, DesiredDaemonConfig>) {
         for (key, entry) in last_good {
             let group = self
                 .groups
                 .entry(key)
-                .or_insert_with(ProcessEntryInstances::unknown);
-            if group.desired == DesiredProcessEntryState::Unknown {
-                group.desired = DesiredProcessEntryState::Is(entry);
+                .or_insert_with(DaemonInstanceGroup::unknown);
+            if group.desired == DesiredDaemonConfigStatus::Unknown {
+                group.desired = DesiredDaemonConfigStatus::Is(entry);
             }
         }
     }
@@ -61,7 +61,7 @@ impl ContainerSupervisionStateMachine {
         let group = self
             .groups
             .entry(key.to_string())
-            .or_insert_with(ProcessEntryInstances::unknown);
+            .or_insert_with(DaemonInstanceGroup::unknown);
         if group.slots.get(&index).is_some_and(|slot| slot.json().is_some()) {
             return false;
         }
@@ -69,13 +69,13 @@ impl ContainerSupervisionStateMachine {
         if is_job {
             self.started_jobs.insert(key.to_string(), found.json.clone());
         }
-        let state = ContainerInstanceSlotState::Running {
+        let state = ContainerLifecyclePhase::Running {
             pid: found.pid,
             json: found.json,
             ready: is_job || found.ready == Some(true),
             stop: false,
         };
-        let slot = ContainerInstanceSlot {
+        let slot = SupervisedContainerInstance {
             state,
             started: Some(found.started.unwrap_or(now).min(now)),
             rapid_exits: found.rapid_exits,

@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::desired::{split_name, DesiredContainerInstance};
-use super::group::{DesiredProcessEntryState, ProcessEntryInstances};
-use super::slot::ContainerInstanceSlot;
+use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
+use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::lithos::policy::BridgeAddress;
 
@@ -46,7 +46,7 @@ impl PersistentDirectory {
 /// The persistent directories and the bridge IP address that a container uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ContainerResourceClaims {
+pub struct ClaimedDirsAndAddress {
     /// The host directories of the container's persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "places")]
@@ -56,8 +56,8 @@ pub struct ContainerResourceClaims {
     pub address: Option<BridgeAddress>,
 }
 
-impl ContainerResourceClaims {
-    fn without(mut self, other: &ContainerResourceClaims) -> ContainerResourceClaims {
+impl ClaimedDirsAndAddress {
+    fn without(mut self, other: &ClaimedDirsAndAddress) -> ClaimedDirsAndAddress {
         self.directories.retain(|directory| {
             !other
                 .directories
@@ -72,7 +72,7 @@ impl ContainerResourceClaims {
 
     /// Returns a description of a resource that both sets of claims contain. Nested directories count as the
     /// same resource.
-    fn describe_conflict(&self, other: &ContainerResourceClaims) -> Option<String> {
+    fn describe_conflict(&self, other: &ClaimedDirsAndAddress) -> Option<String> {
         let overlaps = |directory: &&PersistentDirectory| {
             let mut others = other.directories.iter();
             others.any(|other_dir| directory.is_within(other_dir) || other_dir.is_within(directory))
@@ -106,16 +106,16 @@ pub struct StartBlockingContainer {
 /// Returns `None` if the container cannot block another container's start, for example because it keeps
 /// running. Returns `Some(Err(()))` if its resources are unknown.
 fn claims_to_be_released(
-    group: &ProcessEntryInstances,
+    group: &DaemonInstanceGroup,
     index: u32,
-    slot: &ContainerInstanceSlot,
-) -> Option<Result<ContainerResourceClaims, ()>> {
+    slot: &SupervisedContainerInstance,
+) -> Option<Result<ClaimedDirsAndAddress, ()>> {
     // Return early in the common case that the container uses no persistent directory or IP address. This
     // function runs for all other containers on every start.
     let has_any = slot
         .claims
         .as_ref()
-        .is_none_or(|claims| *claims != ContainerResourceClaims::default());
+        .is_none_or(|claims| *claims != ClaimedDirsAndAddress::default());
     if slot.json().is_none() || !has_any {
         return None;
     }
@@ -123,8 +123,8 @@ fn claims_to_be_released(
     let will_exit = match group.desired {
         // Assume that a container with an unknown configuration will exit too. A previous supervisor may have
         // asked it to stop and then died.
-        DesiredProcessEntryState::Unknown | DesiredProcessEntryState::Removed => true,
-        DesiredProcessEntryState::Is(_) => next.is_none_or(|next| !slot.matches(next)),
+        DesiredDaemonConfigStatus::Unknown | DesiredDaemonConfigStatus::Removed => true,
+        DesiredDaemonConfigStatus::Is(_) => next.is_none_or(|next| !slot.matches(next)),
     };
     if !will_exit && !slot.is_stopping() {
         return None;
@@ -140,16 +140,16 @@ fn claims_to_be_released(
 /// Returns a container that must exit before `instance` of the entry `key` can start. `slot` is the
 /// instance's current state, if it has any.
 pub fn find_blocker(
-    groups: &BTreeMap<String, ProcessEntryInstances>,
+    groups: &BTreeMap<String, DaemonInstanceGroup>,
     key: &str,
     instance: &DesiredContainerInstance,
-    slot: Option<&ContainerInstanceSlot>,
+    slot: Option<&SupervisedContainerInstance>,
 ) -> Option<StartBlockingContainer> {
     let mut needed = instance.claims()?;
     if let Some(slot) = slot.filter(|slot| slot.started.is_some()) {
         needed = needed.without(slot.claims.as_ref()?);
     }
-    if needed == ContainerResourceClaims::default() {
+    if needed == ClaimedDirsAndAddress::default() {
         return None;
     }
     let sandbox = |key: &str| key.split('/').next().unwrap_or_default().to_string();
@@ -213,7 +213,7 @@ impl ContainerSupervisionStateMachine {
                 .groups
                 .get_mut(other)
                 .and_then(|group| group.slots.get_mut(index));
-            if slot.is_some_and(ContainerInstanceSlot::mark_stopping) {
+            if slot.is_some_and(SupervisedContainerInstance::mark_stopping) {
                 actions.push(ContainerSupervisorAction::Stop(format!("{other}.{index}")));
             }
         }
@@ -225,7 +225,8 @@ impl ContainerSupervisionStateMachine {
 mod tests {
     use super::super::tests::{action_strings, at, discovered_container, entry};
     use super::super::{
-        ConfigReadResult, ContainerStateEvent, DesiredProcessEntry, DiscoveredContainer, SandboxReadResults,
+        ConfigReadResult, ContainerLifecycleEvent, DesiredDaemonConfig, DiscoveredContainer,
+        SandboxConfigReadResults,
     };
     use super::*;
 
@@ -233,8 +234,8 @@ mod tests {
 
     /// Builds a configuration from pairs of `SANDBOX/PROCESS` and directory. A key that ends in `+` uses a
     /// rolling update with one surge instance.
-    fn config_with_directories(entries: &[(&str, &str)]) -> SandboxReadResults {
-        let mut sandboxes: BTreeMap<String, ConfigReadResult<super::super::ProcessEntryReadResults>> =
+    fn config_with_directories(entries: &[(&str, &str)]) -> SandboxConfigReadResults {
+        let mut sandboxes: BTreeMap<String, ConfigReadResult<super::super::DaemonConfigReadResults>> =
             BTreeMap::new();
         for (key, path) in entries {
             let (key, rolling) = (key.trim_end_matches('+'), key.ends_with('+'));
@@ -254,7 +255,7 @@ mod tests {
                 }]);
                 instance
             };
-            let entry = DesiredProcessEntry {
+            let entry = DesiredDaemonConfig {
                 instances: vec![build_instance(0)],
                 surge_instances: if rolling { vec![build_instance(1)] } else { vec![] },
                 max_unavailable: rolling.then_some(0),
@@ -272,10 +273,10 @@ mod tests {
         for (key, _) in entries {
             let name = format!("{}.0", key.trim_end_matches('+'));
             assert_eq!(
-                lifecycle.handle(&name, ContainerStateEvent::Started(5), at(0)),
+                lifecycle.handle(&name, ContainerLifecycleEvent::Started(5), at(0)),
                 []
             );
-            lifecycle.handle(&name, ContainerStateEvent::Ready(true), at(0));
+            lifecycle.handle(&name, ContainerLifecycleEvent::Ready(true), at(0));
         }
         lifecycle
     }
@@ -305,7 +306,11 @@ mod tests {
             let text = serde_json::to_string(&lifecycle).unwrap();
             let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
             assert_eq!(
-                action_strings(&lifecycle.handle("a/old.0", ContainerStateEvent::Exited(FAILED_EXIT), at(3))),
+                action_strings(&lifecycle.handle(
+                    "a/old.0",
+                    ContainerLifecycleEvent::Exited(FAILED_EXIT),
+                    at(3)
+                )),
                 ["clean a/old.0 for good"]
             );
             assert_eq!(
@@ -321,7 +326,7 @@ mod tests {
         let mut lifecycle = running_lifecycle(&both);
         // One container crashes while the other is being stopped.
         lifecycle.configure(&config_with_directories(&both[..1]), at(5000));
-        let actions = lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), at(6000));
+        let actions = lifecycle.handle("a/one.0", ContainerLifecycleEvent::Exited(FAILED_EXIT), at(6000));
         assert_eq!(action_strings(&actions), ["clean a/one.0", "start a/one.0 /srv"]);
         let mut lifecycle = running_lifecycle(&[("a/old", "/srv")]);
         let actions = lifecycle.configure(
@@ -348,9 +353,10 @@ mod tests {
                 2,
                 "{actions:?}"
             );
-            lifecycle.handle("a/one.0", ContainerStateEvent::Exited(FAILED_EXIT), at(2));
+            lifecycle.handle("a/one.0", ContainerLifecycleEvent::Exited(FAILED_EXIT), at(2));
             lifecycle.tick(at(2));
-            let mut actions = lifecycle.handle("a/two.0", ContainerStateEvent::Exited(FAILED_EXIT), at(3));
+            let mut actions =
+                lifecycle.handle("a/two.0", ContainerLifecycleEvent::Exited(FAILED_EXIT), at(3));
             actions.extend(lifecycle.tick(at(3)));
             let started = action_strings(&actions);
             assert!(started.contains(&"start a/one.0 /2".to_string()), "{started:?}");

@@ -10,7 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 /// the entry is configured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ContainerCounters {
+pub struct ContainerStartExitCounters {
     /// The number of starts, including failed starts.
     pub started: u64,
     /// The number of container exits, including failed starts.
@@ -46,14 +46,14 @@ pub struct SupervisorCounters {
     /// The number of main loop iterations.
     pub turns: u64,
     /// The totals over all entries, including removed entries.
-    pub total: ContainerCounters,
+    pub total: ContainerStartExitCounters,
     /// The counters of each entry, keyed by `SANDBOX/PROCESS`.
-    pub entries: BTreeMap<String, ContainerCounters>,
+    pub entries: BTreeMap<String, ContainerStartExitCounters>,
 }
 
 impl SupervisorCounters {
     /// Applies `change` to both the counters of `entry` and the totals.
-    pub fn update(&mut self, entry: &str, change: impl Fn(&mut ContainerCounters)) {
+    pub fn update(&mut self, entry: &str, change: impl Fn(&mut ContainerStartExitCounters)) {
         change(&mut self.total);
         match self.entries.get_mut(entry) {
             Some(counts) => change(counts),

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::claims::{ContainerResourceClaims, PersistentDirectory};
+use super::claims::{ClaimedDirsAndAddress, PersistentDirectory};
 use crate::lithos::config::sandbox::OutputLogFormat;
 use crate::lithos::policy::BridgeAddress;
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 
 /// The desired configuration of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct DesiredContainerInstance {
     /// The identity of the image that the image name resolves to. A container that runs another image is
     /// replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<FileIdentity>,
+    pub image: Option<InodeAndBirthTime>,
     /// The minimum time between two starts.
     #[serde(with = "crate::sys::time::duration_as_millis")]
     pub restart_timeout: Duration,
@@ -70,7 +70,7 @@ const MIN_PROBATION: Duration = Duration::from_secs(1);
 impl DesiredContainerInstance {
     /// Returns whether a container with the given JSON description and image is up to date. An unknown image
     /// matches any image.
-    pub fn matches(&self, json: &str, image: Option<FileIdentity>) -> bool {
+    pub fn matches(&self, json: &str, image: Option<InodeAndBirthTime>) -> bool {
         let image_differs = self
             .image
             .zip(image)
@@ -80,8 +80,8 @@ impl DesiredContainerInstance {
 
     /// Returns the persistent directories and IP address that the instance uses, or `None` if they are
     /// unknown.
-    pub fn claims(&self) -> Option<ContainerResourceClaims> {
-        Some(ContainerResourceClaims {
+    pub fn claims(&self) -> Option<ClaimedDirsAndAddress> {
+        Some(ClaimedDirsAndAddress {
             directories: self.directories.clone()?,
             address: self.address.clone(),
         })
@@ -134,7 +134,7 @@ pub struct HostListenSocketSpec {
 
 /// The desired instances and the rolling update settings of one entry in a processes file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DesiredProcessEntry {
+pub struct DesiredDaemonConfig {
     /// The regular instances, ordered by index from 0.
     pub instances: Vec<DesiredContainerInstance>,
     /// The additional instances that run only during a rolling update (`max-surge`). Their indexes follow the
@@ -163,11 +163,12 @@ pub enum ConfigReadResult<T> {
 }
 
 /// The read results of one sandbox's daemon and job entries, keyed by process name.
-pub type ProcessEntryReadResults = BTreeMap<String, ConfigReadResult<DesiredProcessEntry>>;
+pub type DaemonConfigReadResults = BTreeMap<String, ConfigReadResult<DesiredDaemonConfig>>;
 /// The read results of all sandboxes, keyed by sandbox name.
-pub type SandboxReadResults = ConfigReadResult<BTreeMap<String, ConfigReadResult<ProcessEntryReadResults>>>;
+pub type SandboxConfigReadResults =
+    ConfigReadResult<BTreeMap<String, ConfigReadResult<DaemonConfigReadResults>>>;
 
-impl DesiredProcessEntry {
+impl DesiredDaemonConfig {
     /// Returns the regular or surge instance with the given index.
     pub fn instance(&self, index: u32) -> Option<&DesiredContainerInstance> {
         self.all_instances().nth(usize::try_from(index).ok()?)
@@ -188,34 +189,34 @@ pub fn split_name(name: &str) -> Option<(&str, u32)> {
 }
 
 /// The result of looking up a `SANDBOX/PROCESS` entry in a newly read configuration.
-pub enum ConfigEntryLookup {
+pub enum DaemonConfigLookupResult {
     /// The entry or its sandbox is unreadable or invalid.
     Unreadable,
     /// The entry is not in the configuration.
     Removed,
     /// The entry is valid and has this configuration.
-    Configured(DesiredProcessEntry),
+    Configured(DesiredDaemonConfig),
 }
 
 /// Looks up the entry `key` (`SANDBOX/PROCESS`) in `readings`.
-pub fn look_up_entry(readings: &SandboxReadResults, key: &str) -> ConfigEntryLookup {
+pub fn look_up_entry(readings: &SandboxConfigReadResults, key: &str) -> DaemonConfigLookupResult {
     let (ConfigReadResult::Good(sandboxes), Some((sandbox, process))) = (readings, key.split_once('/'))
     else {
-        return ConfigEntryLookup::Unreadable;
+        return DaemonConfigLookupResult::Unreadable;
     };
     match sandboxes.get(sandbox) {
-        None => ConfigEntryLookup::Removed,
-        Some(ConfigReadResult::Broken(_)) => ConfigEntryLookup::Unreadable,
+        None => DaemonConfigLookupResult::Removed,
+        Some(ConfigReadResult::Broken(_)) => DaemonConfigLookupResult::Unreadable,
         Some(ConfigReadResult::Good(entries)) => match entries.get(process) {
-            None => ConfigEntryLookup::Removed,
-            Some(ConfigReadResult::Broken(_)) => ConfigEntryLookup::Unreadable,
-            Some(ConfigReadResult::Good(entry)) => ConfigEntryLookup::Configured(entry.clone()),
+            None => DaemonConfigLookupResult::Removed,
+            Some(ConfigReadResult::Broken(_)) => DaemonConfigLookupResult::Unreadable,
+            Some(ConfigReadResult::Good(entry)) => DaemonConfigLookupResult::Configured(entry.clone()),
         },
     }
 }
 
 /// Returns the `SANDBOX/PROCESS` keys of all valid entries.
-pub(super) fn valid_entry_keys(readings: &SandboxReadResults) -> Vec<String> {
+pub(super) fn valid_entry_keys(readings: &SandboxConfigReadResults) -> Vec<String> {
     let ConfigReadResult::Good(sandboxes) = readings else {
         return Vec::new();
     };

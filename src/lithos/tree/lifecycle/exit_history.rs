@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerExitDetails;
 use crate::metrics::instance::{
     InstanceExitCause, InstanceStateMetric, ServiceInstancePhase, MAX_REPORTED_EXIT_INTERVAL_SECS,
@@ -75,7 +75,7 @@ impl ContainerExitHistory {
     }
 }
 
-impl ContainerInstanceSlot {
+impl SupervisedContainerInstance {
     /// Returns whether the exit completes a batch of work, meaning that the process became ready and then
     /// exited normally.
     pub fn completes_run(&self, end: &ContainerExitDetails) -> bool {
@@ -122,9 +122,9 @@ impl ContainerInstanceSlot {
         let phase = match self.state {
             _ if self.is_stopping() => ServiceInstancePhase::Stopping,
             _ if self.is_healthy_worker() => ServiceInstancePhase::Ready,
-            ContainerInstanceSlotState::Waiting { .. } if restarts > 0 => ServiceInstancePhase::Restarting,
-            ContainerInstanceSlotState::Waiting { .. } => ServiceInstancePhase::Waiting,
-            ContainerInstanceSlotState::Running { ready: true, .. } => ServiceInstancePhase::Ready,
+            ContainerLifecyclePhase::Waiting { .. } if restarts > 0 => ServiceInstancePhase::Restarting,
+            ContainerLifecyclePhase::Waiting { .. } => ServiceInstancePhase::Waiting,
+            ContainerLifecyclePhase::Running { ready: true, .. } => ServiceInstancePhase::Ready,
             _ if late => ServiceInstancePhase::Unready,
             _ => ServiceInstancePhase::Starting,
         };
@@ -143,7 +143,7 @@ impl ContainerInstanceSlot {
 mod tests {
     use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
-        ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
+        ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, ContainerSupervisionStateMachine,
         RestartBackoffPolicy,
     };
     use crate::metrics::instance::InstanceExitCause;
@@ -158,7 +158,7 @@ mod tests {
     fn counts_exits_until_the_configuration_changes() {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         let end = |cause| {
-            ContainerStateEvent::Exited(ContainerExitDetails {
+            ContainerLifecycleEvent::Exited(ContainerExitDetails {
                 cause,
                 ..ContainerExitDetails::FAILURE
             })
@@ -171,7 +171,7 @@ mod tests {
         );
         lifecycle.tick(at(2000));
         assert!(status_text(&lifecycle).0.starts_with("starting, "));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(2100));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(2100));
         lifecycle.handle("app/web.0", end(InstanceExitCause::Memory), at(3500));
         assert_eq!(
             status_text(&lifecycle).0,
@@ -182,8 +182,8 @@ mod tests {
             at(3600),
         );
         assert_eq!(status_text(&lifecycle).0, "starting");
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(8), at(3700));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), at(9000));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(8), at(3700));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(false), at(9000));
         assert_eq!(status_text(&lifecycle).0, "not ready");
     }
 
@@ -199,7 +199,7 @@ mod tests {
             });
         }
         let mut lifecycle = running_lifecycle(entry);
-        lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(0));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(true), at(0));
         lifecycle
     }
 
@@ -214,7 +214,7 @@ mod tests {
 
     fn restart_at(lifecycle: &mut ContainerSupervisionStateMachine, millis: u64) {
         assert_eq!(lifecycle.tick(at(millis)).len(), 1, "no start is due at {millis}");
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(millis));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(millis));
     }
 
     #[test]
@@ -223,19 +223,19 @@ mod tests {
             let mut lifecycle = worker();
             let ready = (format!("ready, exit code {code}"), 0);
             for now in (2000..20_000).step_by(2000) {
-                lifecycle.handle("app/web.0", ContainerStateEvent::Exited(end), at(now - 1500));
+                lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(end), at(now - 1500));
                 assert_eq!(status_text(&lifecycle), ready);
                 restart_at(&mut lifecycle, now);
                 assert_eq!(status_text(&lifecycle), ready);
-                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(now));
+                lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(true), at(now));
             }
-            lifecycle.handle("app/web.0", ContainerStateEvent::Restarted(end), at(20_000));
+            lifecycle.handle("app/web.0", ContainerLifecycleEvent::Restarted(end), at(20_000));
             assert_eq!(status_text(&lifecycle), ready);
-            lifecycle.handle("app/web.0", ContainerStateEvent::Ready(false), at(21_000));
+            lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(false), at(21_000));
             assert!(status_text(&lifecycle).0.starts_with("not ready"));
             lifecycle.handle(
                 "app/web.0",
-                ContainerStateEvent::Exited(exit(1, false, 1500)),
+                ContainerLifecycleEvent::Exited(exit(1, false, 1500)),
                 at(22_000),
             );
             assert_eq!(status_text(&lifecycle).0, "starting, exit code 1, 1 restart");
@@ -247,14 +247,14 @@ mod tests {
         let mut lifecycle = worker();
         lifecycle.handle(
             "app/web.0",
-            ContainerStateEvent::Exited(exit(0, false, 10)),
+            ContainerLifecycleEvent::Exited(exit(0, false, 10)),
             at(10),
         );
         assert_eq!(status_text(&lifecycle).0, "restarting, exit code 0, 1 restart");
         restart_at(&mut lifecycle, 1000);
         lifecycle.handle(
             "app/web.0",
-            ContainerStateEvent::Exited(exit(0, true, 500)),
+            ContainerLifecycleEvent::Exited(exit(0, true, 500)),
             at(1500),
         );
         assert_eq!(

@@ -5,49 +5,49 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 
 use super::claims;
-use super::desired::{DesiredContainerInstance, DesiredProcessEntry};
+use super::desired::{DesiredContainerInstance, DesiredDaemonConfig};
 use super::rollout;
-use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerSupervisorAction;
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 use crate::sys::time::MonotonicTime;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DesiredProcessEntryState {
+pub enum DesiredDaemonConfigStatus {
     /// The entry has never been read successfully. Its running containers are left alone.
     Unknown,
     /// The entry's last good configuration.
-    Is(DesiredProcessEntry),
+    Is(DesiredDaemonConfig),
     /// The entry was removed from the configuration.
     Removed,
 }
 
 /// A processes file entry together with the state of each of its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessEntryInstances {
+pub struct DaemonInstanceGroup {
     /// The entry's desired state.
     #[serde(rename = "wanted")]
-    pub desired: DesiredProcessEntryState,
+    pub desired: DesiredDaemonConfigStatus,
     /// The state of each instance, keyed by index.
-    pub slots: BTreeMap<u32, ContainerInstanceSlot>,
+    pub slots: BTreeMap<u32, SupervisedContainerInstance>,
 }
 
-impl ProcessEntryInstances {
+impl DaemonInstanceGroup {
     /// Creates a group with an unknown configuration and no containers.
-    pub fn unknown() -> ProcessEntryInstances {
-        ProcessEntryInstances {
-            desired: DesiredProcessEntryState::Unknown,
+    pub fn unknown() -> DaemonInstanceGroup {
+        DaemonInstanceGroup {
+            desired: DesiredDaemonConfigStatus::Unknown,
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the entry's last good configuration, if it has one.
-    pub fn entry(&self) -> Option<&DesiredProcessEntry> {
+    pub fn entry(&self) -> Option<&DesiredDaemonConfig> {
         match &self.desired {
-            DesiredProcessEntryState::Is(entry) => Some(entry),
-            DesiredProcessEntryState::Unknown | DesiredProcessEntryState::Removed => None,
+            DesiredDaemonConfigStatus::Is(entry) => Some(entry),
+            DesiredDaemonConfigStatus::Unknown | DesiredDaemonConfigStatus::Removed => None,
         }
     }
 
@@ -70,10 +70,10 @@ impl ProcessEntryInstances {
     /// Sets the entry's configuration and shortens pending restart delays. A waiting instance starts
     /// immediately if its configuration has changed. Otherwise it waits only for `restart-timeout`, without
     /// the backoff.
-    pub fn set_desired(&mut self, entry: DesiredProcessEntry, now: MonotonicTime) {
+    pub fn set_desired(&mut self, entry: DesiredDaemonConfig, now: MonotonicTime) {
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
-                DesiredProcessEntryState::Is(old) => old.instance(*index),
+                DesiredDaemonConfigStatus::Is(old) => old.instance(*index),
                 _ => None,
             };
             let same = match (old, entry.instance(*index)) {
@@ -83,14 +83,14 @@ impl ProcessEntryInstances {
             if !same {
                 slot.history.forget_completed_runs();
             }
-            if matches!(slot.state, ContainerInstanceSlotState::Waiting { .. }) && !same {
-                slot.state = ContainerInstanceSlotState::Waiting { until: now };
+            if matches!(slot.state, ContainerLifecyclePhase::Waiting { .. }) && !same {
+                slot.state = ContainerLifecyclePhase::Waiting { until: now };
                 slot.reset_history();
             } else if let Some(instance) = entry.instance(*index) {
                 slot.skip_backoff(instance);
             }
         }
-        self.desired = DesiredProcessEntryState::Is(entry);
+        self.desired = DesiredDaemonConfigStatus::Is(entry);
         self.infer_missing_claims();
     }
 
@@ -98,7 +98,7 @@ impl ProcessEntryInstances {
     /// without recording them. The values are copied from the current configuration, if the container matches
     /// it.
     pub fn infer_missing_claims(&mut self) {
-        let DesiredProcessEntryState::Is(entry) = &self.desired else {
+        let DesiredDaemonConfigStatus::Is(entry) = &self.desired else {
             return;
         };
         for (index, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.claims.is_none()) {
@@ -111,12 +111,12 @@ impl ProcessEntryInstances {
     ///
     /// The image's symlink may have changed since the configuration was read. In that case the new target
     /// becomes the desired image, so that the container is not replaced needlessly.
-    pub fn record_image(&mut self, index: u32, image: Option<FileIdentity>) {
+    pub fn record_image(&mut self, index: u32, image: Option<InodeAndBirthTime>) {
         let Some(slot) = self.slots.get_mut(&index) else {
             return;
         };
         let expected = std::mem::replace(&mut slot.image, image);
-        let DesiredProcessEntryState::Is(entry) = &mut self.desired else {
+        let DesiredDaemonConfigStatus::Is(entry) = &mut self.desired else {
             return;
         };
         let mut all = entry.instances.iter_mut().chain(&mut entry.surge_instances);
@@ -131,14 +131,14 @@ impl ProcessEntryInstances {
     pub fn reconcile(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, ProcessEntryInstances>,
+        others: &BTreeMap<String, DaemonInstanceGroup>,
         now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
         let plan = match &self.desired {
-            DesiredProcessEntryState::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
-            DesiredProcessEntryState::Removed => rollout::RollingUpdateStep::default(),
-            DesiredProcessEntryState::Is(entry) => rollout::plan(entry, &self.slots),
+            DesiredDaemonConfigStatus::Unknown => return self.slots.retain(|_, slot| slot.json().is_some()),
+            DesiredDaemonConfigStatus::Removed => rollout::RollingUpdateStep::default(),
+            DesiredDaemonConfigStatus::Is(entry) => rollout::plan(entry, &self.slots),
         };
         // Use cheap range checks, because this code runs for every event of possibly thousands of containers.
         if self.slots.range(plan.target_count..).next().is_some() {
@@ -148,7 +148,7 @@ impl ProcessEntryInstances {
             if self
                 .slots
                 .get_mut(&index)
-                .is_some_and(ContainerInstanceSlot::mark_stopping)
+                .is_some_and(SupervisedContainerInstance::mark_stopping)
             {
                 actions.push(ContainerSupervisorAction::Stop(format!("{key}.{index}")));
             }
@@ -157,7 +157,7 @@ impl ProcessEntryInstances {
             for index in 0..plan.target_count {
                 self.slots
                     .entry(index)
-                    .or_insert_with(|| ContainerInstanceSlot::waiting(now));
+                    .or_insert_with(|| SupervisedContainerInstance::waiting(now));
             }
         }
         self.start_due(key, others, now, actions);
@@ -171,7 +171,7 @@ impl ProcessEntryInstances {
         key: &str,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
-        let needs_cleanup = |(index, slot): &(&u32, &ContainerInstanceSlot)| {
+        let needs_cleanup = |(index, slot): &(&u32, &SupervisedContainerInstance)| {
             should_retire(**index) && slot.json().is_none() && slot.started.is_some()
         };
         let waiting = self.slots.iter().filter(needs_cleanup);
@@ -192,15 +192,15 @@ impl ProcessEntryInstances {
     pub fn start_due(
         &mut self,
         key: &str,
-        others: &BTreeMap<String, ProcessEntryInstances>,
+        others: &BTreeMap<String, DaemonInstanceGroup>,
         now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
-        let DesiredProcessEntryState::Is(entry) = &self.desired else {
+        let DesiredDaemonConfigStatus::Is(entry) = &self.desired else {
             return;
         };
         for (index, slot) in &mut self.slots {
-            let due = matches!(slot.state, ContainerInstanceSlotState::Waiting { until } if until <= now);
+            let due = matches!(slot.state, ContainerLifecyclePhase::Waiting { until } if until <= now);
             let Some(instance) = entry.instance(*index).filter(|_| due) else {
                 continue;
             };
@@ -218,7 +218,7 @@ impl ProcessEntryInstances {
             slot.claims = instance.claims();
             slot.image = instance.image;
             slot.is_job = entry.is_job;
-            slot.state = ContainerInstanceSlotState::Starting {
+            slot.state = ContainerLifecyclePhase::Starting {
                 json: instance.json.clone(),
                 stop: false,
             };

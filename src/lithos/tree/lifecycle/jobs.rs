@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::desired::{look_up_entry, split_name, ConfigEntryLookup, SandboxReadResults};
-use super::group::ProcessEntryInstances;
-use super::slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
-use super::{ContainerStateEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
+use super::desired::{look_up_entry, split_name, DaemonConfigLookupResult, SandboxConfigReadResults};
+use super::group::DaemonInstanceGroup;
+use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::{ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::sys::time::MonotonicTime;
 
 impl ContainerSupervisionStateMachine {
@@ -26,23 +26,23 @@ impl ContainerSupervisionStateMachine {
     /// Returns whether the container `name` has been asked to stop and has not exited yet.
     pub fn is_stop_requested(&self, name: &str) -> bool {
         let slot = split_name(name).and_then(|(key, index)| self.slot(key, index));
-        slot.is_some_and(ContainerInstanceSlot::is_stopping)
+        slot.is_some_and(SupervisedContainerInstance::is_stopping)
     }
 
     /// Returns whether the entry `key` is a job that has already started with its current configuration.
-    pub(super) fn is_job_up_to_date(&self, key: &str, group: &ProcessEntryInstances) -> bool {
+    pub(super) fn is_job_up_to_date(&self, key: &str, group: &DaemonInstanceGroup) -> bool {
         let job = group.entry().filter(|entry| entry.is_job);
         job.and_then(|job| job.instance(0))
             .is_some_and(|job| self.started_jobs.get(key) == Some(&job.json))
     }
 
     /// Forgets the runs of jobs that are no longer configured. An unreadable entry keeps its run.
-    pub(super) fn forget_removed_jobs(&mut self, readings: &SandboxReadResults) {
+    pub(super) fn forget_removed_jobs(&mut self, readings: &SandboxConfigReadResults) {
         self.started_jobs
             .retain(|key, _| match look_up_entry(readings, key) {
-                ConfigEntryLookup::Unreadable => true,
-                ConfigEntryLookup::Removed => false,
-                ConfigEntryLookup::Configured(entry) => entry.is_job,
+                DaemonConfigLookupResult::Unreadable => true,
+                DaemonConfigLookupResult::Removed => false,
+                DaemonConfigLookupResult::Configured(entry) => entry.is_job,
             });
     }
 
@@ -50,7 +50,7 @@ impl ContainerSupervisionStateMachine {
     pub(super) fn reconcile_job(
         &mut self,
         key: &str,
-        group: &mut ProcessEntryInstances,
+        group: &mut DaemonInstanceGroup,
         now: MonotonicTime,
         actions: &mut Vec<ContainerSupervisorAction>,
     ) {
@@ -72,26 +72,28 @@ impl ContainerSupervisionStateMachine {
         group
             .slots
             .entry(0)
-            .or_insert_with(|| ContainerInstanceSlot::waiting(now));
+            .or_insert_with(|| SupervisedContainerInstance::waiting(now));
         group.start_due(key, &self.groups, now, actions);
-        if let Some(json) = group.slots.get(&0).and_then(ContainerInstanceSlot::json) {
+        if let Some(json) = group.slots.get(&0).and_then(SupervisedContainerInstance::json) {
             self.started_jobs.insert(key.to_string(), json.to_string());
         }
     }
 }
 
-impl ContainerInstanceSlot {
+impl SupervisedContainerInstance {
     /// Applies `event` to the container of a job. Returns `true` if the container has ceased to exist.
-    pub(super) fn apply_job_event(&mut self, event: &ContainerStateEvent, now: MonotonicTime) -> bool {
+    pub(super) fn apply_job_event(&mut self, event: &ContainerLifecycleEvent, now: MonotonicTime) -> bool {
         match event {
-            ContainerStateEvent::Started(pid)
-                if matches!(self.state, ContainerInstanceSlotState::Starting { .. }) =>
+            ContainerLifecycleEvent::Started(pid)
+                if matches!(self.state, ContainerLifecyclePhase::Starting { .. }) =>
             {
                 self.mark_running(*pid, false);
                 false
             }
-            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if self.json().is_some() => {
-                *self = ContainerInstanceSlot::waiting(now);
+            ContainerLifecycleEvent::Exited(_) | ContainerLifecycleEvent::Failed { .. }
+                if self.json().is_some() =>
+            {
+                *self = SupervisedContainerInstance::waiting(now);
                 true
             }
             _ => false,
@@ -104,14 +106,14 @@ mod tests {
     use super::super::tests::{
         action_strings, at, config_with, discovered_container, entry, running_lifecycle,
     };
-    use super::super::{ConfigReadResult, ContainerExitDetails, ContainerReloadAction, DesiredProcessEntry};
+    use super::super::{ConfigReadResult, ContainerExitDetails, ContainerReloadAction, DesiredDaemonConfig};
     use super::*;
 
     const NAME: &str = "app/web.0";
-    const EXITED: ContainerStateEvent = ContainerStateEvent::Exited(ContainerExitDetails::FAILURE);
+    const EXITED: ContainerLifecycleEvent = ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE);
 
-    fn job(json: &str) -> SandboxReadResults {
-        config_with(Some(ConfigReadResult::Good(DesiredProcessEntry {
+    fn job(json: &str) -> SandboxConfigReadResults {
+        config_with(Some(ConfigReadResult::Good(DesiredDaemonConfig {
             is_job: true,
             ..entry(json, 1)
         })))
@@ -123,13 +125,16 @@ mod tests {
             action_strings(&lifecycle.configure(&job("a"), at(0))),
             ["start app/web.0 a"]
         );
-        assert_eq!(lifecycle.handle(NAME, ContainerStateEvent::Started(7), at(0)), []);
+        assert_eq!(
+            lifecycle.handle(NAME, ContainerLifecycleEvent::Started(7), at(0)),
+            []
+        );
         lifecycle
     }
 
     #[test]
     fn job_runs_once_and_is_not_reported_as_an_instance() {
-        for event in [EXITED, ContainerStateEvent::Failed { counted: true }] {
+        for event in [EXITED, ContainerLifecycleEvent::Failed { counted: true }] {
             let mut lifecycle = running_job();
             assert_eq!(lifecycle.instance_statuses().count(), 0);
             assert_eq!(

@@ -35,19 +35,19 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric};
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 use crate::sys::time::MonotonicTime;
 pub use adopted::DiscoveredContainer;
-pub use claims::{ContainerResourceClaims, PersistentDirectory, StartBlockingContainer};
-use counters::{ContainerCounters, SupervisorCounters};
+pub use claims::{ClaimedDirsAndAddress, PersistentDirectory, StartBlockingContainer};
+use counters::{ContainerStartExitCounters, SupervisorCounters};
 pub use desired::{
-    look_up_entry, split_name, ConfigEntryLookup, ConfigReadResult, DesiredContainerInstance,
-    DesiredProcessEntry, HostListenSocketSpec, OutputLogFile, ProcessEntryReadResults, RestartBackoffPolicy,
-    SandboxReadResults,
+    look_up_entry, split_name, ConfigReadResult, DaemonConfigLookupResult, DaemonConfigReadResults,
+    DesiredContainerInstance, DesiredDaemonConfig, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
+    SandboxConfigReadResults,
 };
-use group::{DesiredProcessEntryState, ProcessEntryInstances};
+use group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 pub use preview::ContainerReloadAction;
-use slot::{ContainerInstanceSlot, ContainerInstanceSlotState};
+use slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 
 /// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
 /// Without it, such attempts could repeat in a tight loop.
@@ -55,7 +55,7 @@ const MIN_START_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A change in a container's state, reported to the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ContainerStateEvent {
+pub enum ContainerLifecycleEvent {
     /// The container was created. The value is the PID of its init process.
     Started(i32),
     /// The container's setup failed.
@@ -103,7 +103,7 @@ impl ContainerExitDetails {
 
 /// The state of a starting or running container that is saved in its on-disk record.
 #[derive(Debug, Clone, Copy)]
-pub struct LiveContainerInfo<'a> {
+pub struct RunningContainerRecordFields<'a> {
     /// The instance's JSON description.
     pub json: &'a str,
     /// The time of the last start.
@@ -111,7 +111,7 @@ pub struct LiveContainerInfo<'a> {
     /// The number of consecutive times that the container exited soon after starting, before its last start.
     pub rapid_exits: u32,
     /// The persistent directories and IP address that the container uses, if known.
-    pub claims: Option<&'a ContainerResourceClaims>,
+    pub claims: Option<&'a ClaimedDirsAndAddress>,
 }
 
 /// An action that the state machine asks the supervisor to execute. Actions must be executed in order.
@@ -146,7 +146,7 @@ pub enum ContainerSupervisorAction {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ContainerSupervisionStateMachine {
     /// The instance groups, keyed by `SANDBOX/PROCESS`.
-    groups: BTreeMap<String, ProcessEntryInstances>,
+    groups: BTreeMap<String, DaemonInstanceGroup>,
     /// The JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. It is restored
     /// from disk after `exec`.
     #[serde(skip)]
@@ -178,7 +178,7 @@ impl ContainerSupervisionStateMachine {
     /// their last good version.
     pub fn configure(
         &mut self,
-        readings: &SandboxReadResults,
+        readings: &SandboxConfigReadResults,
         now: MonotonicTime,
     ) -> Vec<ContainerSupervisorAction> {
         if self.stopping {
@@ -191,24 +191,24 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Updates the desired state from `readings` without starting or stopping anything.
-    pub fn update_desired_state(&mut self, readings: &SandboxReadResults, now: MonotonicTime) {
+    pub fn update_desired_state(&mut self, readings: &SandboxConfigReadResults, now: MonotonicTime) {
         for key in desired::valid_entry_keys(readings) {
             self.groups
                 .entry(key)
-                .or_insert_with(ProcessEntryInstances::unknown);
+                .or_insert_with(DaemonInstanceGroup::unknown);
         }
         for (key, group) in &mut self.groups {
             match look_up_entry(readings, key) {
-                ConfigEntryLookup::Unreadable => {}
-                ConfigEntryLookup::Removed => group.desired = DesiredProcessEntryState::Removed,
-                ConfigEntryLookup::Configured(entry) => group.set_desired(entry, now),
+                DaemonConfigLookupResult::Unreadable => {}
+                DaemonConfigLookupResult::Removed => group.desired = DesiredDaemonConfigStatus::Removed,
+                DaemonConfigLookupResult::Configured(entry) => group.set_desired(entry, now),
             }
         }
         self.forget_removed_jobs(readings);
         let entries = self
             .groups
             .values()
-            .filter_map(ProcessEntryInstances::entry)
+            .filter_map(DaemonInstanceGroup::entry)
             .filter(|entry| !entry.is_job);
         self.counters.containers = entries.map(|entry| entry.instances.len() as u64).sum();
         self.init_entry_counters();
@@ -221,7 +221,7 @@ impl ContainerSupervisionStateMachine {
             if configured && !group.is_job() && !self.counters.entries.contains_key(key) {
                 self.counters
                     .entries
-                    .insert(key.clone(), ContainerCounters::default());
+                    .insert(key.clone(), ContainerStartExitCounters::default());
             }
         }
     }
@@ -231,19 +231,19 @@ impl ContainerSupervisionStateMachine {
     pub fn handle(
         &mut self,
         name: &str,
-        event: ContainerStateEvent,
+        event: ContainerLifecycleEvent,
         now: MonotonicTime,
     ) -> Vec<ContainerSupervisorAction> {
         let Some((key, index)) = split_name(name) else {
             return Vec::new();
         };
-        let started = matches!(event, ContainerStateEvent::Started(_));
+        let started = matches!(event, ContainerLifecycleEvent::Started(_));
         let exited = self.apply_event(key, index, event, now);
         let mut actions = self.reconcile(key, now);
         if started
             && self
                 .slot(key, index)
-                .is_some_and(ContainerInstanceSlot::is_stopping)
+                .is_some_and(SupervisedContainerInstance::is_stopping)
         {
             // Repeat the stop request now that the container has started. The first request went to the setup
             // process, so the container itself may not have received it.
@@ -268,7 +268,7 @@ impl ContainerSupervisionStateMachine {
         for (key, group) in &mut self.groups {
             let mut is_due = false;
             for slot in group.slots.values_mut() {
-                is_due |= matches!(slot.state, ContainerInstanceSlotState::Waiting { until } if until <= now);
+                is_due |= matches!(slot.state, ContainerLifecyclePhase::Waiting { until } if until <= now);
                 is_due |= slot.probation_end.take_if(|at| *at <= now).is_some();
             }
             due.extend(is_due.then(|| key.clone()));
@@ -304,16 +304,17 @@ impl ContainerSupervisionStateMachine {
         self.slots().all(|(_, _, slot)| {
             !matches!(
                 slot.state,
-                ContainerInstanceSlotState::Starting { .. }
-                    | ContainerInstanceSlotState::Running { ready: false, .. }
+                ContainerLifecyclePhase::Starting { .. }
+                    | ContainerLifecyclePhase::Running { ready: false, .. }
             )
         })
     }
 
     /// Returns the time at which to call `tick`, or `None` if no timer is pending.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        let timers =
-            |(_, _, slot): (_, _, &ContainerInstanceSlot)| slot.kill_at.into_iter().chain(slot.probation_end);
+        let timers = |(_, _, slot): (_, _, &SupervisedContainerInstance)| {
+            slot.kill_at.into_iter().chain(slot.probation_end)
+        };
         self.delayed_start_times()
             .chain(self.slots().flat_map(timers))
             .min()
@@ -327,7 +328,7 @@ impl ContainerSupervisionStateMachine {
     /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
     fn delayed_start_times(&self) -> impl Iterator<Item = MonotonicTime> + '_ {
         self.slots().filter_map(|(_, _, slot)| match slot.state {
-            ContainerInstanceSlotState::Waiting { until } if slot.blocked_by.is_none() => Some(until),
+            ContainerLifecyclePhase::Waiting { until } if slot.blocked_by.is_none() => Some(until),
             _ => None,
         })
     }
@@ -335,14 +336,14 @@ impl ContainerSupervisionStateMachine {
     /// Returns the name of each starting or running container, with its init PID if known.
     pub fn alive(&self) -> impl Iterator<Item = (String, Option<i32>)> + '_ {
         self.slots().filter_map(|(key, index, slot)| match slot.state {
-            ContainerInstanceSlotState::Waiting { .. } => None,
-            ContainerInstanceSlotState::Starting { .. } => Some((format!("{key}.{index}"), None)),
-            ContainerInstanceSlotState::Running { pid, .. } => Some((format!("{key}.{index}"), Some(pid))),
+            ContainerLifecyclePhase::Waiting { .. } => None,
+            ContainerLifecyclePhase::Starting { .. } => Some((format!("{key}.{index}"), None)),
+            ContainerLifecyclePhase::Running { pid, .. } => Some((format!("{key}.{index}"), Some(pid))),
         })
     }
 
     /// Returns every slot with its `SANDBOX/PROCESS` key and instance index.
-    fn slots(&self) -> impl Iterator<Item = (&str, u32, &ContainerInstanceSlot)> + Clone {
+    fn slots(&self) -> impl Iterator<Item = (&str, u32, &SupervisedContainerInstance)> + Clone {
         let groups = self.groups.iter();
         groups.flat_map(|(key, group)| {
             group
@@ -357,16 +358,16 @@ impl ContainerSupervisionStateMachine {
     pub fn instance_statuses(
         &self,
     ) -> impl Iterator<Item = (&str, u32, (InstanceStateMetric, MonotonicTime))> + Clone {
-        let is_daemon = |key: &str, slot: &ContainerInstanceSlot| match slot.json() {
+        let is_daemon = |key: &str, slot: &SupervisedContainerInstance| match slot.json() {
             Some(_) => !slot.is_job,
-            None => !self.groups.get(key).is_some_and(ProcessEntryInstances::is_job),
+            None => !self.groups.get(key).is_some_and(DaemonInstanceGroup::is_job),
         };
         self.slots()
             .filter(move |(key, _, slot)| is_daemon(key, slot))
             .map(|(key, index, slot)| (key, index, slot.status()))
     }
 
-    fn slot(&self, key: &str, index: u32) -> Option<&ContainerInstanceSlot> {
+    fn slot(&self, key: &str, index: u32) -> Option<&SupervisedContainerInstance> {
         self.groups.get(key)?.slots.get(&index)
     }
 
@@ -377,10 +378,10 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Returns the state of the container `name` if it is starting or running.
-    pub fn live_container(&self, name: &str) -> Option<LiveContainerInfo<'_>> {
+    pub fn live_container(&self, name: &str) -> Option<RunningContainerRecordFields<'_>> {
         let (key, index) = split_name(name)?;
         let slot = self.slot(key, index)?;
-        Some(LiveContainerInfo {
+        Some(RunningContainerRecordFields {
             json: slot.json()?,
             started: slot.started,
             rapid_exits: slot.rapid_exits,
@@ -394,14 +395,15 @@ impl ContainerSupervisionStateMachine {
     /// another container to exit. That other container may be using the same sockets.
     pub fn socket_users(&self) -> impl Iterator<Item = &DesiredContainerInstance> {
         self.groups.values().filter(|_| !self.stopping).flat_map(|group| {
-            let is_used = |slot: &ContainerInstanceSlot| slot.json().is_some() || slot.blocked_by.is_some();
+            let is_used =
+                |slot: &SupervisedContainerInstance| slot.json().is_some() || slot.blocked_by.is_some();
             let used = group.slots.iter().filter(move |(_, slot)| is_used(slot));
             used.filter_map(|(index, _)| group.entry()?.instance(*index))
         })
     }
 
     /// Returns the last good configuration of each entry, keyed by `SANDBOX/PROCESS`.
-    pub fn last_good(&self) -> BTreeMap<&str, &DesiredProcessEntry> {
+    pub fn last_good(&self) -> BTreeMap<&str, &DesiredDaemonConfig> {
         let known = self
             .groups
             .iter()
@@ -410,7 +412,7 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Records the image from which the container `name` was started.
-    pub fn record_image(&mut self, name: &str, image: Option<FileIdentity>) {
+    pub fn record_image(&mut self, name: &str, image: Option<InodeAndBirthTime>) {
         let group = split_name(name).and_then(|(key, index)| Some((self.groups.get_mut(key)?, index)));
         if let Some((group, index)) = group {
             group.record_image(index, image);
@@ -418,7 +420,13 @@ impl ContainerSupervisionStateMachine {
     }
 
     /// Applies `event` to one container's state. Returns `true` if the container has ceased to exist.
-    fn apply_event(&mut self, key: &str, index: u32, event: ContainerStateEvent, now: MonotonicTime) -> bool {
+    fn apply_event(
+        &mut self,
+        key: &str,
+        index: u32,
+        event: ContainerLifecycleEvent,
+        now: MonotonicTime,
+    ) -> bool {
         let Some(group) = self.groups.get_mut(key) else {
             return false;
         };
@@ -430,10 +438,10 @@ impl ContainerSupervisionStateMachine {
         if slot.is_job {
             return slot.apply_job_event(&event, now);
         }
-        let running = matches!(slot.state, ContainerInstanceSlotState::Running { .. });
-        let starting = matches!(slot.state, ContainerInstanceSlotState::Starting { .. });
+        let running = matches!(slot.state, ContainerLifecyclePhase::Running { .. });
+        let starting = matches!(slot.state, ContainerLifecyclePhase::Starting { .. });
         match event {
-            ContainerStateEvent::Started(pid) if starting => {
+            ContainerLifecycleEvent::Started(pid) if starting => {
                 slot.mark_running(pid, desired.is_some_and(|instance| instance.reports_readiness));
                 self.counters.update(key, |counts| {
                     counts.started += 1;
@@ -442,12 +450,12 @@ impl ContainerSupervisionStateMachine {
                 });
                 false
             }
-            ContainerStateEvent::Ready(is_ready) => {
+            ContainerLifecycleEvent::Ready(is_ready) => {
                 slot.set_ready(is_ready, probation_end);
                 slot.history.readiness_timed_out = !is_ready;
                 false
             }
-            ContainerStateEvent::Restarted(end) if running => {
+            ContainerLifecycleEvent::Restarted(end) if running => {
                 let completed = slot.completes_run(&end);
                 slot.record_in_place_restart();
                 slot.record_exit(end.cause, completed, now);
@@ -459,7 +467,7 @@ impl ContainerSupervisionStateMachine {
                 });
                 false
             }
-            ContainerStateEvent::Failed { counted } if starting => {
+            ContainerLifecycleEvent::Failed { counted } if starting => {
                 let will_restart =
                     slot.schedule_restart(desired.as_ref(), now, &mut self.random, MIN_START_RETRY_DELAY);
                 if will_restart {
@@ -474,9 +482,9 @@ impl ContainerSupervisionStateMachine {
                 }
                 true
             }
-            ContainerStateEvent::Exited(_) | ContainerStateEvent::Failed { .. } if running => {
+            ContainerLifecycleEvent::Exited(_) | ContainerLifecycleEvent::Failed { .. } if running => {
                 let (end, min_delay) = match event {
-                    ContainerStateEvent::Exited(end) => (end, Duration::ZERO),
+                    ContainerLifecycleEvent::Exited(end) => (end, Duration::ZERO),
                     _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY),
                 };
                 let completed = slot.completes_run(&end);
@@ -542,7 +550,7 @@ impl ContainerSupervisionStateMachine {
     }
 }
 
-impl ContainerCounters {
+impl ContainerStartExitCounters {
     fn record_exit(&mut self, record_exit: ContainerExitDetails) {
         self.deaths += 1;
         self.failures += u64::from(!record_exit.normal);

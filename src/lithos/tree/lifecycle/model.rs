@@ -14,12 +14,12 @@ use super::*;
 use crate::sys::time::millis;
 
 /// The version and instance count of a simulated entry. Even versions use a rolling update.
-type SimulatedProcessEntrySpec = (u32, u32);
+type SimulatedDaemonConfig = (u32, u32);
 
 #[derive(Clone)]
 enum SimulatedSandboxConfig {
     Broken,
-    Good(BTreeMap<&'static str, Option<SimulatedProcessEntrySpec>>),
+    Good(BTreeMap<&'static str, Option<SimulatedDaemonConfig>>),
 }
 
 /// A simulated `lithos_knot` with its container.
@@ -41,7 +41,7 @@ struct SimulatedContainer {
     /// since crashed.
     stopped_by_current_supervisor: bool,
     /// The persistent directories and IP address that the container's record lists.
-    claims: Option<ContainerResourceClaims>,
+    claims: Option<ClaimedDirsAndAddress>,
 }
 
 impl SimulatedContainer {
@@ -57,11 +57,11 @@ struct ContainerSupervisorSimulation {
     containers: BTreeMap<i32, SimulatedContainer>,
     tree: Option<ContainerSupervisionStateMachine>,
     /// The saved last good configuration, which survives a supervisor crash.
-    last_good: BTreeMap<String, DesiredProcessEntry>,
+    last_good: BTreeMap<String, DesiredDaemonConfig>,
     config: BTreeMap<&'static str, SimulatedSandboxConfig>,
     /// The reference model: the expected version and instance count of each entry, updated on each
     /// configuration read.
-    expected: BTreeMap<String, SimulatedProcessEntrySpec>,
+    expected: BTreeMap<String, SimulatedDaemonConfig>,
     log: Vec<String>,
     /// The number of init processes that had to be killed.
     killed: usize,
@@ -83,7 +83,7 @@ fn directory_for_version(version: u32) -> &'static Path {
     Path::new(DIRECTORIES[version as usize % DIRECTORIES.len()])
 }
 
-fn entry(key: &str, (version, instances): SimulatedProcessEntrySpec) -> DesiredProcessEntry {
+fn entry(key: &str, (version, instances): SimulatedDaemonConfig) -> DesiredDaemonConfig {
     let instance = |index: u32| DesiredContainerInstance {
         name: format!("{key}.{index}"),
         json: format!("v{version}"),
@@ -105,7 +105,7 @@ fn entry(key: &str, (version, instances): SimulatedProcessEntrySpec) -> DesiredP
     };
     let rolling = version % 2 == 0;
     let spares = if rolling { version % 3 } else { 0 };
-    DesiredProcessEntry {
+    DesiredDaemonConfig {
         instances: (0..instances).map(instance).collect(),
         surge_instances: (instances..instances + spares).map(instance).collect(),
         max_unavailable: rolling.then_some((version % 4 / 2) as usize),
@@ -139,11 +139,11 @@ impl ContainerSupervisorSimulation {
         (self.random >> 33) % bound
     }
 
-    fn readings(&self) -> SandboxReadResults {
+    fn readings(&self) -> SandboxConfigReadResults {
         let entries = |sandbox: &str,
-                       all: &BTreeMap<&'static str, Option<SimulatedProcessEntrySpec>>|
-         -> ProcessEntryReadResults {
-            let read_entry = |(process, spec): (&&str, &Option<SimulatedProcessEntrySpec>)| {
+                       all: &BTreeMap<&'static str, Option<SimulatedDaemonConfig>>|
+         -> DaemonConfigReadResults {
+            let read_entry = |(process, spec): (&&str, &Option<SimulatedDaemonConfig>)| {
                 let key = format!("{sandbox}/{process}");
                 let reading = spec.map_or_else(
                     || ConfigReadResult::Broken("typo".into()),
@@ -236,7 +236,7 @@ impl ContainerSupervisorSimulation {
             let (key, index) = split_name(&knot.name).expect("a name");
             if !tree
                 .slot(key, index)
-                .is_some_and(ContainerInstanceSlot::is_stopping)
+                .is_some_and(SupervisedContainerInstance::is_stopping)
             {
                 knot.exits_at.get_or_insert(self.now + ms(1));
             }
@@ -360,7 +360,7 @@ impl ContainerSupervisorSimulation {
         }
     }
 
-    fn send_event(&mut self, name: &str, event: ContainerStateEvent) {
+    fn send_event(&mut self, name: &str, event: ContainerLifecycleEvent) {
         self.log.push(format!("{:?} {name} {event:?}", self.now));
         let now = self.now;
         if let Some(tree) = &mut self.tree {
@@ -381,10 +381,10 @@ impl ContainerSupervisorSimulation {
             self.crashed.insert(knot.name.clone(), knot.json.clone())
         };
         match knot.setup {
-            Some(_) => self.send_event(&knot.name, ContainerStateEvent::Failed { counted: true }),
+            Some(_) => self.send_event(&knot.name, ContainerLifecycleEvent::Failed { counted: true }),
             None => self.send_event(
                 &knot.name,
-                ContainerStateEvent::Exited(ContainerExitDetails {
+                ContainerLifecycleEvent::Exited(ContainerExitDetails {
                     normal,
                     ..ContainerExitDetails::FAILURE
                 }),
@@ -433,16 +433,16 @@ impl ContainerSupervisorSimulation {
                         if let Some(knot) = self.containers.remove(&pid) {
                             self.crashed.insert(knot.name, knot.json);
                         }
-                        self.send_event(&name, ContainerStateEvent::Failed { counted: true });
+                        self.send_event(&name, ContainerLifecycleEvent::Failed { counted: true });
                     }
                     _ => {
                         knot.ready_at = Some(now + ms(300));
-                        self.send_event(&name, ContainerStateEvent::Started(pid));
+                        self.send_event(&name, ContainerLifecycleEvent::Started(pid));
                     }
                 }
             } else if due(knot.ready_at) {
                 knot.ready_at = None;
-                self.send_event(&name, ContainerStateEvent::Ready(true));
+                self.send_event(&name, ContainerLifecycleEvent::Ready(true));
             }
         }
         self.tick();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::desired::split_name;
-use super::slot::ContainerInstanceSlot;
+use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::sys::time::MonotonicTime;
 
@@ -15,7 +15,8 @@ impl ContainerSupervisionStateMachine {
     /// Returns another stop action for each container that is already stopping but has no kill deadline. Such
     /// a container either survived SIGKILL or was asked to stop by an older `lithos_tree`.
     pub(super) fn repeat_stop_requests(&self) -> Vec<ContainerSupervisorAction> {
-        let lacks_deadline = |slot: &ContainerInstanceSlot| slot.is_stopping() && slot.kill_at.is_none();
+        let lacks_deadline =
+            |slot: &SupervisedContainerInstance| slot.is_stopping() && slot.kill_at.is_none();
         let all = self.slots().filter(|(_, _, slot)| lacks_deadline(slot));
         all.map(|(key, index, _)| ContainerSupervisorAction::Stop(format!("{key}.{index}")))
             .collect()

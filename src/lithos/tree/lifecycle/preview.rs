@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::group::DesiredProcessEntryState;
+use super::group::DesiredDaemonConfigStatus;
 use super::ContainerSupervisionStateMachine;
 
 /// The action that a configuration reload takes for one container.
@@ -28,7 +28,7 @@ impl ContainerSupervisionStateMachine {
                     .entry()
                     .and_then(|entry| entry.instances.get(*index as usize));
                 let action = match (&group.desired, slot.json(), desired) {
-                    (DesiredProcessEntryState::Unknown, _, _) => ContainerReloadAction::Keep,
+                    (DesiredDaemonConfigStatus::Unknown, _, _) => ContainerReloadAction::Keep,
                     (_, None, Some(_)) => ContainerReloadAction::Start,
                     (_, None, None) => continue,
                     (_, Some(_), None) => ContainerReloadAction::Stop,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::desired::DesiredProcessEntry;
-use super::slot::ContainerInstanceSlot;
+use super::desired::DesiredDaemonConfig;
+use super::slot::SupervisedContainerInstance;
 
 /// The next step of an entry's rolling update.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,10 @@ pub struct RollingUpdateStep {
 }
 
 /// Plans the next step for `entry`, given the state of its instances by index.
-pub fn plan(entry: &DesiredProcessEntry, slots: &BTreeMap<u32, ContainerInstanceSlot>) -> RollingUpdateStep {
+pub fn plan(
+    entry: &DesiredDaemonConfig,
+    slots: &BTreeMap<u32, SupervisedContainerInstance>,
+) -> RollingUpdateStep {
     let regular = to_u32_count(entry.instances.len());
     let outdated: Vec<u32> = slots
         .iter()
@@ -45,7 +48,7 @@ fn to_u32_count(n: usize) -> u32 {
 
 /// Returns whether the container is alive with an outdated configuration or image and is not already
 /// stopping.
-fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &ContainerInstanceSlot) -> bool {
+fn is_outdated(entry: &DesiredDaemonConfig, index: u32, slot: &SupervisedContainerInstance) -> bool {
     let is_current = entry.instance(index).is_some_and(|desired| slot.matches(desired));
     !slot.is_stopping() && slot.json().is_some() && !is_current
 }
@@ -53,8 +56,8 @@ fn is_outdated(entry: &DesiredProcessEntry, index: u32, slot: &ContainerInstance
 /// Returns whether a rolling update needs its extra (surge) instances to run. They start when a regular
 /// instance is outdated, and they run until all regular instances are available.
 fn needs_surge_instances(
-    entry: &DesiredProcessEntry,
-    slots: &BTreeMap<u32, ContainerInstanceSlot>,
+    entry: &DesiredDaemonConfig,
+    slots: &BTreeMap<u32, SupervisedContainerInstance>,
     outdated: &[u32],
 ) -> bool {
     let regular = to_u32_count(entry.instances.len());
@@ -63,7 +66,11 @@ fn needs_surge_instances(
     }
     let has_surge_instance = slots.range(regular..).any(|(_, slot)| slot.json().is_some());
     has_surge_instance
-        && !(0..regular).all(|index| slots.get(&index).is_some_and(ContainerInstanceSlot::is_available))
+        && !(0..regular).all(|index| {
+            slots
+                .get(&index)
+                .is_some_and(SupervisedContainerInstance::is_available)
+        })
 }
 
 /// Selects the outdated instances that may stop now.
@@ -72,8 +79,8 @@ fn needs_surge_instances(
 /// others remain available. Instances beyond `target_count` do not count as available, because they are being
 /// stopped.
 fn select_batch(
-    entry: &DesiredProcessEntry,
-    slots: &BTreeMap<u32, ContainerInstanceSlot>,
+    entry: &DesiredDaemonConfig,
+    slots: &BTreeMap<u32, SupervisedContainerInstance>,
     outdated: impl Iterator<Item = u32>,
     target_count: u32,
     max_unavailable: usize,
@@ -104,7 +111,7 @@ fn select_batch(
 mod tests {
     use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
-        ConfigReadResult, ContainerExitDetails, ContainerStateEvent, ContainerSupervisionStateMachine,
+        ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, ContainerSupervisionStateMachine,
         ContainerSupervisorAction,
     };
     use super::*;
@@ -112,7 +119,7 @@ mod tests {
 
     /// Builds an entry with three instances that are replaced one at a time, with a restart timeout of one
     /// second.
-    fn rolling_entry(json: &str, lacks_readiness_check: bool) -> DesiredProcessEntry {
+    fn rolling_entry(json: &str, lacks_readiness_check: bool) -> DesiredDaemonConfig {
         let mut entry = entry(json, 3);
         entry.max_unavailable = Some(1);
         for instance in &mut entry.instances {
@@ -142,11 +149,11 @@ mod tests {
         assert_eq!(actions, [ContainerSupervisorAction::Stop("app/web.0".into())]);
         lifecycle.handle(
             "app/web.0",
-            ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+            ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
             at(10_000),
         );
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), at(10_000));
-        let next = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(10_000));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(9), at(10_000));
+        let next = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(true), at(10_000));
         (lifecycle, next)
     }
 
@@ -165,7 +172,7 @@ mod tests {
             let millis = 10_500 + n * 1000;
             lifecycle.handle(
                 "app/web.0",
-                ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+                ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
                 at(millis),
             );
             assert!(
@@ -175,9 +182,17 @@ mod tests {
                 ),
                 "{n}"
             );
-            lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at(millis + 500));
+            lifecycle.handle(
+                "app/web.0",
+                ContainerLifecycleEvent::Started(10),
+                at(millis + 500),
+            );
             assert_eq!(
-                lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(millis + 500)),
+                lifecycle.handle(
+                    "app/web.0",
+                    ContainerLifecycleEvent::Ready(true),
+                    at(millis + 500)
+                ),
                 []
             );
         }
@@ -189,27 +204,27 @@ mod tests {
             let (mut lifecycle, _) = start_rollout(false);
             lifecycle.handle(
                 "app/web.1",
-                ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+                ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
                 at(10_001),
             );
-            lifecycle.handle("app/web.1", ContainerStateEvent::Started(9), at(10_100));
+            lifecycle.handle("app/web.1", ContainerLifecycleEvent::Started(9), at(10_100));
             if in_place {
                 drop(lifecycle.handle(
                     "app/web.1",
-                    ContainerStateEvent::Restarted(ContainerExitDetails::FAILURE),
+                    ContainerLifecycleEvent::Restarted(ContainerExitDetails::FAILURE),
                     at(10_200),
                 ))
             } else {
                 lifecycle.handle(
                     "app/web.1",
-                    ContainerStateEvent::Exited(ContainerExitDetails::FAILURE),
+                    ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
                     at(10_200),
                 );
                 lifecycle.tick(at(11_100));
-                lifecycle.handle("app/web.1", ContainerStateEvent::Started(10), at(11_100));
+                lifecycle.handle("app/web.1", ContainerLifecycleEvent::Started(10), at(11_100));
             }
             assert_eq!(
-                lifecycle.handle("app/web.1", ContainerStateEvent::Ready(true), at(11_200)),
+                lifecycle.handle("app/web.1", ContainerLifecycleEvent::Ready(true), at(11_200)),
                 []
             );
             assert_eq!(

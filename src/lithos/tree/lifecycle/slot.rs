@@ -5,17 +5,17 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 
 use super::backoff;
-use super::claims::{ContainerResourceClaims, StartBlockingContainer};
+use super::claims::{ClaimedDirsAndAddress, StartBlockingContainer};
 use super::desired::DesiredContainerInstance;
 use super::exit_history::ContainerExitHistory;
-use crate::sys::fs::FileIdentity;
+use crate::sys::fs::InodeAndBirthTime;
 use crate::sys::time::MonotonicTime;
 
 /// The supervisor's state for one instance index of an entry, whether or not its container is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ContainerInstanceSlot {
+pub struct SupervisedContainerInstance {
     /// The instance's lifecycle state.
-    pub state: ContainerInstanceSlotState,
+    pub state: ContainerLifecyclePhase,
     /// The time of the last start.
     #[serde(default)]
     pub started: Option<MonotonicTime>,
@@ -33,11 +33,11 @@ pub struct ContainerInstanceSlot {
     pub probation_end: Option<MonotonicTime>,
     /// The identity of the running container's image, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<FileIdentity>,
+    pub image: Option<InodeAndBirthTime>,
     /// The persistent directories and IP address that the container uses. While the container waits for a
     /// restart, these are the ones from its last run. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claims: Option<ContainerResourceClaims>,
+    pub claims: Option<ClaimedDirsAndAddress>,
     /// Set if this instance is due to start but must wait for another container to exit. Identifies that
     /// container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,7 +55,7 @@ pub struct ContainerInstanceSlot {
 /// The lifecycle state of one container instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ContainerInstanceSlotState {
+pub enum ContainerLifecyclePhase {
     /// No container is running, and a start is scheduled.
     Waiting {
         /// The scheduled start time.
@@ -81,11 +81,11 @@ pub enum ContainerInstanceSlotState {
     },
 }
 
-impl ContainerInstanceSlot {
+impl SupervisedContainerInstance {
     /// Creates a slot whose container is scheduled to start at `until`.
-    pub fn waiting(until: MonotonicTime) -> ContainerInstanceSlot {
-        ContainerInstanceSlot {
-            state: ContainerInstanceSlotState::Waiting { until },
+    pub fn waiting(until: MonotonicTime) -> SupervisedContainerInstance {
+        SupervisedContainerInstance {
+            state: ContainerLifecyclePhase::Waiting { until },
             started: None,
             rapid_exits: 0,
             kill_at: None,
@@ -101,9 +101,9 @@ impl ContainerInstanceSlot {
     /// Returns the JSON description of the container, or `None` if it is neither starting nor running.
     pub fn json(&self) -> Option<&str> {
         match &self.state {
-            ContainerInstanceSlotState::Waiting { .. } => None,
-            ContainerInstanceSlotState::Starting { json, .. }
-            | ContainerInstanceSlotState::Running { json, .. } => Some(json),
+            ContainerLifecyclePhase::Waiting { .. } => None,
+            ContainerLifecyclePhase::Starting { json, .. }
+            | ContainerLifecyclePhase::Running { json, .. } => Some(json),
         }
     }
 
@@ -115,9 +115,9 @@ impl ContainerInstanceSlot {
     /// Returns whether the container has been asked to stop and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         match self.state {
-            ContainerInstanceSlotState::Waiting { .. } => false,
-            ContainerInstanceSlotState::Starting { stop, .. }
-            | ContainerInstanceSlotState::Running { stop, .. } => stop,
+            ContainerLifecyclePhase::Waiting { .. } => false,
+            ContainerLifecyclePhase::Starting { stop, .. }
+            | ContainerLifecyclePhase::Running { stop, .. } => stop,
         }
     }
 
@@ -131,7 +131,7 @@ impl ContainerInstanceSlot {
     pub fn is_serving(&self) -> bool {
         matches!(
             self.state,
-            ContainerInstanceSlotState::Running {
+            ContainerLifecyclePhase::Running {
                 ready: true,
                 stop: false,
                 ..
@@ -143,9 +143,9 @@ impl ContainerInstanceSlot {
     /// container is alive and was not already stopping.
     pub fn mark_stopping(&mut self) -> bool {
         match &mut self.state {
-            ContainerInstanceSlotState::Waiting { .. } => false,
-            ContainerInstanceSlotState::Starting { stop, .. }
-            | ContainerInstanceSlotState::Running { stop, .. } => !std::mem::replace(stop, true),
+            ContainerLifecyclePhase::Waiting { .. } => false,
+            ContainerLifecyclePhase::Starting { stop, .. }
+            | ContainerLifecyclePhase::Running { stop, .. } => !std::mem::replace(stop, true),
         }
     }
 
@@ -156,8 +156,8 @@ impl ContainerInstanceSlot {
     /// and gets a new deadline.
     pub fn mark_running(&mut self, pid: i32, reports_readiness: bool) {
         self.kill_at = None;
-        if let ContainerInstanceSlotState::Starting { json, stop } = &mut self.state {
-            self.state = ContainerInstanceSlotState::Running {
+        if let ContainerLifecyclePhase::Starting { json, stop } = &mut self.state {
+            self.state = ContainerLifecyclePhase::Running {
                 pid,
                 json: std::mem::take(json),
                 ready: !reports_readiness,
@@ -169,7 +169,7 @@ impl ContainerInstanceSlot {
     /// Records the result of the readiness check. A ready container counts as available after
     /// `probation_end`.
     pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<MonotonicTime>) {
-        if let ContainerInstanceSlotState::Running { ready, .. } = &mut self.state {
+        if let ContainerLifecyclePhase::Running { ready, .. } = &mut self.state {
             *ready = is_ready;
             self.probation_end = if is_ready { probation_end } else { None };
         }
@@ -184,7 +184,7 @@ impl ContainerInstanceSlot {
     /// Resets the backoff, exit history and claims, so that the next start is treated as a new container.
     pub fn reset_history(&mut self) {
         (self.rapid_exits, self.history) = (0, ContainerExitHistory::default());
-        self.claims = Some(ContainerResourceClaims::default());
+        self.claims = Some(ClaimedDirsAndAddress::default());
     }
 
     /// Schedules the next start after the container has exited.
@@ -210,7 +210,7 @@ impl ContainerInstanceSlot {
                 now
             }
         };
-        self.state = ContainerInstanceSlotState::Waiting { until };
+        self.state = ContainerLifecyclePhase::Waiting { until };
         (self.kill_at, self.probation_end) = (None, None);
         to_restart.is_some()
     }
@@ -218,9 +218,7 @@ impl ContainerInstanceSlot {
     /// Shortens the pending restart delay to `restart-timeout`. Called on a reload, because the operator may
     /// have fixed the cause of the failures. The backoff continues if the next start fails too.
     pub fn skip_backoff(&mut self, instance: &DesiredContainerInstance) {
-        if let (ContainerInstanceSlotState::Waiting { until }, Some(started)) =
-            (&mut self.state, self.started)
-        {
+        if let (ContainerLifecyclePhase::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
             let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY);
             *until = (started + delay).min(*until);
         }

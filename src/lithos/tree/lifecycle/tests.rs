@@ -33,17 +33,17 @@ fn instance(name: &str, json: &str) -> DesiredContainerInstance {
     }
 }
 
-pub(super) fn entry(json: &str, count: u32) -> DesiredProcessEntry {
+pub(super) fn entry(json: &str, count: u32) -> DesiredDaemonConfig {
     let instances = (0..count)
         .map(|n| instance(&format!("app/web.{n}"), json))
         .collect();
-    DesiredProcessEntry {
+    DesiredDaemonConfig {
         instances,
-        ..DesiredProcessEntry::default()
+        ..DesiredDaemonConfig::default()
     }
 }
 
-pub(super) fn config_with(entry: Option<ConfigReadResult<DesiredProcessEntry>>) -> SandboxReadResults {
+pub(super) fn config_with(entry: Option<ConfigReadResult<DesiredDaemonConfig>>) -> SandboxConfigReadResults {
     let entries = entry
         .into_iter()
         .map(|entry| ("web".to_string(), entry))
@@ -87,13 +87,13 @@ pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<Strin
 }
 
 /// Builds a state machine in which all instances of `desired` are running and ready, with PIDs starting at 1.
-pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> ContainerSupervisionStateMachine {
+pub(super) fn running_lifecycle(desired: DesiredDaemonConfig) -> ContainerSupervisionStateMachine {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     let names: Vec<String> = desired.instances.iter().map(|i| i.name.clone()).collect();
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(desired))), at(0));
     for (name, pid) in names.iter().zip(1..) {
-        lifecycle.handle(name, ContainerStateEvent::Started(pid), at(0));
-        lifecycle.handle(name, ContainerStateEvent::Ready(true), at(0));
+        lifecycle.handle(name, ContainerLifecycleEvent::Started(pid), at(0));
+        lifecycle.handle(name, ContainerLifecycleEvent::Ready(true), at(0));
     }
     lifecycle
 }
@@ -102,7 +102,7 @@ pub(super) fn running_lifecycle(desired: DesiredProcessEntry) -> ContainerSuperv
 fn crash_loop_starts_once_per_restart_timeout() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(10))),
+        action_strings(&lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(10))),
         ["clean app/web.0"]
     );
     assert_eq!(
@@ -111,8 +111,8 @@ fn crash_loop_starts_once_per_restart_timeout() {
     );
     assert!(lifecycle.tick(at(1999)).is_empty());
     assert_eq!(action_strings(&lifecycle.tick(at(2000))), ["start app/web.0 a"]);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(2100));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(2200));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(2100));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(2200));
     assert_eq!(
         lifecycle.deadline(),
         Some(at(4000)),
@@ -137,7 +137,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.configure(&config_with_image(1), at(0));
     lifecycle.record_image("app/web.0", Some((1, 0)));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(5), at(0));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(5), at(0));
     assert_eq!(
         action_strings(&lifecycle.configure(&config_with_image(1), at(1))),
         [""; 0]
@@ -146,12 +146,12 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         action_strings(&lifecycle.configure(&config_with_image(2), at(2))),
         ["stop app/web.0"]
     );
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(3));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(3));
     // The image symlink changed again without a reload. The container with the newest image must keep
     // running.
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(6), at(4))),
+        action_strings(&lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(6), at(4))),
         [""; 0]
     );
     assert_eq!(
@@ -159,7 +159,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         [""; 0]
     );
     // The symlink changed and a reload ran while a container was starting from the old image.
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(9000));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(9000));
     lifecycle.configure(&config_with_image(4), at(9001));
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
@@ -175,7 +175,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
 #[test]
 fn long_running_container_restarts_immediately() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(5000));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(5000));
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     assert_eq!(
         (lifecycle.counters.total.deaths, lifecycle.counters.total.failures),
@@ -186,7 +186,7 @@ fn long_running_container_restarts_immediately() {
 #[test]
 fn restart_delay_survives_reload_and_exec() {
     let mut lifecycle = running_lifecycle(entry("a", 1));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(10));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(10));
     let text = serde_json::to_string(&lifecycle).unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
     assert!(lifecycle
@@ -212,7 +212,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
     for readings in invalid_configs {
         let mut lifecycle = running_lifecycle(entry("a", 1));
         assert!(lifecycle.configure(&readings, at(5)).is_empty(), "{readings:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(9000));
+        let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(9000));
         assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 a"]);
     }
     for readings in [config_with(None), ConfigReadResult::Good([].into())] {
@@ -223,7 +223,7 @@ fn invalid_config_keeps_last_good_and_only_removal_stops_containers() {
         );
         lifecycle.record_stop_request("app/web.0", ms(1000), at(5));
         assert!(lifecycle.configure(&readings, at(6)).is_empty(), "told once");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(7));
+        let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(7));
         assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
         assert_eq!(lifecycle.alive().count(), 0);
     }
@@ -246,7 +246,7 @@ fn adopted_container_without_valid_config_keeps_running() {
         ),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(201));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(201));
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 b"],
@@ -269,13 +269,13 @@ fn rollout_continues_once_adopted_container_is_ready() {
         for found in [new, discovered_container(1, "a"), discovered_container(2, "a")] {
             assert!(lifecycle.adopt(found, at(1)));
         }
-        let rolling = DesiredProcessEntry {
+        let rolling = DesiredDaemonConfig {
             max_unavailable: Some(1),
             ..entry("b", 3)
         };
         let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling))), at(2));
         assert_eq!(action_strings(&actions), next, "{ready:?}");
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Ready(true), at(3));
+        let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(true), at(3));
         assert_eq!(actions.len(), 1 - next.len(), "{ready:?}");
     }
 }
@@ -302,7 +302,7 @@ fn replaces_all_instances_at_once_by_default() {
 
 #[test]
 fn starts_surge_instance_before_stopping_old_ones() {
-    let rolling = |json: &str| DesiredProcessEntry {
+    let rolling = |json: &str| DesiredDaemonConfig {
         surge_instances: vec![instance("app/web.2", json)],
         max_unavailable: Some(0),
         ..entry(json, 2)
@@ -315,47 +315,47 @@ fn starts_surge_instance_before_stopping_old_ones() {
     assert_eq!(action_strings(&actions), ["start app/web.2 b"]);
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerStateEvent::Started(9), at(6))
+            .handle("app/web.2", ContainerLifecycleEvent::Started(9), at(6))
             .is_empty(),
         "not ready yet"
     );
     assert!(
         lifecycle
-            .handle("app/web.2", ContainerStateEvent::Ready(false), at(6))
+            .handle("app/web.2", ContainerLifecycleEvent::Ready(false), at(6))
             .is_empty(),
         "not in its time: nothing is lost"
     );
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.2", ContainerStateEvent::Ready(true), at(7))),
+        action_strings(&lifecycle.handle("app/web.2", ContainerLifecycleEvent::Ready(true), at(7))),
         ["stop app/web.0"]
     );
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(8));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(8));
     assert_eq!(action_strings(&actions), ["clean app/web.0", "start app/web.0 b"]);
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(10), at(9))),
+        action_strings(&lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(10), at(9))),
         ["stop app/web.1"]
     );
-    lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), at(10));
+    lifecycle.handle("app/web.1", ContainerLifecycleEvent::Exited(NORMAL), at(10));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.1", ContainerStateEvent::Started(11), at(11))),
+        action_strings(&lifecycle.handle("app/web.1", ContainerLifecycleEvent::Started(11), at(11))),
         ["stop app/web.2"]
     );
-    let actions = lifecycle.handle("app/web.2", ContainerStateEvent::Exited(NORMAL), at(12));
+    let actions = lifecycle.handle("app/web.2", ContainerLifecycleEvent::Exited(NORMAL), at(12));
     assert_eq!(action_strings(&actions), ["clean app/web.2 for good"]);
 }
 
 #[test]
 fn max_unavailable_limits_batch_size() {
-    let rolling = |json: &str| DesiredProcessEntry {
+    let rolling = |json: &str| DesiredDaemonConfig {
         max_unavailable: Some(2),
         ..entry(json, 5)
     };
     let mut lifecycle = running_lifecycle(rolling("a"));
     let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling("b")))), at(5));
     assert_eq!(action_strings(&actions), ["stop app/web.0", "stop app/web.1"]);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(6));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(6));
     assert_eq!(
-        action_strings(&lifecycle.handle("app/web.0", ContainerStateEvent::Started(9), at(7))),
+        action_strings(&lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(9), at(7))),
         ["stop app/web.2"]
     );
 }
@@ -364,7 +364,7 @@ fn max_unavailable_limits_batch_size() {
 /// before the first of them completes.
 #[test]
 fn rollout_keeps_minimum_availability_while_scaling() {
-    let rolling = |json: &str, count: u32, surge: u32, missing: usize| DesiredProcessEntry {
+    let rolling = |json: &str, count: u32, surge: u32, missing: usize| DesiredDaemonConfig {
         surge_instances: (count..count + surge)
             .map(|n| instance(&format!("app/web.{n}"), json))
             .collect(),
@@ -395,10 +395,10 @@ fn rollout_keeps_minimum_availability_while_scaling() {
             for action in batch {
                 next.extend(match action {
                     ContainerSupervisorAction::Start(instance) => {
-                        lifecycle.handle(&instance.name, ContainerStateEvent::Started(9), at(6))
+                        lifecycle.handle(&instance.name, ContainerLifecycleEvent::Started(9), at(6))
                     }
                     ContainerSupervisorAction::Stop(name) => {
-                        lifecycle.handle(&name, ContainerStateEvent::Exited(NORMAL), at(7))
+                        lifecycle.handle(&name, ContainerLifecycleEvent::Exited(NORMAL), at(7))
                     }
                     _ => Vec::new(),
                 });
@@ -407,7 +407,7 @@ fn rollout_keeps_minimum_availability_while_scaling() {
         let run: Vec<_> = lifecycle.groups["app/web"]
             .slots
             .values()
-            .map(ContainerInstanceSlot::json)
+            .map(SupervisedContainerInstance::json)
             .collect();
         assert_eq!(
             run,
@@ -432,8 +432,8 @@ fn shutdown_cannot_be_cancelled() {
         ["stop app/web.0", "stop app/web.1"],
         "forwarded again"
     );
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(8));
-    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(NORMAL), at(9));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(8));
+    let actions = lifecycle.handle("app/web.1", ContainerLifecycleEvent::Exited(NORMAL), at(9));
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good", "finish"]);
     assert_eq!(
         action_strings(&ContainerSupervisionStateMachine::new(1).terminate(at(0))),
@@ -449,7 +449,7 @@ fn cleans_up_waiting_instance_on_removal_or_shutdown() {
         assert_eq!(
             action_strings(&lifecycle.handle(
                 "app/web.0",
-                ContainerStateEvent::Failed { counted: true },
+                ContainerLifecycleEvent::Failed { counted: true },
                 at(5)
             )),
             ["clean app/web.0"]
@@ -494,7 +494,11 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
         ["stop app/web.1"]
     );
     lifecycle.record_stop_request("app/web.1", ms(1000), kill_at + ms(2));
-    let actions = lifecycle.handle("app/web.1", ContainerStateEvent::Exited(FAILURE), kill_at + ms(3));
+    let actions = lifecycle.handle(
+        "app/web.1",
+        ContainerLifecycleEvent::Exited(FAILURE),
+        kill_at + ms(3),
+    );
     assert_eq!(action_strings(&actions), ["clean app/web.1 for good"]);
     assert_eq!(lifecycle.deadline(), None);
 }
@@ -525,7 +529,7 @@ fn failed_start_is_delayed_and_socket_failure_is_not_counted() {
     for (counted, failures) in [(true, 1), (false, 0)] {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, at(3));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Failed { counted }, at(3));
         assert_eq!(lifecycle.counters.total.failures, failures);
         assert_eq!(lifecycle.deadline(), Some(at(2000)));
     }
@@ -540,14 +544,14 @@ fn repeats_stop_request_received_during_setup() {
         ["stop app/web.0"]
     );
     lifecycle.record_stop_request("app/web.0", ms(1000), at(1));
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Started(4), at(2));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(4), at(2));
     assert_eq!(
         action_strings(&actions),
         ["stop app/web.0"],
         "the container has to hear it too"
     );
     assert_eq!(lifecycle.deadline(), None, "its time begins when it does");
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(NORMAL), at(3));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(3));
     assert_eq!(action_strings(&actions), ["clean app/web.0 for good"]);
 }
 
@@ -565,10 +569,10 @@ fn ignores_events_for_unknown_containers() {
         "/.0",
     ] {
         for event in [
-            ContainerStateEvent::Started(1),
-            ContainerStateEvent::Ready(true),
-            ContainerStateEvent::Exited(NORMAL),
-            ContainerStateEvent::Restarted(FAILURE),
+            ContainerLifecycleEvent::Started(1),
+            ContainerLifecycleEvent::Ready(true),
+            ContainerLifecycleEvent::Exited(NORMAL),
+            ContainerLifecycleEvent::Restarted(FAILURE),
         ] {
             assert!(lifecycle.handle(name, event, at(5)).is_empty(), "{name}");
         }
@@ -582,7 +586,7 @@ fn removed_and_exited_instances_release_their_sockets() {
     assert_eq!(lifecycle.socket_users().count(), 2);
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(5));
     assert_eq!(lifecycle.socket_users().count(), 1);
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(6));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(6));
     assert_eq!(
         lifecycle.socket_users().count(),
         0,
@@ -617,26 +621,30 @@ fn failed_starts_are_delayed_even_without_restart_timeout() {
     for counted in [true, false] {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with(Some(ConfigReadResult::Good(eager.clone()))), at(0));
-        let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted }, at(0));
+        let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Failed { counted }, at(0));
         assert_eq!(action_strings(&actions), ["clean app/web.0"]);
         assert_eq!(lifecycle.deadline(), Some(at(1000)));
     }
     let mut lifecycle = running_lifecycle(eager.clone());
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Failed { counted: true }, at(1));
+    let actions = lifecycle.handle(
+        "app/web.0",
+        ContainerLifecycleEvent::Failed { counted: true },
+        at(1),
+    );
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0"],
         "its container was there, its process was not"
     );
     assert_eq!(lifecycle.deadline(), Some(at(1000)));
-    let ContainerCounters {
+    let ContainerStartExitCounters {
         running: left,
         failures,
         ..
     } = lifecycle.counters.total;
     assert_eq!((left, failures), (0, 1));
     let mut lifecycle = running_lifecycle(eager);
-    let actions = lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(1));
+    let actions = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(1));
     assert_eq!(
         action_strings(&actions),
         ["clean app/web.0", "start app/web.0 a"],
@@ -655,8 +663,8 @@ fn reload_retries_a_failing_container_without_its_backoff() {
     let reload = config_with(Some(ConfigReadResult::Good(failing)));
     for now in [0, 2000, 6000] {
         lifecycle.tick(at(now));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(now));
-        lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(now));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(now));
+        lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(now));
     }
     assert_eq!(lifecycle.deadline(), Some(at(14_000)));
     assert_eq!(
@@ -668,7 +676,7 @@ fn reload_retries_a_failing_container_without_its_backoff() {
         lifecycle.configure(&reload, at(9000))[..],
         [ContainerSupervisorAction::Start(_)]
     ));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Started(7), at(9000));
-    lifecycle.handle("app/web.0", ContainerStateEvent::Exited(FAILURE), at(9000));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(9000));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(9000));
     assert_eq!(lifecycle.deadline(), Some(at(25_000)));
 }

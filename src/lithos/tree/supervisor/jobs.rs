@@ -2,14 +2,14 @@
 
 use super::NodeContainerSupervisor;
 use crate::lithos::instance::ContainerInstanceConfig;
-use crate::lithos::tree::lifecycle::{split_name, ContainerStateEvent, DesiredContainerInstance};
+use crate::lithos::tree::lifecycle::{split_name, ContainerLifecycleEvent, DesiredContainerInstance};
 
 impl NodeContainerSupervisor {
     /// Records the start of `instance` if it is a job. Returns a failure event if the job must not start.
     pub(super) fn record_job_start(
         &mut self,
         instance: &DesiredContainerInstance,
-    ) -> Option<ContainerStateEvent> {
+    ) -> Option<ContainerLifecycleEvent> {
         let (key, _) =
             split_name(&instance.name).filter(|_| ContainerInstanceConfig::is_job(&instance.json))?;
         let reason = self.jobs.record_start(key, &instance.json).err()?;
@@ -21,7 +21,7 @@ impl NodeContainerSupervisor {
 
     /// Records the result if `event` ends a job. Call this before the state machine handles the event, because it
     /// may start the next run.
-    pub(super) fn record_job_event(&mut self, name: &str, event: &ContainerStateEvent) {
+    pub(super) fn record_job_event(&mut self, name: &str, event: &ContainerLifecycleEvent) {
         if let Some((key, 0)) = split_name(name) {
             self.jobs
                 .record_event(key, event, self.lifecycle.is_stop_requested(name));

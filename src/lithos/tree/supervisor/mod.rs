@@ -17,14 +17,18 @@ use self::start::AFTER_FAULT_ENV_VAR;
 pub use self::start::{check, start};
 use super::configuration::read::LoadedNodeConfig;
 use super::configuration::report::{self, ConfigReloadReport};
-use super::configuration::{last_good, BackgroundConfigLoader, ConfigLoadInputs, TimestampedNodeConfig};
+use super::configuration::{
+    last_good, BackgroundConfigLoader, SupervisorConfigLoadParams, TimestampedNodeConfig,
+};
 use super::containers::{ContainerManager, ContainerPollEvent};
 use super::job_store::JobRunStore;
-use super::lifecycle::{ContainerStateEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
+use super::lifecycle::{
+    ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction,
+};
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
 use super::output_logs::LogMaintenanceScheduler;
-use super::takeover::handover::{SupervisorHandoverState, STATE_FD};
+use super::takeover::handover::{SupervisorReexecSnapshot, STATE_FD};
 use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
@@ -76,7 +80,7 @@ pub struct NodeContainerSupervisor {
 const MAX_REAPED_PER_ITERATION: usize = 64;
 
 /// The event source that woke up the supervisor's loop.
-enum SupervisorWakeupSource {
+enum SupervisorWakeupReason {
     Container(String, ContainerPollEvent),
     Signal,
     ConfigLoader,
@@ -91,15 +95,15 @@ impl NodeContainerSupervisor {
             self.lifecycle.counters.turns += 1;
             for ready in wakeups {
                 match ready {
-                    SupervisorWakeupSource::Signal => self.handle_signals(),
-                    SupervisorWakeupSource::Container(name, ContainerPollEvent::Message) => {
+                    SupervisorWakeupReason::Signal => self.handle_signals(),
+                    SupervisorWakeupReason::Container(name, ContainerPollEvent::Message) => {
                         self.handle_messages(&name)
                     }
-                    SupervisorWakeupSource::Container(name, ContainerPollEvent::Exited) => {
+                    SupervisorWakeupReason::Container(name, ContainerPollEvent::Exited) => {
                         let events = self.containers.handle_exit(&name, None, &self.journal);
                         self.dispatch_events(&name, events);
                     }
-                    SupervisorWakeupSource::ConfigLoader => {
+                    SupervisorWakeupReason::ConfigLoader => {
                         let read = self
                             .config_loader
                             .read_output(&config_load_inputs(&self.master_file, &self.lifecycle));
@@ -155,7 +159,7 @@ impl NodeContainerSupervisor {
     }
 
     /// Blocks until a descriptor is readable or the next deadline passes.
-    fn wait_for_events(&mut self) -> Vec<SupervisorWakeupSource> {
+    fn wait_for_events(&mut self) -> Vec<SupervisorWakeupReason> {
         let mut fds = vec![self.signals.fd()];
         fds.extend(self.config_loader.fd());
         let first_container_fd = fds.len();
@@ -177,7 +181,7 @@ impl NodeContainerSupervisor {
                 ));
                 // Sleep to avoid a busy loop if the error persists.
                 std::thread::sleep(Duration::from_millis(100));
-                return vec![SupervisorWakeupSource::Signal];
+                return vec![SupervisorWakeupReason::Signal];
             }
         };
         let container_results = names
@@ -185,22 +189,22 @@ impl NodeContainerSupervisor {
             .zip(poll_events)
             .zip(ready.iter().skip(first_container_fd));
         let readable = container_results.filter(|(_, ready)| **ready);
-        let mut wakeups: Vec<(ContainerPollEvent, SupervisorWakeupSource)> = readable
+        let mut wakeups: Vec<(ContainerPollEvent, SupervisorWakeupReason)> = readable
             .map(|((name, poll_event), _)| {
                 (
                     poll_event,
-                    SupervisorWakeupSource::Container(name.to_string(), poll_event),
+                    SupervisorWakeupReason::Container(name.to_string(), poll_event),
                 )
             })
             .collect();
         // Handle messages before exits and signals, so that a container's last messages are not lost.
         wakeups.sort_by_key(|(poll_event, _)| *poll_event);
-        let mut wakeups: Vec<SupervisorWakeupSource> = wakeups.into_iter().map(|(_, ready)| ready).collect();
+        let mut wakeups: Vec<SupervisorWakeupReason> = wakeups.into_iter().map(|(_, ready)| ready).collect();
         if first_container_fd == 2 && ready.get(1) == Some(&true) {
-            wakeups.push(SupervisorWakeupSource::ConfigLoader);
+            wakeups.push(SupervisorWakeupReason::ConfigLoader);
         }
         if ready.first() == Some(&true) || self.has_unreaped_children {
-            wakeups.push(SupervisorWakeupSource::Signal);
+            wakeups.push(SupervisorWakeupReason::Signal);
         }
         wakeups
     }
@@ -294,9 +298,9 @@ impl NodeContainerSupervisor {
     }
 
     /// Passes a container's events to the state machine and executes the resulting actions.
-    fn dispatch_events(&mut self, name: &str, events: Vec<ContainerStateEvent>) {
+    fn dispatch_events(&mut self, name: &str, events: Vec<ContainerLifecycleEvent>) {
         for event in events {
-            if let ContainerStateEvent::Started(pid) = event {
+            if let ContainerLifecycleEvent::Started(pid) = event {
                 self.write_record(name, pid);
                 let origin = self.containers.origin(name);
                 self.lifecycle
@@ -466,9 +470,9 @@ impl NodeContainerSupervisor {
     }
 
     /// Sets whether the supervisor's descriptors survive `exec`, and returns the state for the new program.
-    fn prepare_handover(&self, inheritable: bool) -> Option<SupervisorHandoverState> {
+    fn prepare_handover(&self, inheritable: bool) -> Option<SupervisorReexecSnapshot> {
         let (lives, sockets) = self.containers.prepare_handover(inheritable);
-        Some(SupervisorHandoverState {
+        Some(SupervisorReexecSnapshot {
             pid: std::process::id(),
             master: self.master_file.path.clone(),
             master_text: self.master_file.text.clone(),
@@ -521,8 +525,8 @@ impl NodeContainerSupervisor {
 fn config_load_inputs<'a>(
     loaded: &'a LoadedMasterConfigFile,
     lifecycle: &'a ContainerSupervisionStateMachine,
-) -> ConfigLoadInputs<'a> {
-    ConfigLoadInputs {
+) -> SupervisorConfigLoadParams<'a> {
+    SupervisorConfigLoadParams {
         master: &loaded.master,
         path: &loaded.path,
         active_entries: lifecycle.last_good(),

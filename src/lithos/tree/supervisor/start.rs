@@ -25,9 +25,9 @@ use crate::lithos::tree::metrics::{self, SupervisorMetricsPublisher};
 use crate::lithos::tree::options::{self, LithosTreeFlag};
 use crate::lithos::tree::output_logs::LogMaintenanceScheduler;
 use crate::lithos::tree::takeover;
-use crate::lithos::tree::takeover::handover::{self, SupervisorHandoverState};
+use crate::lithos::tree::takeover::handover::{self, SupervisorReexecSnapshot};
 use crate::lithos::{init, log};
-use crate::sys::cgroup::{CgroupManager, CgroupOptions};
+use crate::sys::cgroup::{CgroupDetectionOptions, CgroupManager};
 use crate::sys::crash;
 use crate::sys::poll::SignalReceiver;
 use crate::sys::process::{self, close_from};
@@ -208,7 +208,7 @@ fn open_journal(master: &LithosMasterConfig, parsed: &ParsedArgs<LithosTreeFlag>
 
 fn acquire_pid_file(
     master: &LithosMasterConfig,
-    state: Option<&SupervisorHandoverState>,
+    state: Option<&SupervisorReexecSnapshot>,
 ) -> Result<PidFile, String> {
     let path = master.runtime_dir.join("master.pid");
     match state.and_then(|state| PidFile::inherit(claim(Some(state.pid_file))?, TREE_PROCESS_NAME)) {
@@ -244,7 +244,7 @@ fn set_up_cgroups(
     let Some(name) = &master.cgroup_name else {
         return Ok(None);
     };
-    let options = CgroupOptions {
+    let options = CgroupDetectionOptions {
         name,
         controllers: &master.cgroup_controllers,
         tree_pid: None,
@@ -293,11 +293,11 @@ fn raise_descriptor_limit() {
 impl NodeContainerSupervisor {
     /// Takes over the running containers and starts loading the configuration, which starts any missing
     /// containers.
-    fn take_over(&mut self, state: Option<SupervisorHandoverState>) {
+    fn take_over(&mut self, state: Option<SupervisorReexecSnapshot>) {
         let reloaded = state.is_some();
         match state {
             Some(state) => {
-                let SupervisorHandoverState {
+                let SupervisorReexecSnapshot {
                     lifecycle,
                     containers: lives,
                     sockets,

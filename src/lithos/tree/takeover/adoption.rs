@@ -53,7 +53,7 @@ pub struct AdoptedContainer {
 
 /// The result of scanning for running containers.
 #[derive(Debug, Default)]
-pub struct ContainerScanResult {
+pub struct RunningContainerSearchResult {
     /// Running containers that can be adopted.
     pub adopted: Vec<AdoptedContainer>,
     /// PID and name of each `lithos_knot` process that uses this master config but cannot be adopted.
@@ -78,8 +78,8 @@ pub fn scan_containers(
     master: &Path,
     knot: &Path,
     setup_timeout: Option<Duration>,
-) -> ContainerScanResult {
-    let mut result = ContainerScanResult::default();
+) -> RunningContainerSearchResult {
+    let mut result = RunningContainerSearchResult::default();
     let all = records.read_all();
     (result.log_messages, result.incomplete_reason) = (all.errors, all.permission_error);
     let boot = proc::boot_id();
@@ -151,7 +151,7 @@ fn adopt(container: DiscoveredContainer, pidfd: OwnedFd, has_record: bool) -> Ad
     }
 }
 
-fn add_unrecorded(result: &mut ContainerScanResult, processes: Vec<LithosKnotProcess>) {
+fn add_unrecorded(result: &mut RunningContainerSearchResult, processes: Vec<LithosKnotProcess>) {
     let mut names: BTreeSet<String> = result
         .adopted
         .iter()
@@ -308,8 +308,8 @@ pub fn command_pid(name: &str) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::knot::message::RunningContainerState;
-    use crate::lithos::tree::containers::records::RestartThrottleState;
+    use crate::lithos::knot::message::RunningContainerStatusRecord;
+    use crate::lithos::tree::containers::records::SavedRestartBackoff;
 
     fn record(pid: i32, start_time: u64) -> ContainerRecord {
         ContainerRecord {
@@ -321,7 +321,7 @@ mod tests {
             boot_id: proc::boot_id(),
             cgroup: String::new(),
             started_at: crate::sys::time::MonotonicTime::from_millis(3),
-            throttle: RestartThrottleState { rapid_exits: 4 },
+            throttle: SavedRestartBackoff { rapid_exits: 4 },
             origin: None,
             claims: None,
         }
@@ -395,7 +395,7 @@ mod tests {
             (4, Some(crate::sys::time::MonotonicTime::from_millis(3)))
         );
         let exit = t.0.join("knots/app/web.0.exit");
-        let living = |ready| RunningContainerState {
+        let living = |ready| RunningContainerStatusRecord {
             kill_timeout: Duration::from_secs(5),
             stops_until: None,
             logs: None,

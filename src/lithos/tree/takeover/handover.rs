@@ -16,7 +16,7 @@ pub const STATE_FD: &str = "LITHOS_STATE_FD";
 
 /// The state of `lithos_tree` that is preserved across an exec.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct SupervisorHandoverState {
+pub struct SupervisorReexecSnapshot {
     /// PID of the process that wrote this state.
     pub pid: u32,
     /// Absolute path of the master config.
@@ -29,7 +29,7 @@ pub struct SupervisorHandoverState {
     pub lifecycle: ContainerSupervisionStateMachine,
     /// Processes and file descriptors of the running containers, by instance name.
     #[serde(rename = "lives")]
-    pub containers: BTreeMap<String, ContainerHandoverState>,
+    pub containers: BTreeMap<String, ContainerReexecSnapshot>,
     /// Listening sockets and their file descriptor numbers.
     pub sockets: Vec<(ListenSocketKey, i32)>,
     /// File descriptor of the locked PID file.
@@ -47,7 +47,7 @@ pub struct SupervisorHandoverState {
 /// setup.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ContainerHandoverState {
+pub struct ContainerReexecSnapshot {
     /// PID of the `lithos_knot` process that sets up the container.
     pub outer: Option<i32>,
     /// PID of the container's init process.
@@ -69,7 +69,7 @@ pub struct ContainerHandoverState {
 /// it belongs to another process.
 ///
 /// Returns an error message if the state cannot be read.
-pub fn receive() -> Result<Option<SupervisorHandoverState>, String> {
-    let state = handover::receive::<SupervisorHandoverState>(STATE_FD)?;
+pub fn receive() -> Result<Option<SupervisorReexecSnapshot>, String> {
+    let state = handover::receive::<SupervisorReexecSnapshot>(STATE_FD)?;
     Ok(state.filter(|state| state.pid == std::process::id()))
 }

@@ -85,9 +85,9 @@ pub fn rename_standby_files(state: &Path, records: &Path, name: &str) -> io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::tree::takeover::handover::SupervisorHandoverState;
+    use crate::lithos::tree::takeover::handover::SupervisorReexecSnapshot;
     use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::process::{exit_now, fork, ForkOutcome, NamespaceFlags};
+    use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
 
     /// Handover state of a `lithos_tree` version with standbys. Some fields that all versions share are
     /// omitted.
@@ -101,11 +101,11 @@ mod tests {
 
     #[test]
     fn keeps_containers_and_kills_standbys_of_older_tree() {
-        let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+        let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             std::thread::sleep(Duration::from_secs(60));
             exit_now(0)
         };
-        let state: SupervisorHandoverState =
+        let state: SupervisorReexecSnapshot =
             serde_json::from_str(&LEGACY_STATE_JSON.replace("INNER", &child.pid.to_string())).unwrap();
         let alive: Vec<_> = state.lifecycle.alive().collect();
         assert_eq!(alive, [("app/web.0".to_string(), Some(9))]);

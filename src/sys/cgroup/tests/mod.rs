@@ -11,8 +11,8 @@ mod real;
 
 const SLICE_NAME: &str = "lithos.slice";
 
-fn options(controllers: &[String]) -> CgroupOptions<'_> {
-    CgroupOptions {
+fn options(controllers: &[String]) -> CgroupDetectionOptions<'_> {
+    CgroupDetectionOptions {
         name: SLICE_NAME,
         controllers,
         tree_pid: None,
@@ -26,7 +26,7 @@ fn to_strings(names: &[&str]) -> Vec<String> {
 /// A fake cgroup file system with one directory per hierarchy, and the matching `/proc` data.
 struct FakeCgroupFs {
     dir: TestTempDir,
-    sources: CgroupProcInfo,
+    sources: ProcfsCgroupFileContents,
 }
 
 impl FakeCgroupFs {
@@ -46,7 +46,7 @@ impl FakeCgroupFs {
         if v2.is_some() {
             mount("unified", "cgroup2 cgroup2 rw");
         }
-        let sources = CgroupProcInfo {
+        let sources = ProcfsCgroupFileContents {
             mountinfo: mountinfo.into_bytes(),
             process_cgroups: layout::parse_memberships(process_cgroups),
             init_cgroups: layout::parse_memberships(init_cgroups),
@@ -146,7 +146,7 @@ fn stays_in_delegated_unit() {
     assert_eq!(fake.read("unified/cgroup.subtree_control"), "");
     // After a restart, the process starts in the `supervisor` cgroup.
     let fake = FakeCgroupFs {
-        sources: CgroupProcInfo {
+        sources: ProcfsCgroupFileContents {
             process_cgroups: layout::parse_memberships(&format!("{unit_cgroup}/lithos.slice/supervisor\n")),
             ..fake.sources
         },
@@ -248,7 +248,7 @@ fn rejects_missing_controllers_and_invalid_slice_name() {
     let none = FakeCgroupFs::new(&[], None, "", "");
     let error = none.detect(&[]).unwrap_err().to_string();
     assert!(error.contains("cgroup-name"), "{error}");
-    let bad = CgroupOptions {
+    let bad = CgroupDetectionOptions {
         name: "a/b",
         controllers: &[],
         tree_pid: None,

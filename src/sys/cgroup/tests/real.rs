@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::super::*;
 use crate::sys::process::{
-    exit_now, fork, kill, wait, ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkOutcome, NamespaceFlags,
+    exit_now, fork, kill, wait, ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkParentOrChild,
+    NamespaceFlags,
 };
 
 fn kill_all(scope: &ContainerCgroup) {
@@ -25,7 +26,7 @@ impl HostTestCgroupSlice {
     /// Creates the slice. Reports the test as skipped and returns `None` if this user cannot create cgroups.
     fn new(test: &str) -> Option<HostTestCgroupSlice> {
         let name = format!("orchestration-{test}-{}.slice", std::process::id());
-        let options = CgroupOptions {
+        let options = CgroupDetectionOptions {
             name: &name,
             controllers: &[],
             tree_pid: Some(1),
@@ -52,7 +53,7 @@ impl Drop for HostTestCgroupSlice {
 }
 
 /// Forks directly into the v2 cgroup of `scope`, if there is one.
-fn fork_into(scope: &ContainerCgroup) -> ForkOutcome {
+fn fork_into(scope: &ContainerCgroup) -> ForkParentOrChild {
     let options = ForkOptions {
         cgroup: scope.clone_into_fd(),
         ..NamespaceFlags::empty().into()
@@ -63,11 +64,11 @@ fn fork_into(scope: &ContainerCgroup) -> ForkOutcome {
 /// Forks a process that sleeps in the cgroup until it is killed, and returns its PID.
 fn spawn_sleeper(scope: &ContainerCgroup) -> i32 {
     match fork_into(scope) {
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             scope.add_process(child.pid).unwrap();
             child.pid
         }
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             std::thread::sleep(Duration::from_secs(60));
             exit_now(1)
         }
@@ -128,7 +129,7 @@ fn counts_oom_kill() {
     let scope = real.cgroups.create("app/oom.0", &limits).unwrap();
     let counter = scope.oom_counter().unwrap();
     let before = counter.read();
-    let ForkOutcome::Parent(child) = fork_into(&scope) else {
+    let ForkParentOrChild::Parent(child) = fork_into(&scope) else {
         let joined = scope.join();
         let mut memory = vec![0u8; 64 << 20];
         memory.iter_mut().step_by(4096).for_each(|byte| *byte = 1);
@@ -157,7 +158,7 @@ fn clones_sibling_directly_into_cgroup() {
         return crate::skip::skip("cgroup v2 is not mounted");
     };
     let (read, write) = crate::sys::process::pipe().unwrap();
-    let ForkOutcome::Parent(intermediate) = fork(NamespaceFlags::empty()).unwrap() else {
+    let ForkParentOrChild::Parent(intermediate) = fork(NamespaceFlags::empty()).unwrap() else {
         if scope.join_v1().is_err() {
             exit_now(1);
         }
@@ -167,11 +168,11 @@ fn clones_sibling_directly_into_cgroup() {
             ..NamespaceFlags::empty().into()
         };
         match fork(options) {
-            Ok(ForkOutcome::Parent(sibling)) => {
+            Ok(ForkParentOrChild::Parent(sibling)) => {
                 let sent = nix::unistd::write(&write, &sibling.pid.to_ne_bytes());
                 exit_now(if sent.is_ok() { 0 } else { 2 })
             }
-            Ok(ForkOutcome::Child) => {
+            Ok(ForkParentOrChild::Child) => {
                 std::thread::sleep(Duration::from_secs(60));
                 exit_now(4)
             }
@@ -223,7 +224,7 @@ fn reused_cgroup_gets_new_limits() {
 /// the slice stayed inside the unit.
 fn start_twice_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
     fs::write(unit.join("cgroup.procs"), "0")?;
-    let options = CgroupOptions {
+    let options = CgroupDetectionOptions {
         name,
         controllers: &[],
         tree_pid: None,
@@ -263,7 +264,7 @@ fn slice_stays_inside_delegated_unit() {
     fs::create_dir(&unit).unwrap();
     // The controllers that PID 1 enables for its units.
     let enabled = fs::read_to_string(mount.mount_point.join("cgroup.subtree_control")).unwrap();
-    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+    let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         exit_now(match start_twice_in_unit(&unit, &name) {
             Ok(true) => 0,
             Ok(false) => 1,
@@ -278,7 +279,7 @@ fn slice_stays_inside_delegated_unit() {
         .unwrap();
     let parent = fs::File::open(&mount.mount_point).unwrap();
     control::remove(parent.as_fd(), unit.file_name().unwrap()).unwrap();
-    let cleanup_options = CgroupOptions {
+    let cleanup_options = CgroupDetectionOptions {
         name: &name,
         controllers: &[],
         tree_pid: Some(1),

@@ -20,7 +20,7 @@ use crate::sys::path::ConfinedRootDir;
 type DirFdAndName<'a> = (BorrowedFd<'a>, &'a OsStr);
 
 /// Copies non-directory entries and holds the state that they share, such as hard links and statistics.
-pub struct DirEntryCopier<'a> {
+pub struct NonDirectoryFileCopier<'a> {
     to: &'a ConfinedRootDir,
     target: &'a Path,
     pub options: &'a DirTreeCopyOptions,
@@ -32,13 +32,13 @@ pub struct DirEntryCopier<'a> {
     try_link: bool,
 }
 
-impl<'a> DirEntryCopier<'a> {
+impl<'a> NonDirectoryFileCopier<'a> {
     pub fn new(
         to: &'a ConfinedRootDir,
         target: &'a Path,
         options: &'a DirTreeCopyOptions,
-    ) -> DirEntryCopier<'a> {
-        DirEntryCopier {
+    ) -> NonDirectoryFileCopier<'a> {
+        NonDirectoryFileCopier {
             to,
             target,
             options,

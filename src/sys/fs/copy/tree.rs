@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::entry::DirEntryCopier;
+use super::entry::NonDirectoryFileCopier;
 use super::{attributes, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats};
 use crate::sys::at;
 use crate::sys::fs::dir_stack::DirTraversalStack;
@@ -20,7 +20,7 @@ use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
 pub struct DirTreeCopier<'a> {
     to: &'a ConfinedRootDir,
     target: &'a Path,
-    entry_copier: DirEntryCopier<'a>,
+    entry_copier: NonDirectoryFileCopier<'a>,
     /// Path of the current entry, relative to the source root.
     path: PathBuf,
     /// The source directories from the root down to the current directory.
@@ -52,7 +52,7 @@ impl<'a> DirTreeCopier<'a> {
         DirTreeCopier {
             to,
             target,
-            entry_copier: DirEntryCopier::new(to, target, options),
+            entry_copier: NonDirectoryFileCopier::new(to, target, options),
             path: PathBuf::new(),
             source: DirTraversalStack::default(),
             destination: DirTraversalStack::default(),
@@ -228,7 +228,7 @@ impl<'a> DirTreeCopier<'a> {
             } else {
                 (self.destination.current()?, level.name.as_os_str())
             };
-            let DirEntryCopier { options, stats, .. } = &mut self.entry_copier;
+            let NonDirectoryFileCopier { options, stats, .. } = &mut self.entry_copier;
             attributes::apply(dir, name, &level.stat, &xattrs, options, stats)
                 .map_err(|e| with_path_context(e, "set attributes of", &self.path))?;
         }

@@ -21,7 +21,7 @@ use crate::vagga::fetch::{self, DownloadClient, DownloadProgressCallback, ProxyS
 
 /// Controls whether a cached Alpine package index may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ApkIndexFreshness {
+pub enum ApkIndexCachePolicy {
     /// Download the current index from the mirror.
     Latest,
     /// Use the cached index if there is one.
@@ -55,12 +55,12 @@ impl ApkDownloadCache {
         repository: &ApkRepository,
         arch: &str,
         keys: Option<&ApkKeyring>,
-        freshness: ApkIndexFreshness,
+        freshness: ApkIndexCachePolicy,
     ) -> Result<VerifiedApkIndex, VaggaError> {
         let url = format!("{}/{arch}/APKINDEX.tar.gz", repository.url);
         let short = ApkChecksum::sha1(repository.url.as_bytes()).short_hex();
         let cached_path = self.dir.join(format!("APKINDEX.{short}.tar.gz"));
-        if freshness == ApkIndexFreshness::AllowCached && cached_path.exists() {
+        if freshness == ApkIndexCachePolicy::AllowCached && cached_path.exists() {
             if let Ok(index) = read_index(&cached_path, &url, keys) {
                 return Ok(index);
             }
@@ -134,9 +134,9 @@ impl ApkDownloadCache {
         requested: &[(&ApkIndexPackage, String)],
         progress: DownloadProgressCallback,
     ) -> Result<(), VaggaError> {
-        let files: Vec<fetch::BatchDownloadItem> = requested
+        let files: Vec<fetch::BatchFileDownloadRequest> = requested
             .iter()
-            .map(|(package, url)| fetch::BatchDownloadItem {
+            .map(|(package, url)| fetch::BatchFileDownloadRequest {
                 url: local_path(url).map_or(url.clone(), |path| format!("file://{}", path.display())),
                 sha256: None,
                 size: package.size,

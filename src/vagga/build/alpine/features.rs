@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 
 use super::repository;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::failure::VaggaError;
 
 /// The Alpine packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct AlpineFeaturePackages {
+pub struct AlpinePackagesForTool {
     /// Packages that stay in the image.
     pub runtime: Vec<String>,
     /// Packages that are installed only for the duration of the build.
@@ -23,63 +23,63 @@ const PHP_EXTENSIONS: [&str; 9] = [
 /// Returns the packages that provide `feature` in Alpine `version`. `names` lists all packages in the
 /// repositories.
 pub fn packages<'a>(
-    feature: BaseDistroFeature,
+    feature: RequiredDistroTool,
     version: &str,
     mut names: impl Iterator<Item = &'a str>,
-) -> Result<AlpineFeaturePackages, VaggaError> {
+) -> Result<AlpinePackagesForTool, VaggaError> {
     let runtime = |list: &[&str]| {
-        Ok(AlpineFeaturePackages {
+        Ok(AlpinePackagesForTool {
             runtime: strings(list),
             build: Vec::new(),
         })
     };
     let build = |list: &[&str]| {
-        Ok(AlpineFeaturePackages {
+        Ok(AlpinePackagesForTool {
             runtime: Vec::new(),
             build: strings(list),
         })
     };
     match feature {
-        BaseDistroFeature::BuildTools => build(&["build-base", "ca-certificates"]),
-        BaseDistroFeature::Https => build(&["ca-certificates"]),
-        BaseDistroFeature::Python3 => runtime(&["python3"]),
-        BaseDistroFeature::Python3Dev => build(&["python3-dev"]),
+        RequiredDistroTool::BuildTools => build(&["build-base", "ca-certificates"]),
+        RequiredDistroTool::Https => build(&["ca-certificates"]),
+        RequiredDistroTool::Python3 => runtime(&["python3"]),
+        RequiredDistroTool::Python3Dev => build(&["python3-dev"]),
         // pip was part of the `python3` package up to Alpine v3.11.
-        BaseDistroFeature::Pip3
+        RequiredDistroTool::Pip3
             if repository::parse_major_minor(version).is_some_and(|v| v < (3, 12))
                 && !names.any(|n| n == "py3-pip") =>
         {
             build(&[])
         }
-        BaseDistroFeature::Pip3 => build(&["py3-pip"]),
-        BaseDistroFeature::Python2 | BaseDistroFeature::Python2Dev => python2(feature, &names.collect()),
-        BaseDistroFeature::Node if lacks_npm(version) => Err(VaggaError::new(format!(
+        RequiredDistroTool::Pip3 => build(&["py3-pip"]),
+        RequiredDistroTool::Python2 | RequiredDistroTool::Python2Dev => python2(feature, &names.collect()),
+        RequiredDistroTool::Node if lacks_npm(version) => Err(VaggaError::new(format!(
             "vagga does not support npm on Alpine {version} (use >= v3.9)"
         ))),
-        BaseDistroFeature::Node => runtime(&["nodejs", "npm"]),
-        BaseDistroFeature::NodeDev => build(&["nodejs-dev"]),
-        BaseDistroFeature::Php => {
+        RequiredDistroTool::Node => runtime(&["nodejs", "npm"]),
+        RequiredDistroTool::NodeDev => build(&["nodejs-dev"]),
+        RequiredDistroTool::Php => {
             let php = newest_php(names)?;
             let parts = PHP_EXTENSIONS.iter().map(|part| format!("{php}-{part}"));
-            Ok(AlpineFeaturePackages {
+            Ok(AlpinePackagesForTool {
                 runtime: std::iter::once(php.clone()).chain(parts).collect(),
                 build: Vec::new(),
             })
         }
-        BaseDistroFeature::PhpDev => {
+        RequiredDistroTool::PhpDev => {
             let php = newest_php(names)?;
-            Ok(AlpineFeaturePackages {
+            Ok(AlpinePackagesForTool {
                 runtime: Vec::new(),
                 build: vec![format!("{php}-dev")],
             })
         }
-        BaseDistroFeature::Composer => build(&["composer"]),
-        BaseDistroFeature::ComposerToKeep => runtime(&["composer"]),
-        BaseDistroFeature::Bundler => runtime(&["ruby-bundler"]),
-        BaseDistroFeature::Ruby => runtime(&["ruby"]),
-        BaseDistroFeature::RubyDev => build(&["ruby-dev"]),
-        BaseDistroFeature::Git => build(&["git", "ca-certificates"]),
-        BaseDistroFeature::Mercurial => build(&["mercurial", "ca-certificates"]),
+        RequiredDistroTool::Composer => build(&["composer"]),
+        RequiredDistroTool::ComposerToKeep => runtime(&["composer"]),
+        RequiredDistroTool::Bundler => runtime(&["ruby-bundler"]),
+        RequiredDistroTool::Ruby => runtime(&["ruby"]),
+        RequiredDistroTool::RubyDev => build(&["ruby-dev"]),
+        RequiredDistroTool::Git => build(&["git", "ca-certificates"]),
+        RequiredDistroTool::Mercurial => build(&["mercurial", "ca-certificates"]),
     }
 }
 
@@ -90,7 +90,7 @@ pub fn lacks_npm(version: &str) -> bool {
 
 /// Returns the Python 2 packages of an old Alpine release. The interpreter package was called `python` up to
 /// v3.4.
-fn python2(feature: BaseDistroFeature, names: &HashSet<&str>) -> Result<AlpineFeaturePackages, VaggaError> {
+fn python2(feature: RequiredDistroTool, names: &HashSet<&str>) -> Result<AlpinePackagesForTool, VaggaError> {
     let first_available = |list: [&'static str; 2]| list.into_iter().find(|name| names.contains(name));
     let Some(python) = first_available(["python2", "python"]) else {
         return Err(
@@ -99,8 +99,8 @@ fn python2(feature: BaseDistroFeature, names: &HashSet<&str>) -> Result<AlpineFe
             ),
         );
     };
-    if feature == BaseDistroFeature::Python2 {
-        return Ok(AlpineFeaturePackages {
+    if feature == RequiredDistroTool::Python2 {
+        return Ok(AlpinePackagesForTool {
             runtime: strings(&[python]),
             build: Vec::new(),
         });
@@ -108,7 +108,7 @@ fn python2(feature: BaseDistroFeature, names: &HashSet<&str>) -> Result<AlpineFe
     let mut build = strings(&["build-base", "ca-certificates"]);
     build.push(format!("{python}-dev"));
     build.extend(first_available(["py2-pip", "py-pip"]).map(str::to_string));
-    Ok(AlpineFeaturePackages {
+    Ok(AlpinePackagesForTool {
         runtime: Vec::new(),
         build,
     })
@@ -139,37 +139,37 @@ mod tests {
         let names = ["php7", "php83", "php84", "php84-dom", "phpx"];
         let packages_for = |feature, version| packages(feature, version, names.into_iter());
         assert_eq!(
-            packages_for(BaseDistroFeature::Https, "v3.22").unwrap().build,
+            packages_for(RequiredDistroTool::Https, "v3.22").unwrap().build,
             ["ca-certificates"]
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Pip3, "v3.22").unwrap().build,
+            packages_for(RequiredDistroTool::Pip3, "v3.22").unwrap().build,
             ["py3-pip"]
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Pip3, "v3.5").unwrap(),
-            AlpineFeaturePackages::default()
+            packages_for(RequiredDistroTool::Pip3, "v3.5").unwrap(),
+            AlpinePackagesForTool::default()
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Php, "edge").unwrap().runtime[..2],
+            packages_for(RequiredDistroTool::Php, "edge").unwrap().runtime[..2],
             ["php84", "php84-openssl"]
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::PhpDev, "edge").unwrap().build,
+            packages_for(RequiredDistroTool::PhpDev, "edge").unwrap().build,
             ["php84-dev"]
         );
-        assert!(packages(BaseDistroFeature::Php, "edge", std::iter::empty()).is_err());
-        assert!(packages_for(BaseDistroFeature::Python2, "v3.22").is_err());
+        assert!(packages(RequiredDistroTool::Php, "edge", std::iter::empty()).is_err());
+        assert!(packages_for(RequiredDistroTool::Python2, "v3.22").is_err());
         let old = |feature| packages(feature, "v3.5", ["python2", "python2-dev", "py2-pip"].into_iter());
-        assert_eq!(old(BaseDistroFeature::Python2).unwrap().runtime, ["python2"]);
-        let build = old(BaseDistroFeature::Python2Dev).unwrap().build;
+        assert_eq!(old(RequiredDistroTool::Python2).unwrap().runtime, ["python2"]);
+        let build = old(RequiredDistroTool::Python2Dev).unwrap().build;
         assert_eq!(build[2..], ["python2-dev", "py2-pip"]);
-        assert!(packages_for(BaseDistroFeature::Node, "v3.8")
+        assert!(packages_for(RequiredDistroTool::Node, "v3.8")
             .unwrap_err()
             .message
             .contains("npm on Alpine v3.8 (use >= v3.9)"));
         assert_eq!(
-            packages_for(BaseDistroFeature::Node, "edge").unwrap().runtime,
+            packages_for(RequiredDistroTool::Node, "edge").unwrap().runtime,
             ["nodejs", "npm"]
         );
     }

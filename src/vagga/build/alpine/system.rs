@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::cache::{ApkDownloadCache, ApkIndexFreshness};
+use super::cache::{ApkDownloadCache, ApkIndexCachePolicy};
 use super::features;
 use super::installed;
 use super::keys::{ApkKeyring, MAX_KEY_FILE_BYTES};
@@ -20,7 +20,7 @@ use super::repository::{self, ApkRepository};
 use super::request::{bare_name, is_request, world};
 use super::sources::{self, REPOSITORIES_PATH};
 use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::distro::{BaseDistroFeature, DistroPackageManager, SavedDistroPackageState};
+use crate::vagga::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
 use crate::vagga::build::step::AlpineRepoStep;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
@@ -55,7 +55,7 @@ pub struct AlpinePackageManager {
 /// that layer. The keys are not saved because they are in the image. The package indexes are loaded again on
 /// resume.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SavedAlpinePackageState {
+pub struct AlpinePackageManagerSnapshot {
     version: String,
     arch: String,
     prepared: bool,
@@ -115,7 +115,7 @@ impl AlpinePackageManager {
     }
 
     /// Restores the state that an earlier build saved with a cached layer.
-    pub fn resume(saved: SavedAlpinePackageState) -> Result<AlpinePackageManager, VaggaError> {
+    pub fn resume(saved: AlpinePackageManagerSnapshot) -> Result<AlpinePackageManager, VaggaError> {
         Ok(AlpinePackageManager {
             arch: saved.arch,
             prepared: saved.prepared,
@@ -205,7 +205,7 @@ impl AlpinePackageManager {
         cache: &mut ApkDownloadCache,
         repositories: &[ApkRepository],
         keys: &ApkKeyring,
-        freshness: ApkIndexFreshness,
+        freshness: ApkIndexCachePolicy,
     ) -> Result<(), VaggaError> {
         for repository in repositories {
             if self
@@ -244,7 +244,7 @@ impl AlpinePackageManager {
                 .with_hint("use name, name=version, name<version, name~version or name@tag"));
         }
         let args = std::iter::once("add").chain(requests.iter().map(String::as_str));
-        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexFreshness::Latest)
+        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexCachePolicy::Latest)
     }
 
     /// Runs an `apk` command in the root filesystem, after downloading the packages that the command will
@@ -253,7 +253,7 @@ impl AlpinePackageManager {
         &mut self,
         b: &mut ImageBuilder,
         args: &[&str],
-        freshness: ApkIndexFreshness,
+        freshness: ApkIndexCachePolicy,
     ) -> Result<(), VaggaError> {
         let keys = self.all_keys(b)?;
         let mut cache = self.cache(b)?;
@@ -289,7 +289,7 @@ impl AlpinePackageManager {
         cache: &mut ApkDownloadCache,
         repository_ids: &[usize],
         keys: &ApkKeyring,
-        freshness: ApkIndexFreshness,
+        freshness: ApkIndexCachePolicy,
     ) -> Result<StaticApkTool, VaggaError> {
         let has_apk_tools = |repository_id: &&usize| {
             let packages = self
@@ -392,7 +392,7 @@ impl AlpinePackageManager {
             return Ok(());
         }
         let args = std::iter::once("del").chain(names.iter().map(String::as_str));
-        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexFreshness::AllowCached)
+        self.run_apk(b, &args.collect::<Vec<_>>(), ApkIndexCachePolicy::AllowCached)
     }
 
     fn write_package_list(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
@@ -501,11 +501,15 @@ impl DistroPackageManager for AlpinePackageManager {
         )
     }
 
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
+    fn ensure_feature(
+        &mut self,
+        b: &mut ImageBuilder,
+        feature: RequiredDistroTool,
+    ) -> Result<(), VaggaError> {
         self.prepare(b)?;
         let (repositories, keys) = (sources::repositories(&b.root, &self.arch)?, self.all_keys(b)?);
         let mut cache = self.cache(b)?;
-        self.read_indexes(b, &mut cache, &repositories, &keys, ApkIndexFreshness::Latest)?;
+        self.read_indexes(b, &mut cache, &repositories, &keys, ApkIndexCachePolicy::Latest)?;
         let names = self
             .loaded_repositories
             .iter()
@@ -535,15 +539,17 @@ impl DistroPackageManager for AlpinePackageManager {
             .extend(packages.iter().map(|p| bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<SavedDistroPackageState> {
-        Some(SavedDistroPackageState::Alpine(SavedAlpinePackageState {
-            version: self.version.clone(),
-            arch: self.arch.clone(),
-            prepared: self.prepared,
-            trusted: self.trusted_urls.clone(),
-            kept: self.runtime_packages.clone(),
-            build_deps: self.build_deps.clone(),
-        }))
+    fn save(&self) -> Option<DistroPackageManagerSnapshot> {
+        Some(DistroPackageManagerSnapshot::Alpine(
+            AlpinePackageManagerSnapshot {
+                version: self.version.clone(),
+                arch: self.arch.clone(),
+                prepared: self.prepared,
+                trusted: self.trusted_urls.clone(),
+                kept: self.runtime_packages.clone(),
+                build_deps: self.build_deps.clone(),
+            },
+        ))
     }
 
     fn as_alpine(&mut self) -> Option<&mut AlpinePackageManager> {

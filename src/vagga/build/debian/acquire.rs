@@ -26,7 +26,7 @@ const RESOLVER_VERSION: &str = "1";
 
 /// Settings for verifying the signatures of Debian release files.
 #[derive(Debug, Clone)]
-pub struct ReleaseSignaturePolicy {
+pub struct AptReleaseSignaturePolicy {
     /// Whether to skip signature verification.
     pub unverified: bool,
     /// Keyrings to try in order. The next keyring is tried only if the previous one lacks the signing key.
@@ -35,12 +35,16 @@ pub struct ReleaseSignaturePolicy {
     pub verifier: Option<OpenPgpVerifier>,
 }
 
-impl ReleaseSignaturePolicy {
+impl AptReleaseSignaturePolicy {
     /// Creates a policy that uses `keyring` if given. Otherwise it uses the host's keyring, then the keyring
     /// bundled with vagga.
-    pub fn new(family: AptDistroFamily, keyring: Option<&Path>, unverified: bool) -> ReleaseSignaturePolicy {
+    pub fn new(
+        family: AptDistroFamily,
+        keyring: Option<&Path>,
+        unverified: bool,
+    ) -> AptReleaseSignaturePolicy {
         let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-        ReleaseSignaturePolicy {
+        AptReleaseSignaturePolicy {
             unverified,
             keyrings: match keyring {
                 Some(path) => vec![OpenPgpKeyring::Files(vec![path.to_path_buf()])],
@@ -64,7 +68,7 @@ pub fn fetch_suites(
     store: &mut DebianDownloadCache<'_>,
     family: AptDistroFamily,
     archives: &[AptSuiteLocation],
-    trust: &ReleaseSignaturePolicy,
+    trust: &AptReleaseSignaturePolicy,
 ) -> Result<Option<Vec<VerifiedDebianSuite>>, VaggaError> {
     let mut suites = Vec::new();
     for archive in archives {
@@ -88,7 +92,7 @@ fn load_suite_release(
     store: &mut DebianDownloadCache<'_>,
     family: AptDistroFamily,
     archive: &AptSuiteLocation,
-    trust: &ReleaseSignaturePolicy,
+    trust: &AptReleaseSignaturePolicy,
 ) -> Result<Option<DebianReleaseFile>, VaggaError> {
     let url = format!("{}/dists/{}", archive.site.url, archive.suite);
     let cached_path = store.release_path(&archive.site.url, &archive.suite);
@@ -154,7 +158,7 @@ fn read_release(
     store: &DebianDownloadCache<'_>,
     family: AptDistroFamily,
     archive: &AptSuiteLocation,
-    trust: &ReleaseSignaturePolicy,
+    trust: &AptReleaseSignaturePolicy,
     file: &Path,
 ) -> Result<DebianReleaseFile, VaggaError> {
     let text = if trust.unverified {
@@ -179,7 +183,7 @@ fn read_release(
 fn verify_signature(
     store: &DebianDownloadCache<'_>,
     family: AptDistroFamily,
-    trust: &ReleaseSignaturePolicy,
+    trust: &AptReleaseSignaturePolicy,
     file: &Path,
 ) -> Result<Vec<u8>, VaggaError> {
     let to_failure = |error: &SignatureVerifyError| {
@@ -279,7 +283,7 @@ pub fn select_packages(
 }
 
 /// A package index to download: the position of its suite, its path, and its entry in the release file.
-type PackageIndexLocation = (u16, String, release::ReleaseIndexChecksum);
+type PackageIndexLocation = (u16, String, release::AptIndexFileChecksum);
 
 /// Lists the `Packages` files of all suites and components, choosing the best available compression for each.
 fn list_indexes(
@@ -325,7 +329,7 @@ fn fetch_index(
     store: &mut DebianDownloadCache<'_>,
     suite: &VerifiedDebianSuite,
     path: &str,
-    listed: &release::ReleaseIndexChecksum,
+    listed: &release::AptIndexFileChecksum,
 ) -> Result<PathBuf, VaggaError> {
     let expected = ExpectedFileDigest {
         sha256: &listed.sha256,

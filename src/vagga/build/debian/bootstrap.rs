@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::acquire::{self, BasePackageSelectionRequest, ReleaseSignaturePolicy, VerifiedDebianSuite};
+use super::acquire::{self, AptReleaseSignaturePolicy, BasePackageSelectionRequest, VerifiedDebianSuite};
 use super::apt_conf;
 use super::apt_files;
 use super::host::{self, HostAptConfig};
@@ -197,7 +197,7 @@ fn install_base_system(
         .as_ref()
         .map(|k| b.project.resolve_path(k))
         .transpose()?;
-    let trust = ReleaseSignaturePolicy::new(release.family, keyring.as_deref(), release.trusted);
+    let trust = AptReleaseSignaturePolicy::new(release.family, keyring.as_deref(), release.trusted);
     let mirrors = release.mirrors(b);
     let dir = b.storage.shared.join("debian");
     let mut http = HttpMirrorTransport::new(proxies);
@@ -269,7 +269,7 @@ fn find_suites(
     store: &mut DebianDownloadCache<'_>,
     release: &DebianBootstrapSpec,
     mirrors: &[AptMirror],
-    trust: &ReleaseSignaturePolicy,
+    trust: &AptReleaseSignaturePolicy,
 ) -> Result<Vec<VerifiedDebianSuite>, VaggaError> {
     let mut mirror_errors = Vec::new();
     for mirror in mirrors {

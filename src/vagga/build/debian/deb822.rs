@@ -91,7 +91,7 @@ pub struct Deb822Reader<R> {
 /// Records whether the previous field of a stanza was stored or skipped, which decides how continuation lines
 /// are handled.
 #[derive(PartialEq, Clone, Copy)]
-enum Deb822PreviousFieldState {
+enum Deb822ContinuationMode {
     None,
     Stored,
     Skipped,
@@ -117,18 +117,18 @@ impl<R: BufRead> Deb822Reader<R> {
         stanza: &mut Deb822Stanza,
     ) -> Result<bool, Deb822ParseError> {
         stanza.clear();
-        let mut last = Deb822PreviousFieldState::None;
+        let mut last = Deb822ContinuationMode::None;
         while self.read_line()? {
             match self.line.first() {
-                None if last == Deb822PreviousFieldState::None => continue,
+                None if last == Deb822ContinuationMode::None => continue,
                 None => return Ok(true),
                 Some(b'#') => continue,
                 Some(b' ' | b'\t') => match last {
-                    Deb822PreviousFieldState::None => {
+                    Deb822ContinuationMode::None => {
                         return Err(self.error("continuation line without a field"))
                     }
-                    Deb822PreviousFieldState::Skipped => {}
-                    Deb822PreviousFieldState::Stored => stanza
+                    Deb822ContinuationMode::Skipped => {}
+                    Deb822ContinuationMode::Stored => stanza
                         .append_continuation(&String::from_utf8_lossy(self.line.get(1..).unwrap_or(&[]))),
                 },
                 Some(_) => last = self.parse_field(field_filter, stanza)?,
@@ -137,14 +137,14 @@ impl<R: BufRead> Deb822Reader<R> {
                 return Err(self.error("stanza too large"));
             }
         }
-        Ok(last != Deb822PreviousFieldState::None)
+        Ok(last != Deb822ContinuationMode::None)
     }
 
     fn parse_field(
         &self,
         field_filter: &[&str],
         stanza: &mut Deb822Stanza,
-    ) -> Result<Deb822PreviousFieldState, Deb822ParseError> {
+    ) -> Result<Deb822ContinuationMode, Deb822ParseError> {
         let colon = self
             .line
             .iter()
@@ -159,12 +159,12 @@ impl<R: BufRead> Deb822Reader<R> {
                 .iter()
                 .any(|w| w.as_bytes().eq_ignore_ascii_case(name))
         {
-            return Ok(Deb822PreviousFieldState::Skipped);
+            return Ok(Deb822ContinuationMode::Skipped);
         }
         let name = String::from_utf8_lossy(name);
         let value = String::from_utf8_lossy(rest.get(1..).unwrap_or(&[]));
         stanza.push_field(&name, value.trim());
-        Ok(Deb822PreviousFieldState::Stored)
+        Ok(Deb822ContinuationMode::Stored)
     }
 
     /// Reads one line and strips trailing whitespace, so a whitespace-only line becomes empty. Returns

@@ -2,12 +2,12 @@
 
 use super::mirror::AptDistroFamily;
 use super::release_quirks;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::failure::VaggaError;
 
 /// The Debian or Ubuntu packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, PartialEq, Eq)]
-pub struct DebianFeaturePackages {
+pub struct DebianPackagesForTool {
     /// Packages that stay in the image.
     pub runtime: Vec<String>,
     /// Packages that are installed only for the duration of the build.
@@ -33,16 +33,16 @@ const RENAMED_PACKAGES: [(&str, &[&str], (&str, &str)); 7] = [
 /// Returns the packages that provide `feature` in a release. Fails if the release no longer supports the
 /// feature.
 pub fn packages(
-    feature: BaseDistroFeature,
+    feature: RequiredDistroTool,
     family: AptDistroFamily,
     codename: &str,
-) -> Result<DebianFeaturePackages, VaggaError> {
+) -> Result<DebianPackagesForTool, VaggaError> {
     let (runtime, build): (&[&str], &[&str]) = match feature {
-        BaseDistroFeature::BuildTools => (&[], &["build-essential", "ca-certificates"]),
-        BaseDistroFeature::Https => (&[], &["ca-certificates"]),
-        BaseDistroFeature::Python3 => (&["python3"], &[]),
-        BaseDistroFeature::Python3Dev => (&[], &["python3-dev"]),
-        BaseDistroFeature::Python2 | BaseDistroFeature::Python2Dev
+        RequiredDistroTool::BuildTools => (&[], &["build-essential", "ca-certificates"]),
+        RequiredDistroTool::Https => (&[], &["ca-certificates"]),
+        RequiredDistroTool::Python3 => (&["python3"], &[]),
+        RequiredDistroTool::Python3Dev => (&[], &["python3-dev"]),
+        RequiredDistroTool::Python2 | RequiredDistroTool::Python2Dev
             if !release_quirks::is_at_most(family, codename, LAST_PYTHON2_RELEASES) =>
         {
             return Err(
@@ -51,23 +51,23 @@ pub fn packages(
                 ),
             )
         }
-        BaseDistroFeature::Python2 => (&["python"], &[]),
-        BaseDistroFeature::Python2Dev => (
+        RequiredDistroTool::Python2 => (&["python"], &[]),
+        RequiredDistroTool::Python2Dev => (
             &[],
             &["build-essential", "ca-certificates", "python-dev", "python-pip"],
         ),
-        BaseDistroFeature::Pip3 => (&[], &["python3-pip"]),
-        BaseDistroFeature::Node => (&["nodejs", "npm"], &[]),
-        BaseDistroFeature::NodeDev => (&[], &["libnode-dev"]),
-        BaseDistroFeature::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
-        BaseDistroFeature::PhpDev => (&[], &["php-dev"]),
-        BaseDistroFeature::Composer => (&[], &["composer"]),
-        BaseDistroFeature::ComposerToKeep => (&["composer"], &[]),
-        BaseDistroFeature::Ruby => (&["ruby"], &[]),
-        BaseDistroFeature::RubyDev => (&[], &["ruby-dev"]),
-        BaseDistroFeature::Bundler => (&["bundler"], &[]),
-        BaseDistroFeature::Git => (&[], &["git", "ca-certificates"]),
-        BaseDistroFeature::Mercurial => (&[], &["mercurial", "ca-certificates"]),
+        RequiredDistroTool::Pip3 => (&[], &["python3-pip"]),
+        RequiredDistroTool::Node => (&["nodejs", "npm"], &[]),
+        RequiredDistroTool::NodeDev => (&[], &["libnode-dev"]),
+        RequiredDistroTool::Php => (&["php-cli", "php-common", "php-zip", "php-xml"], &[]),
+        RequiredDistroTool::PhpDev => (&[], &["php-dev"]),
+        RequiredDistroTool::Composer => (&[], &["composer"]),
+        RequiredDistroTool::ComposerToKeep => (&["composer"], &[]),
+        RequiredDistroTool::Ruby => (&["ruby"], &[]),
+        RequiredDistroTool::RubyDev => (&[], &["ruby-dev"]),
+        RequiredDistroTool::Bundler => (&["bundler"], &[]),
+        RequiredDistroTool::Git => (&[], &["git", "ca-certificates"]),
+        RequiredDistroTool::Mercurial => (&[], &["mercurial", "ca-certificates"]),
     };
     let in_release = |names: &[&str]| -> Vec<String> {
         let named = names.iter().flat_map(|name| {
@@ -78,7 +78,7 @@ pub fn packages(
         });
         named.map(str::to_string).collect()
     };
-    Ok(DebianFeaturePackages {
+    Ok(DebianPackagesForTool {
         runtime: in_release(runtime),
         build: in_release(build),
     })
@@ -95,26 +95,26 @@ mod tests {
             Ok::<_, String>([found.runtime, found.build].concat().join(" "))
         };
         assert_eq!(
-            packages_for(BaseDistroFeature::Node, "xenial").unwrap(),
+            packages_for(RequiredDistroTool::Node, "xenial").unwrap(),
             "nodejs nodejs-legacy npm"
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Node, "noble").unwrap(),
+            packages_for(RequiredDistroTool::Node, "noble").unwrap(),
             "nodejs npm"
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::NodeDev, "bionic").unwrap(),
+            packages_for(RequiredDistroTool::NodeDev, "bionic").unwrap(),
             "nodejs-dev"
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Php, "trusty").unwrap(),
+            packages_for(RequiredDistroTool::Php, "trusty").unwrap(),
             "php5-cli php5-common"
         );
         assert_eq!(
-            packages_for(BaseDistroFeature::Python2, "bionic").unwrap(),
+            packages_for(RequiredDistroTool::Python2, "bionic").unwrap(),
             "python"
         );
-        assert!(packages_for(BaseDistroFeature::Python2, "focal")
+        assert!(packages_for(RequiredDistroTool::Python2, "focal")
             .unwrap_err()
             .contains("Python 2"));
     }

@@ -26,7 +26,7 @@ pub struct HostAptConfig {
 /// The strength of the evidence that an apt source is the distribution's official archive, from weakest to
 /// strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum OfficialArchiveEvidence {
+enum OfficialAptRepoConfidence {
     /// The URL looks like a mirror, but the source is signed with third-party keys.
     ThirdPartyKeys,
     /// The URL looks like a mirror.
@@ -67,7 +67,7 @@ impl HostAptConfig {
         let same_distribution = self.may_run(family);
         let evidence = |source| {
             self.evidence(family, source)
-                .filter(|strength| same_distribution || *strength >= OfficialArchiveEvidence::HasUpdates)
+                .filter(|strength| same_distribution || *strength >= OfficialAptRepoConfidence::HasUpdates)
         };
         let mut best = None;
         for source in self.sources.iter().filter(|s| predicate(s)) {
@@ -85,11 +85,15 @@ impl HostAptConfig {
             AptDistroFamily::Debian => AptDistroFamily::Ubuntu,
             AptDistroFamily::Ubuntu => AptDistroFamily::Debian,
         };
-        let is_other = |source| self.evidence(other, source) >= Some(OfficialArchiveEvidence::HasUpdates);
+        let is_other = |source| self.evidence(other, source) >= Some(OfficialAptRepoConfidence::HasUpdates);
         self.os_id.as_deref().is_none_or(|id| id == family.id()) && !self.sources.iter().any(is_other)
     }
 
-    fn evidence(&self, family: AptDistroFamily, source: &AptSourceEntry) -> Option<OfficialArchiveEvidence> {
+    fn evidence(
+        &self,
+        family: AptDistroFamily,
+        source: &AptSourceEntry,
+    ) -> Option<OfficialAptRepoConfidence> {
         let has_main = source.components.iter().any(|c| c == "main");
         let scheme = source.url.split_once(':').map(|(scheme, _)| scheme);
         if !has_main || !matches!(scheme, Some("http" | "https" | "file")) {
@@ -97,12 +101,12 @@ impl HostAptConfig {
         }
         match &source.signed_by {
             Some(keys) if keyrings::is_official_keyring(family, keys) => {
-                Some(OfficialArchiveEvidence::OfficialKeys)
+                Some(OfficialAptRepoConfidence::OfficialKeys)
             }
             _ if !looks_like_mirror(family, &source.url) => None,
-            Some(_) => Some(OfficialArchiveEvidence::ThirdPartyKeys),
-            None if self.has_updates(source) => Some(OfficialArchiveEvidence::HasUpdates),
-            None => Some(OfficialArchiveEvidence::MirrorLikeUrl),
+            Some(_) => Some(OfficialAptRepoConfidence::ThirdPartyKeys),
+            None if self.has_updates(source) => Some(OfficialAptRepoConfidence::HasUpdates),
+            None => Some(OfficialAptRepoConfidence::MirrorLikeUrl),
         }
     }
 

@@ -11,7 +11,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::selection::SelectedDebianPackage;
 use super::unpack::{DebPackageUnpacker, UnpackedDebPackage, DPKG_ADMIN_DIR};
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::archive::TarHeaderSizeGuard;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
@@ -162,8 +162,10 @@ fn run_workers(
                  -u`) and free memory"
             ))
         })? {
-            ForkOutcome::Child => process::exit_now(worker(root, queue, files, preserve_owners, report)),
-            ForkOutcome::Parent(child) => running.push((child.pid, move || {
+            ForkParentOrChild::Child => {
+                process::exit_now(worker(root, queue, files, preserve_owners, report))
+            }
+            ForkParentOrChild::Parent(child) => running.push((child.pid, move || {
                 let mut text = Vec::new();
                 reader.read_to_end(&mut text).map(|_| text)
             })),

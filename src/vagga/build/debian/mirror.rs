@@ -72,7 +72,7 @@ impl AptDistroFamily {
 /// One suite of an apt repository, such as `trixie-updates` on a given mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AptSuiteLocation {
-    pub site: AptRepositorySite,
+    pub site: AptRepositoryLocation,
     pub suite: String,
     /// Whether the base system needs this suite. An optional suite is skipped with a warning if the mirror
     /// lacks it.
@@ -81,7 +81,7 @@ pub struct AptSuiteLocation {
 
 /// The location of an apt repository, independent of its suites.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AptRepositorySite {
+pub struct AptRepositoryLocation {
     /// Base URL without a trailing slash.
     pub url: String,
     /// Whether the repository is no longer updated, so that expired `Release` files are acceptable.
@@ -91,14 +91,14 @@ pub struct AptRepositorySite {
 /// The main and security repositories that together serve a Debian or Ubuntu release.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AptMirror {
-    pub main: AptRepositorySite,
+    pub main: AptRepositoryLocation,
     /// The repository with security updates. It may not exist on the server.
-    pub security: AptRepositorySite,
+    pub security: AptRepositoryLocation,
 }
 
 impl AptMirror {
     fn from_url(family: AptDistroFamily, url: &str, frozen: bool) -> AptMirror {
-        let site = |url: String| AptRepositorySite {
+        let site = |url: String| AptRepositoryLocation {
             frozen: frozen || is_snapshot(&url),
             url,
         };
@@ -127,10 +127,11 @@ pub fn candidates(
     let site = |security| {
         let is_usable =
             |s: &AptSourceEntry| is_security(s) == security && serves_arch(family, release, &s.url, arch);
-        host.archive(family, is_usable).map(|source| AptRepositorySite {
-            url: source.url.clone(),
-            frozen: source.frozen || is_snapshot(&source.url),
-        })
+        host.archive(family, is_usable)
+            .map(|source| AptRepositoryLocation {
+                url: source.url.clone(),
+                frozen: source.frozen || is_snapshot(&source.url),
+            })
     };
     let (default, end_of_life) = match (family, arch) {
         (AptDistroFamily::Debian, _) => (DEBIAN_MIRROR, DEBIAN_EOL_MIRROR),
@@ -177,7 +178,7 @@ fn security_url(family: AptDistroFamily, url: &str) -> String {
 
 /// Returns the suites of `codename` on `mirror`, starting with the release's main suite.
 pub fn archives(family: AptDistroFamily, codename: &str, mirror: &AptMirror) -> Vec<AptSuiteLocation> {
-    let archive = |site: &AptRepositorySite, suite: String, required| AptSuiteLocation {
+    let archive = |site: &AptRepositoryLocation, suite: String, required| AptSuiteLocation {
         site: site.clone(),
         suite,
         required,

@@ -37,7 +37,7 @@ pub enum DebianPackagePriority {
 
 /// The stored data of one Debian package. Strings are byte ranges in the index's shared text buffer.
 #[derive(Debug, Clone)]
-struct PackageIndexRecord {
+struct DebianPackageRecord {
     text: [Range<u32>; 9],
     sha256: Range<u32>,
     size: u64,
@@ -47,9 +47,9 @@ struct PackageIndexRecord {
     archive: u16,
 }
 
-/// The position of each string field in `PackageIndexRecord::text`.
+/// The position of each string field in `DebianPackageRecord::text`.
 #[derive(Clone, Copy)]
-enum PackageRecordField {
+enum DebianPackageRecordField {
     Name,
     Version,
     Arch,
@@ -65,14 +65,14 @@ enum PackageRecordField {
 #[derive(Debug, Default)]
 pub struct DebianPackageIndex {
     text: String,
-    records: Vec<PackageIndexRecord>,
+    records: Vec<DebianPackageRecord>,
 }
 
 /// A borrowed view of one package in a `DebianPackageIndex`.
 #[derive(Clone, Copy)]
 pub struct DebianPackageRef<'a> {
     index: &'a DebianPackageIndex,
-    record: &'a PackageIndexRecord,
+    record: &'a DebianPackageRecord,
 }
 
 impl DebianPackageIndex {
@@ -146,7 +146,7 @@ impl DebianPackageIndex {
             *slot = self.intern(field)?;
         }
         let essential = get("Essential") == "yes";
-        self.records.push(PackageIndexRecord {
+        self.records.push(DebianPackageRecord {
             text,
             sha256,
             size,
@@ -176,7 +176,7 @@ impl<'a> DebianPackageRef<'a> {
             .unwrap_or_default()
     }
 
-    fn field(&self, field: PackageRecordField) -> &'a str {
+    fn field(&self, field: DebianPackageRecordField) -> &'a str {
         self.record
             .text
             .get(field as usize)
@@ -184,32 +184,32 @@ impl<'a> DebianPackageRef<'a> {
     }
 
     pub fn name(&self) -> &'a str {
-        self.field(PackageRecordField::Name)
+        self.field(DebianPackageRecordField::Name)
     }
     pub fn version(&self) -> &'a str {
-        self.field(PackageRecordField::Version)
+        self.field(DebianPackageRecordField::Version)
     }
     pub fn arch(&self) -> &'a str {
-        self.field(PackageRecordField::Arch)
+        self.field(DebianPackageRecordField::Arch)
     }
     pub fn depends(&self) -> &'a str {
-        self.field(PackageRecordField::Depends)
+        self.field(DebianPackageRecordField::Depends)
     }
     pub fn pre_depends(&self) -> &'a str {
-        self.field(PackageRecordField::PreDepends)
+        self.field(DebianPackageRecordField::PreDepends)
     }
     pub fn provides(&self) -> &'a str {
-        self.field(PackageRecordField::Provides)
+        self.field(DebianPackageRecordField::Provides)
     }
     pub fn conflicts(&self) -> &'a str {
-        self.field(PackageRecordField::Conflicts)
+        self.field(DebianPackageRecordField::Conflicts)
     }
     pub fn breaks(&self) -> &'a str {
-        self.field(PackageRecordField::Breaks)
+        self.field(DebianPackageRecordField::Breaks)
     }
     /// Returns the path of the package file, relative to the archive's base URL.
     pub fn filename(&self) -> &'a str {
-        self.field(PackageRecordField::Filename)
+        self.field(DebianPackageRecordField::Filename)
     }
     /// Returns the SHA-256 digest of the package file as hex, in either case.
     pub fn sha256(&self) -> &'a str {

@@ -11,7 +11,7 @@ const MAX_CLOCK_SKEW_SECS: i64 = 24 * 3600;
 
 /// The checksum and size of an index file listed in a `Release` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReleaseIndexChecksum {
+pub struct AptIndexFileChecksum {
     /// SHA-256 digest as 64 lowercase hex digits.
     pub sha256: String,
     /// File size in bytes.
@@ -34,7 +34,7 @@ pub struct DebianReleaseFile {
     /// mirror update.
     pub by_hash: bool,
     /// The index files, keyed by their path relative to the directory of the `Release` file.
-    pub files: HashMap<String, ReleaseIndexChecksum>,
+    pub files: HashMap<String, AptIndexFileChecksum>,
 }
 
 /// Parses a `Release` file. The caller must already have verified the signature of `text`.
@@ -82,7 +82,7 @@ pub fn parse(text: &[u8]) -> Result<DebianReleaseFile, String> {
     })
 }
 
-fn parse_files(list: &str) -> Result<HashMap<String, ReleaseIndexChecksum>, String> {
+fn parse_files(list: &str) -> Result<HashMap<String, AptIndexFileChecksum>, String> {
     let mut files = HashMap::new();
     for line in list.lines().filter(|l| !l.trim().is_empty()) {
         let mut words = line.split_whitespace();
@@ -94,7 +94,7 @@ fn parse_files(list: &str) -> Result<HashMap<String, ReleaseIndexChecksum>, Stri
                 !path.starts_with('/') && path.split('/').all(|c| !matches!(c, "" | "." | ".."));
             (hex && is_safe_path).then_some((
                 path.to_string(),
-                ReleaseIndexChecksum {
+                AptIndexFileChecksum {
                     sha256,
                     size: size.parse().ok()?,
                 },

@@ -25,7 +25,7 @@ pub fn resolve(
     extra_packages: &[String],
 ) -> Result<Vec<SelectedDebianPackage>, String> {
     let available = AvailableDebianPackages::new(index, arch);
-    let mut selection = PackageResolverState::new(&available);
+    let mut selection = DebianDependencySelection::new(&available);
     for package in available.candidates() {
         if variant.includes(package) {
             selection.add(package, false);
@@ -128,16 +128,16 @@ impl<'a> AvailableDebianPackages<'a> {
 }
 
 /// The packages that the resolver has selected so far.
-struct PackageResolverState<'u, 'a> {
+struct DebianDependencySelection<'u, 'a> {
     available: &'u AvailableDebianPackages<'a>,
     order: Vec<(DebianPackageRef<'a>, bool)>,
     names: HashSet<&'a str>,
     queue: VecDeque<DebianPackageRef<'a>>,
 }
 
-impl<'u, 'a> PackageResolverState<'u, 'a> {
-    fn new(available: &'u AvailableDebianPackages<'a>) -> PackageResolverState<'u, 'a> {
-        PackageResolverState {
+impl<'u, 'a> DebianDependencySelection<'u, 'a> {
+    fn new(available: &'u AvailableDebianPackages<'a>) -> DebianDependencySelection<'u, 'a> {
+        DebianDependencySelection {
             available,
             order: Vec::new(),
             names: HashSet::new(),

@@ -35,7 +35,7 @@ pub trait MirrorTransport {
     /// only the caller uses.
     fn get_all(
         &mut self,
-        files: &[fetch::BatchDownloadItem],
+        files: &[fetch::BatchFileDownloadRequest],
         scratch: &Path,
         progress: fetch::DownloadProgressCallback,
     ) -> Result<(), MirrorTransportError>;
@@ -76,7 +76,7 @@ impl MirrorTransport for HttpMirrorTransport {
 
     fn get_all(
         &mut self,
-        files: &[fetch::BatchDownloadItem],
+        files: &[fetch::BatchFileDownloadRequest],
         scratch: &Path,
         progress: fetch::DownloadProgressCallback,
     ) -> Result<(), MirrorTransportError> {
@@ -235,7 +235,7 @@ impl<'t> DebianDownloadCache<'t> {
                 self.fetch_by_digest(url, *expected, url)?;
                 continue;
             }
-            remote.push(fetch::BatchDownloadItem {
+            remote.push(fetch::BatchFileDownloadRequest {
                 url: url.clone(),
                 sha256: Some(expected.sha256.to_ascii_lowercase()),
                 size: expected.size,
@@ -350,7 +350,7 @@ mod tests {
 
         fn get_all(
             &mut self,
-            _: &[fetch::BatchDownloadItem],
+            _: &[fetch::BatchFileDownloadRequest],
             _: &Path,
             _: fetch::DownloadProgressCallback,
         ) -> Result<(), MirrorTransportError> {

@@ -23,7 +23,7 @@ use super::sources::{self, AptSourceEntry};
 use crate::sys::fs::{lock_waiting, FileLock};
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::{BaseDistroFeature, DistroPackageManager, SavedDistroPackageState};
+use crate::vagga::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
 use crate::vagga::build::finish;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::FallbackProxies;
@@ -396,7 +396,11 @@ impl DistroPackageManager for AptPackageManager {
         self.add_source(b, None, suite, &[component.to_string()], self.release.trusted)
     }
 
-    fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
+    fn ensure_feature(
+        &mut self,
+        b: &mut ImageBuilder,
+        feature: RequiredDistroTool,
+    ) -> Result<(), VaggaError> {
         self.enable_universe(b)?;
         let packages = features::packages(feature, self.family(), self.codename())?;
         if !packages.runtime.is_empty() {
@@ -433,10 +437,10 @@ impl DistroPackageManager for AptPackageManager {
             .extend(packages.iter().map(|p| apt_files::bare_name(p).to_string()));
     }
 
-    fn save(&self) -> Option<SavedDistroPackageState> {
+    fn save(&self) -> Option<DistroPackageManagerSnapshot> {
         // Reset the fields that are specific to this run, so that two builds at the same step save identical
         // state.
-        Some(SavedDistroPackageState::Apt(AptPackageManager {
+        Some(DistroPackageManagerSnapshot::Apt(AptPackageManager {
             stale: true,
             updated: false,
             eatmydata_logged: false,

@@ -17,7 +17,7 @@ use crate::vagga::dockerfile::context::{find_in_image, DockerBuildContext, Resol
 use crate::vagga::dockerfile::instruction::DockerfileCopyInstruction;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::selection::{is_transient, walk, CompiledFileFilter, FilteredDirWalkError};
-use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
+use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
 /// Permission bits that are cleared on files copied from the project. These bits depend on the umask of the
@@ -58,11 +58,11 @@ pub fn hash_source(
         let selection = context
             .selection(&source, exclude)
             .map_err(VersionHashError::failed)?;
-        let tree = HashedFileTree {
+        let tree = FileTreeToHash {
             root: &project,
             source: &source.resolved_path,
             hashed_path: source.name.clone(),
-            attributes: HashedFileAttributes::ModeAndOwner {
+            attributes: FileAttributesToHash::ModeAndOwner {
                 umask: Some(UMASK),
                 uid: Some(0),
                 gid: Some(0),

@@ -13,7 +13,7 @@ use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
 use super::pull;
-use super::step::containers::sub_config::{SubConfigSource, SubConfigStep};
+use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
 use super::step::repositories::tracked::{is_tracked_image, with_untracked_cache};
 use super::step::SetupStep;
@@ -23,7 +23,7 @@ use crate::vagga::clean;
 use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::options::ContainerBuildMode;
+use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
 use crate::vagga::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
 
@@ -36,7 +36,7 @@ pub fn ensure(
     project: &VaggaProject,
     storage: &ProjectStorage,
     container: &str,
-    mode: ContainerBuildMode,
+    mode: ContainerRebuildPolicy,
     force: bool,
 ) -> Result<ContainerImage, VaggaError> {
     ContainerBuildCoordinator::new(project, storage, mode, force).ensure_up_to_date(container)
@@ -47,7 +47,7 @@ pub fn ensure_for_commands(
     project: &VaggaProject,
     storage: &ProjectStorage,
     containers: &[String],
-    mode: ContainerBuildMode,
+    mode: ContainerRebuildPolicy,
 ) -> Result<(), VaggaError> {
     let mut lifecycle = ContainerBuildCoordinator::new(project, storage, mode, false);
     lifecycle.wait_for_lock = true;
@@ -63,7 +63,7 @@ struct ContainerBuildCoordinator<'a> {
     /// The project storage with a cache directory that git does not track. It is initialized only when the
     /// first build starts, because checking the cache requires running git.
     build_storage: OnceCell<ProjectStorage>,
-    mode: ContainerBuildMode,
+    mode: ContainerRebuildPolicy,
     force: bool,
     /// Whether to wait for a concurrent build by another vagga process instead of failing.
     wait_for_lock: bool,
@@ -85,7 +85,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     fn new(
         project: &'a VaggaProject,
         storage: &'a ProjectStorage,
-        mode: ContainerBuildMode,
+        mode: ContainerRebuildPolicy,
         force: bool,
     ) -> ContainerBuildCoordinator<'a> {
         ContainerBuildCoordinator {
@@ -138,9 +138,10 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// Returns the currently linked image if version checks are disabled, either by `--no-version-check` or
     /// by the setting `version-check: false`.
     fn unchecked_image(&self, name: &str) -> Result<Option<ContainerImage>, VaggaError> {
-        let by_flag = self.mode == ContainerBuildMode::NoVersionCheck;
-        let by_setting =
-            !self.project.settings.version_check && self.mode == ContainerBuildMode::Normal && !self.force;
+        let by_flag = self.mode == ContainerRebuildPolicy::NoVersionCheck;
+        let by_setting = !self.project.settings.version_check
+            && self.mode == ContainerRebuildPolicy::Normal
+            && !self.force;
         if !by_flag && !by_setting {
             return Ok(None);
         }
@@ -176,7 +177,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             self.activate_image(&image, config)?;
             return Ok(image);
         }
-        if self.mode == ContainerBuildMode::NoBuild {
+        if self.mode == ContainerRebuildPolicy::NoBuild {
             let reason = match version {
                 Some(_) if self.storage.current_image(name).is_none() => "is not built",
                 Some(_) => "is not up to date",
@@ -259,7 +260,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// if `refresh` is set.
     fn fetch_sub_config(&self, step: &SetupStep, refresh: bool) -> Result<(), VaggaError> {
         let SetupStep::SubConfig(SubConfigStep {
-            source: SubConfigSource::Git(git),
+            source: SubConfigFileLocation::Git(git),
             ..
         }) = step
         else {
@@ -273,9 +274,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// because the build reports that error later.
     fn included_steps(&self, s: &SubConfigStep, images: &BTreeMap<String, ContainerImage>) -> Vec<SetupStep> {
         let root = match &s.source {
-            SubConfigSource::Directory => Some(self.project.root.clone()),
-            SubConfigSource::Container(name) => images.get(name).map(ContainerImage::root),
-            SubConfigSource::Git(git) => Some(self.active_storage().checkout(git)),
+            SubConfigFileLocation::Directory => Some(self.project.root.clone()),
+            SubConfigFileLocation::Container(name) => images.get(name).map(ContainerImage::root),
+            SubConfigFileLocation::Git(git) => Some(self.active_storage().checkout(git)),
         };
         root.and_then(|root| crate::sys::path::ConfinedRootDir::open(&root).ok())
             .and_then(|root| s.steps(&root).ok())
@@ -314,7 +315,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             return Ok(None);
         };
         if self.force
-            || self.mode == ContainerBuildMode::NoImageDownload
+            || self.mode == ContainerRebuildPolicy::NoImageDownload
             || self.extra_inputs_changed(name, version)
         {
             return Ok(None);

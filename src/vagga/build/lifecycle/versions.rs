@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{fail, ContainerBuildCoordinator};
-use crate::vagga::build::input_tracking::BuildInputState;
+use crate::vagga::build::input_tracking::BuildInputChangeTiming;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
@@ -164,7 +164,7 @@ impl ContainerBuildCoordinator<'_> {
         name: &str,
         ids: &ContainerIdMaps,
         before: Option<ContainerVersionHash>,
-        input_state: BuildInputState,
+        input_state: BuildInputChangeTiming,
         dependencies: &[String],
     ) -> Result<ContainerVersionHash, VaggaError> {
         let after = self.version(name, ids)?;

@@ -11,13 +11,13 @@ use super::{
     names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::build;
 use crate::vagga::build::step::repositories::tracked::with_untracked_cache;
 use crate::vagga::cli::{dispatch, run};
 use crate::vagga::failure::exit;
 use crate::vagga::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
-use crate::vagga::options::ContainerBuildMode;
+use crate::vagga::options::ContainerRebuildPolicy;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_capsule",
@@ -30,13 +30,13 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         name: "subcommand",
         arity: PositionalArgArity::Required,
         help: "One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
-        completion: ShellCompletionSource::Words(&["build", "run", "download", "script"]),
+        completion: ShellCompletionKind::Words(&["build", "run", "download", "script"]),
     },
     PositionalArg {
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Arguments of the subcommand; download and script accept --sha256 HASH and --refresh",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ])
 .stop_at_positional()
@@ -120,7 +120,7 @@ fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError
         &project,
         &storage,
         container,
-        ContainerBuildMode::Normal,
+        ContainerRebuildPolicy::Normal,
         options.force,
     )?;
     if options.print_version {

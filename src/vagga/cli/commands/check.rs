@@ -5,7 +5,7 @@ use std::path::Path;
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::check::{self, ProjectCheckReport};
 use crate::vagga::cli::dispatch;
@@ -24,7 +24,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "file",
     arity: PositionalArgArity::Optional,
     help: "Check only this file and its mixins (default: all files of the project)",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 }])
 .uncommon();
 

@@ -7,7 +7,7 @@ use super::{
 use crate::config::number;
 use crate::vagga::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::parser::VaggaArgParseOutcome;
+use crate::vagga::cli::parser::VaggaCliParseResult;
 
 const TMP: VaggaCliOptionSpec = flag(
     &["--tmp", "--tmp-folders"],
@@ -105,7 +105,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 /// Runs `_clean`. `--everything` also works in a project whose configuration file is missing.
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
-        VaggaArgParseOutcome::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
+        VaggaCliParseResult::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
             clean(&dispatch::project_to_remove(globals)?, globals, &parsed)
         }
         _ => {
@@ -167,7 +167,7 @@ mod tests {
             .map(|w| w.replace('~', " "))
             .collect();
         match COMMAND.parse(&args) {
-            VaggaArgParseOutcome::Success(parsed) => clean_options(&parsed),
+            VaggaCliParseResult::Success(parsed) => clean_options(&parsed),
             other => panic!("{other:?}"),
         }
     }

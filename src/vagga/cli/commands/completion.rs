@@ -1,7 +1,7 @@
 //! The `vagga _completion` command, which prints a shell completion script.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -14,7 +14,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "shell",
     arity: PositionalArgArity::Required,
     help: "bash, zsh or fish",
-    completion: ShellCompletionSource::Words(&["bash", "zsh", "fish"]),
+    completion: ShellCompletionKind::Words(&["bash", "zsh", "fish"]),
 }])
 .uncommon();
 

@@ -3,7 +3,7 @@
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::supervision::container_exec;
@@ -25,13 +25,13 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         name: "command",
         arity: PositionalArgArity::Required,
         help: "Program to run",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
     PositionalArg {
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ])
 .stop_at_positional()

@@ -3,7 +3,7 @@
 use super::{names, output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
 use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::config::problem::sanitize_for_terminal;
-use crate::vagga::cli::parser::VaggaArgParseOutcome;
+use crate::vagga::cli::parser::VaggaCliParseResult;
 use crate::vagga::cli::table::COMMANDS;
 use crate::vagga::cli::{arguments, dispatch};
 
@@ -27,9 +27,9 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
     let is_help = |a: &String| a == "-h" || a == "--help";
     let rest: Vec<String> = args.iter().filter(|a| !is_help(a)).cloned().collect();
     let parsed = match COMMAND.parse(if rest.is_empty() { args } else { &rest }) {
-        VaggaArgParseOutcome::Help(text) => return output::out(&text),
-        VaggaArgParseOutcome::UsageError(text) => return Err(arguments::usage_error(text)),
-        VaggaArgParseOutcome::Success(parsed) => parsed,
+        VaggaCliParseResult::Help(text) => return output::out(&text),
+        VaggaCliParseResult::UsageError(text) => return Err(arguments::usage_error(text)),
+        VaggaCliParseResult::Success(parsed) => parsed,
     };
     let Some(name) = parsed.positionals.first() else {
         return dispatch::overview(&dispatch::checked_project(globals)?);

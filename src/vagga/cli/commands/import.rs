@@ -1,7 +1,7 @@
 //! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::dispatch;
 use crate::vagga::cli::import::{write_or_print, STDOUT};
 use crate::vagga::import;
@@ -17,7 +17,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "file",
     arity: PositionalArgArity::Rest,
     help: "Compose files, where later files override earlier ones, or a Procfile (default: search the current directory)",
-    completion: ShellCompletionSource::Files,
+    completion: ShellCompletionKind::Files,
 }])
 .uncommon()
 .overridable();

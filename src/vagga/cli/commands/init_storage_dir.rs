@@ -1,7 +1,7 @@
 //! The `vagga _init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::storage;
 
 const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
@@ -22,5 +22,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "name",
     arity: PositionalArgArity::Required,
     help: "Name of the directory, which is created if necessary",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 }]);

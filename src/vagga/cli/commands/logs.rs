@@ -13,7 +13,7 @@ use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::sys::poll;
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::failure::IoErrorContextExt;
-use crate::vagga::run::running_groups::{RunningServiceGroups, ServiceControlTarget};
+use crate::vagga::run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
 use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::{self, ServiceGroupControlRequest};
 use crate::vagga::run::supervision::line_prefix::ServiceLinePrefixer;
@@ -110,7 +110,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
 
 /// Groups `targets` by service group. Returns each group with the names of its selected services. An empty
 /// list of names stands for all services of the group.
-fn by_group<'a>(targets: &[ServiceControlTarget<'a>]) -> Vec<(&'a RegisteredServiceGroup, Vec<String>)> {
+fn by_group<'a>(targets: &[SelectedServiceOrGroup<'a>]) -> Vec<(&'a RegisteredServiceGroup, Vec<String>)> {
     let mut groups: Vec<(&RegisteredServiceGroup, Vec<String>)> = Vec::new();
     for target in targets {
         let existing = groups

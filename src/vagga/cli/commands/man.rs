@@ -1,7 +1,7 @@
 //! The `vagga _man` command, which prints a man page.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::{manual, manual_config};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -14,7 +14,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "page",
     arity: PositionalArgArity::Optional,
     help: "vagga (the default) or vagga.yaml",
-    completion: ShellCompletionSource::Words(&["vagga", "vagga.yaml"]),
+    completion: ShellCompletionKind::Words(&["vagga", "vagga.yaml"]),
 }])
 .uncommon();
 

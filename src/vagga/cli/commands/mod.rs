@@ -198,7 +198,7 @@ pub fn is_help_request(args: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parser::VaggaArgParseOutcome;
+    use super::super::parser::VaggaCliParseResult;
     use super::*;
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
             assert_eq!(rows.count(), 1, "{}", b.name);
             let help = b.parse(&["--help".to_string()]);
             assert!(
-                matches!(help, VaggaArgParseOutcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
+                matches!(help, VaggaCliParseResult::Help(text) if text.contains("\nExamples:\n  vagga ")),
                 "{}",
                 b.name
             );
@@ -230,7 +230,7 @@ mod tests {
                 let words: Vec<String> = words.map(String::from).collect();
                 assert_eq!(words[..2], ["vagga", builtin.name]);
                 assert!(
-                    matches!(builtin.parse(&words[2..]), VaggaArgParseOutcome::Success(_)),
+                    matches!(builtin.parse(&words[2..]), VaggaCliParseResult::Success(_)),
                     "{example}"
                 );
             }

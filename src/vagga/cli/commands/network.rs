@@ -1,7 +1,7 @@
 //! The `vagga _network` command, which simulates network partitions between services.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::network::partition;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -15,13 +15,13 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         name: "kind",
         arity: PositionalArgArity::Required,
         help: "fullmesh, isolate, disjoint or split sets which services can reach each other; run executes a program in the network of a service",
-        completion: ShellCompletionSource::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
+        completion: ShellCompletionKind::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
     },
     PositionalArg {
         name: "nodes",
         arity: PositionalArgArity::Rest,
         help: "Service names, with `--` between the sets of disjoint and split; for run: NODE CMD ARG...",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ])
 .stop_at_positional()

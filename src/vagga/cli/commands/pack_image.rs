@@ -15,7 +15,7 @@ use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::failure::exit;
 use crate::vagga::image::pack::{pack, PackedImageCompression};
-use crate::vagga::options::ContainerBuildMode;
+use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::storage::ContainerImage;
 
 const FILE: VaggaCliOptionSpec = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
@@ -105,7 +105,7 @@ pub fn image_to_pack(
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(project)?;
     let mode = match globals.build_mode {
-        ContainerBuildMode::Normal => ContainerBuildMode::NoImageDownload,
+        ContainerRebuildPolicy::Normal => ContainerRebuildPolicy::NoImageDownload,
         mode => mode,
     };
     let image = build::ensure(project, &storage, container, mode, false)?;

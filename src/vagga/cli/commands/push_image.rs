@@ -9,7 +9,7 @@ use crate::vagga::cli::globals;
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 use crate::vagga::ids;
 use crate::vagga::image::push;
-use crate::vagga::options::ContainerBuildMode;
+use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::storage::ContainerImage;
 use crate::vagga::version;
 
@@ -49,7 +49,7 @@ fn check_is_current(
     image: &ContainerImage,
 ) -> Result<(), VaggaError> {
     let unchecked =
-        globals.build_mode == ContainerBuildMode::NoVersionCheck || !project.settings.version_check;
+        globals.build_mode == ContainerRebuildPolicy::NoVersionCheck || !project.settings.version_check;
     let (Some(config), false) = (project.config.containers.get(container), unchecked) else {
         return Ok(());
     };

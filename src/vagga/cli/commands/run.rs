@@ -4,7 +4,7 @@ use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
 use crate::vagga::cli::{globals, run};
 
@@ -37,13 +37,13 @@ pub const POSITIONALS: &[PositionalArg] = &[
         name: "command",
         arity: PositionalArgArity::Required,
         help: "Program to run",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
     PositionalArg {
         name: "args",
         arity: PositionalArgArity::Rest,
         help: "Arguments for the program, passed unchanged",
-        completion: ShellCompletionSource::Nothing,
+        completion: ShellCompletionKind::Nothing,
     },
 ];
 

@@ -16,8 +16,8 @@ use crate::vagga::cli::{globals, run};
 use crate::vagga::ids;
 use crate::vagga::network::dns;
 use crate::vagga::network::gateway::NetworkGateway;
-use crate::vagga::network::namespaces::NetworkNamespaces;
-use crate::vagga::run::planning::spec::NameResolutionFiles;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
+use crate::vagga::run::planning::spec::GeneratedDnsFileContents;
 use crate::vagga::run::setup::spawner::NetworkToJoin;
 
 const PID: VaggaCliOptionSpec = flag(
@@ -72,13 +72,13 @@ fn gateway_namespaces() -> Result<NetworkToJoin, VaggaError> {
     let maps = ids::maximal_maps()?;
     let hosts = || std::fs::read("/etc/hosts").unwrap_or_default();
     Ok(NetworkToJoin {
-        namespaces: NetworkNamespaces {
+        namespaces: JoinableNetworkNamespaces {
             user: Some(opened.user),
             net: opened.net,
             uts: None,
             outer_id_maps: Some((maps.uid, maps.gid)),
         },
-        name_resolution: dns::resolv_conf().map(|text| NameResolutionFiles {
+        name_resolution: dns::resolv_conf().map(|text| GeneratedDnsFileContents {
             hosts: hosts(),
             resolv_conf: Some(text),
         }),
@@ -106,7 +106,7 @@ fn process_namespaces(pid: &str) -> io::Result<NetworkToJoin> {
     } else {
         (Some(owner.into()), None)
     };
-    let namespaces = NetworkNamespaces {
+    let namespaces = JoinableNetworkNamespaces {
         user,
         net,
         uts: None,

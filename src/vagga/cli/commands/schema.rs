@@ -1,7 +1,7 @@
 //! The `vagga _schema` command, which prints a JSON Schema.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::config::json_schema::json_schema;
 use crate::vagga::config::schema::{CONFIG, USER_SETTINGS};
 
@@ -15,7 +15,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     name: "of",
     arity: PositionalArgArity::Optional,
     help: "vagga.yaml (the default) or settings",
-    completion: ShellCompletionSource::Words(&["vagga.yaml", "settings"]),
+    completion: ShellCompletionKind::Words(&["vagga.yaml", "settings"]),
 }])
 .uncommon();
 

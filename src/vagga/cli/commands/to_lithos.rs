@@ -4,7 +4,7 @@ use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionSource};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::to_lithos;
 
 const OUTPUT: VaggaCliOptionSpec = flag(
@@ -18,7 +18,7 @@ pub(super) const PROCESSES: PositionalArg = PositionalArg {
     name: "process",
     arity: PositionalArgArity::Rest,
     help: "Commands to export, with services named GROUP-CHILD (default: all that use the container)",
-    completion: ShellCompletionSource::Nothing,
+    completion: ShellCompletionKind::Nothing,
 };
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(

@@ -9,7 +9,7 @@ use super::names;
 use super::table::{
     VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE,
 };
-use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionSource};
+use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
 use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 use crate::vagga::docopt::DocoptSpec;
 
@@ -257,7 +257,7 @@ impl<'a> CommandLineCompleter<'a> {
                 let runnable = containers.filter(|(_, c)| !c.is_data_container());
                 runnable.map(|(n, _)| n.clone()).collect()
             }
-            ShellCompletionSource::Words(words) => words.iter().map(ToString::to_string).collect(),
+            ShellCompletionKind::Words(words) => words.iter().map(ToString::to_string).collect(),
             RUNNING => {
                 let mut matches = Vec::new();
                 for (name, command) in &self.config.commands {

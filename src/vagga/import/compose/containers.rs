@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::{read_project_file, ConfigImportWarning};
 use crate::vagga::oci::has_registry_host;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
 #[derive(Debug, Clone, PartialEq)]
-struct ImportedContainer {
+struct GeneratedComposeContainer {
     name: String,
     keys: Vec<GeneratedYamlMappingEntry>,
     /// A reference without a registry host, such as `postgres:16`, if this container uses such an image.
@@ -23,9 +23,9 @@ struct ImportedContainer {
 /// Collects the containers that are generated for Compose services.
 pub struct ComposeContainerSet<'a> {
     project: &'a ConfinedRootDir,
-    variables: &'a dyn InterpolationVariableSource,
+    variables: &'a dyn InterpolationVariableLookup,
     services: &'a ComposeYamlNode,
-    containers: Vec<ImportedContainer>,
+    containers: Vec<GeneratedComposeContainer>,
     /// Services whose containers are being generated. Prevents infinite recursion when builds depend on each
     /// other.
     in_progress: Vec<String>,
@@ -35,7 +35,7 @@ impl<'a> ComposeContainerSet<'a> {
     /// Creates an empty set.
     pub fn new(
         project: &'a ConfinedRootDir,
-        variables: &'a dyn InterpolationVariableSource,
+        variables: &'a dyn InterpolationVariableLookup,
         services: &'a ComposeYamlNode,
     ) -> ComposeContainerSet<'a> {
         ComposeContainerSet {
@@ -49,7 +49,7 @@ impl<'a> ComposeContainerSet<'a> {
 
     /// Returns the entries for the `containers` section.
     pub fn entries(&self) -> Vec<GeneratedYamlMappingEntry> {
-        let entry = |container: &ImportedContainer| {
+        let entry = |container: &GeneratedComposeContainer| {
             GeneratedYamlMappingEntry::new(&container.name, GeneratedYamlValue::Map(container.keys.clone()))
         };
         self.containers.iter().map(entry).collect()
@@ -87,7 +87,7 @@ impl<'a> ComposeContainerSet<'a> {
             return Some(existing.name.clone());
         }
         let name = name.to_string();
-        self.containers.push(ImportedContainer {
+        self.containers.push(GeneratedComposeContainer {
             name: name.clone(),
             keys,
             unqualified_image,

@@ -4,7 +4,7 @@ use super::tree::ComposeYamlNode;
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::dotenv::{self, DotenvAssignment};
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::{read_project_file, ConfigImportWarning};
 use crate::vagga::run::planning::environ_file;
 
@@ -20,7 +20,7 @@ type EnvAssignmentList = Vec<(String, Option<String>)>;
 /// values are copied into the configuration.
 pub fn translate(
     project: &ConfinedRootDir,
-    variables: &dyn InterpolationVariableSource,
+    variables: &dyn InterpolationVariableLookup,
     item: &ComposeYamlNode,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> (Option<String>, EnvAssignmentList) {
@@ -82,7 +82,7 @@ fn set(environ: &mut EnvAssignmentList, name: String, value: Option<String>) {
 /// file is missing.
 fn read_env_file(
     project: &ConfinedRootDir,
-    variables: &dyn InterpolationVariableSource,
+    variables: &dyn InterpolationVariableLookup,
     file: &ComposeYamlNode,
 ) -> Result<Option<(String, String, Vec<DotenvAssignment>)>, String> {
     let path = file.text().or_else(|| file.get_text("path")).unwrap_or_default();

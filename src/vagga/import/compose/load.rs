@@ -11,7 +11,7 @@ use super::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::config::YamlDocument;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::expansion::InputExpansionByteBudget;
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::{dotenv, read_project_file, ConfigImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
@@ -31,7 +31,7 @@ pub struct DotenvVariables {
     budget: InputExpansionByteBudget,
 }
 
-impl InterpolationVariableSource for DotenvVariables {
+impl InterpolationVariableLookup for DotenvVariables {
     fn get(&self, name: &str) -> Option<&str> {
         match name {
             // `$PWD` expands to the project root, as a relative path.
@@ -46,14 +46,14 @@ impl InterpolationVariableSource for DotenvVariables {
 }
 
 /// A variable source that records the name of each variable that is looked up successfully.
-pub struct RecordingVariableSource<'a> {
+pub struct RecordingVariableLookup<'a> {
     /// The wrapped variable source.
     pub source: &'a DotenvVariables,
     /// Names of the variables that were looked up and had a value.
     pub used_names: RefCell<Vec<String>>,
 }
 
-impl InterpolationVariableSource for RecordingVariableSource<'_> {
+impl InterpolationVariableLookup for RecordingVariableLookup<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         let value = self.source.get(name);
         let mut names = self.used_names.borrow_mut();
@@ -71,11 +71,11 @@ impl InterpolationVariableSource for RecordingVariableSource<'_> {
 /// The variables of an included Compose file. The including file's variables take precedence over the
 /// `env_file` of the `include` entry.
 struct ComposeIncludeVariables<'a> {
-    parent: &'a dyn InterpolationVariableSource,
+    parent: &'a dyn InterpolationVariableLookup,
     fallback: DotenvVariables,
 }
 
-impl InterpolationVariableSource for ComposeIncludeVariables<'_> {
+impl InterpolationVariableLookup for ComposeIncludeVariables<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.parent.get(name).or_else(|| self.fallback.get(name))
     }

@@ -20,13 +20,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::{ConfigImportWarning, GeneratedVaggaConfig};
 use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use containers::ComposeContainerSet;
 use extends::ComposeServiceFile;
-use load::{DotenvVariables, RecordingVariableSource};
+use load::{DotenvVariables, RecordingVariableLookup};
 use service::{ComposeServiceTranslator, TranslatedComposeService};
 use tree::{ComposeInterpolator, ComposeYamlNode};
 
@@ -89,7 +89,7 @@ pub fn translate(project: &ConfinedRootDir, files: &[String]) -> Result<Generate
              (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
-    let tracked_variables = RecordingVariableSource {
+    let tracked_variables = RecordingVariableLookup {
         source: &variables,
         used_names: RefCell::new(interpolator.used),
     };

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
@@ -22,7 +22,7 @@ pub struct SecretAndConfigFiles {
 }
 
 /// The source of the content of a Compose secret or config.
-enum SecretOrConfigSource {
+enum ComposeSecretContentOrigin {
     /// The path of a file in the project.
     File(String),
     Text(String),
@@ -32,7 +32,7 @@ enum SecretOrConfigSource {
 /// their top-level definitions.
 pub fn translate(
     config: &ComposeYamlNode,
-    variables: &dyn InterpolationVariableSource,
+    variables: &dyn InterpolationVariableLookup,
     item: &ComposeYamlNode,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> SecretAndConfigFiles {
@@ -60,13 +60,13 @@ pub fn translate(
                 .map(|rest| rest.to_string_lossy().into_owned());
             let target = target.to_string_lossy().into_owned();
             match (content, secret_name) {
-                (SecretOrConfigSource::File(source), secret_name) => {
+                (ComposeSecretContentOrigin::File(source), secret_name) => {
                     in_memory.extend(secret_name.ok().map(|name| (name, String::new())));
                     let value = GeneratedYamlValue::tagged("BindRO", GeneratedYamlValue::text(source));
                     files.volumes.push(GeneratedYamlMappingEntry::new(target, value));
                 }
-                (SecretOrConfigSource::Text(text), Ok(name)) => in_memory.push((name, text)),
-                (SecretOrConfigSource::Text(text), Err(_)) => {
+                (ComposeSecretContentOrigin::Text(text), Ok(name)) => in_memory.push((name, text)),
+                (ComposeSecretContentOrigin::Text(text), Err(_)) => {
                     files.steps.push(GeneratedYamlValue::tagged(
                         "Text",
                         GeneratedYamlValue::pairs([(target, text)]),
@@ -91,8 +91,8 @@ pub fn translate(
 /// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
 fn content_source(
     definition: Option<&ComposeYamlNode>,
-    variables: &dyn InterpolationVariableSource,
-) -> Result<SecretOrConfigSource, String> {
+    variables: &dyn InterpolationVariableLookup,
+) -> Result<ComposeSecretContentOrigin, String> {
     let Some(definition) = definition else {
         return Err(
             "is not defined at the top level of the Compose file; define it there, or remove it from the \
@@ -103,14 +103,14 @@ fn content_source(
     if let Some(name) = definition.get_text("environment") {
         let value = variables
             .get(name)
-            .map(|value| SecretOrConfigSource::Text(value.into()));
+            .map(|value| ComposeSecretContentOrigin::Text(value.into()));
         return value
             .ok_or_else(|| format!("comes from the environment variable {name}, which is not set in .env"));
     }
     if let Some(text) = definition.get_text("content") {
-        return Ok(SecretOrConfigSource::Text(text.into()));
+        return Ok(ComposeSecretContentOrigin::Text(text.into()));
     }
     let file = definition.get_text("file").and_then(project_relative);
-    let file = file.map(|file| SecretOrConfigSource::File(container_path(&file)));
+    let file = file.map(|file| ComposeSecretContentOrigin::File(container_path(&file)));
     file.ok_or_else(|| "is not a file in the project; create one and mount it in `volumes`".into())
 }

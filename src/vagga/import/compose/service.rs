@@ -10,7 +10,7 @@ use super::volumes;
 use super::{environment, keys, ports, secrets};
 use crate::config::duration;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableSource;
+use crate::vagga::import::interpolate::InterpolationVariableLookup;
 use crate::vagga::import::{words, ConfigImportWarning};
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
@@ -62,7 +62,7 @@ pub struct ComposeServiceTranslator<'a> {
     /// Profiles enabled by `COMPOSE_PROFILES` in `.env`.
     pub active_profiles: Vec<String>,
     /// Variables from the `.env` file.
-    pub variables: &'a dyn InterpolationVariableSource,
+    pub variables: &'a dyn InterpolationVariableLookup,
     /// Names of the services that run once to completion. Another service waits for each of them to exit
     /// successfully.
     pub jobs: BTreeSet<String>,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::config::node::{LocatedYamlNode, YamlNodeContent};
 use crate::config::source::ConfigSourceMap;
-use crate::vagga::import::interpolate::{interpolate_variables, InterpolationVariableSource};
+use crate::vagga::import::interpolate::{interpolate_variables, InterpolationVariableLookup};
 use crate::vagga::import::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
@@ -33,7 +33,7 @@ pub enum ComposeYamlValue {
 /// Substitutes variables in a Compose file, and records the variables used and any warnings.
 pub struct ComposeInterpolator<'a> {
     /// The variables that are available for substitution.
-    pub variables: &'a dyn InterpolationVariableSource,
+    pub variables: &'a dyn InterpolationVariableLookup,
     /// Names of the variables that were substituted.
     pub used: Vec<String>,
     /// Warnings about unset variables and stray `$` characters.

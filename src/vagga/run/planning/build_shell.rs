@@ -8,13 +8,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{dev, MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::interpreter;
 use crate::vagga::config::command::{CommonCommandOptions, Pid1Mode};
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::host_integration;
-use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::ids::{self, CommandUidAndGids};
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::run::supervision::background::PrerequisiteServices;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
@@ -108,7 +108,7 @@ fn shell_process_spec(
         },
         project: None,
         setup_tasks: Vec::new(),
-        ids: CommandCredentials {
+        ids: CommandUidAndGids {
             uid: 0,
             external: None,
             gid: 0,
@@ -161,7 +161,7 @@ pub(super) fn root_operations(
         MountOperation::writable(&storage.cache, "/vagga/cache"),
     ]);
     let file = |from: &Path, to: &str| MountOperation::Bind {
-        source: MountOpSource::Host(from.into()),
+        source: BindMountSource::Host(from.into()),
         target: to.into(),
         write: false,
     };

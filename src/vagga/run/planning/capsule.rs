@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::interpreter;
 use crate::vagga::config::command::{CapsuleCommandConfig, Pid1Mode};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
-use crate::vagga::ids::{self, CommandCredentials};
+use crate::vagga::ids::{self, CommandUidAndGids};
 use crate::vagga::storage::ProjectStorage;
 
 use super::build_shell;
 use super::environ::{self, ConfiguredEnvVars};
-use super::spec::{VaggaInvocationContext, VaggaProcessSpec};
+use super::spec::{InvocationWideSettings, VaggaProcessSpec};
 use crate::vagga::program::ProgramInvocation;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 
@@ -31,7 +31,7 @@ pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";
 /// Path of the host's CA bundle inside the capsule.
 const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-impl VaggaInvocationContext<'_> {
+impl InvocationWideSettings<'_> {
     /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
     /// busybox.
     pub fn plan_capsule(
@@ -70,7 +70,7 @@ impl VaggaInvocationContext<'_> {
             },
             project: None,
             setup_tasks: Vec::new(),
-            ids: CommandCredentials {
+            ids: CommandUidAndGids {
                 uid: 0,
                 external: None,
                 gid: 0,
@@ -167,7 +167,7 @@ fn create_dir_op(path: &Path, mode: u32) -> MountOperation {
 /// Returns an operation that bind-mounts a host file read-only.
 fn bind_file_op(from: PathBuf, target: PathBuf) -> MountOperation {
     MountOperation::Bind {
-        source: MountOpSource::Host(from),
+        source: BindMountSource::Host(from),
         target,
         write: false,
     }

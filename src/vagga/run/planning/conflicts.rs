@@ -33,7 +33,7 @@ pub struct ServiceGroupRecord {
     /// PID of the process that supervises the group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
-    pub children: BTreeMap<String, ExclusiveServiceResources>,
+    pub children: BTreeMap<String, ClaimedPortAndVolumes>,
     /// Whether the services run in an isolated network.
     #[serde(default)]
     pub isolated: bool,
@@ -52,7 +52,7 @@ pub struct ServiceGroupRecord {
 
 /// The resources that a service needs exclusive access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExclusiveServiceResources {
+pub struct ClaimedPortAndVolumes {
     /// Names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
@@ -64,8 +64,8 @@ pub struct ExclusiveServiceResources {
     pub definition: String,
 }
 
-impl ExclusiveServiceResources {
-    fn has_same_definition(&self, other: &ExclusiveServiceResources) -> bool {
+impl ClaimedPortAndVolumes {
+    fn has_same_definition(&self, other: &ClaimedPortAndVolumes) -> bool {
         !self.definition.is_empty() && self.definition == other.definition
     }
 }
@@ -92,7 +92,7 @@ impl ServiceGroupRecord {
         let to_entry = |(child, info): &(&str, &ContainerCommandConfig)| {
             let uses_host_network = !isolated && info.network.is_none();
             let port = info.ready.as_ref().and_then(|ready| ready.tcp.clone());
-            let resources = ExclusiveServiceResources {
+            let resources = ClaimedPortAndVolumes {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 port: port.filter(|_| uses_host_network),
                 definition: definition_hash(&project.config, info),
@@ -110,8 +110,7 @@ impl ServiceGroupRecord {
 
     /// Returns whether any service uses a persistent volume or a host port.
     pub fn uses_exclusive_resources(&self) -> bool {
-        let is_exclusive =
-            |child: &ExclusiveServiceResources| !child.volumes.is_empty() || child.port.is_some();
+        let is_exclusive = |child: &ClaimedPortAndVolumes| !child.volumes.is_empty() || child.port.is_some();
         self.children.values().any(is_exclusive)
     }
 
@@ -119,7 +118,7 @@ impl ServiceGroupRecord {
     /// qualifies if its services are defined identically.
     fn provides(&self, requested: &ServiceGroupRecord) -> bool {
         let same_group = self.command == requested.command;
-        let has_service = |(name, child): (&String, &ExclusiveServiceResources)| {
+        let has_service = |(name, child): (&String, &ClaimedPortAndVolumes)| {
             let own = self.children.get(name);
             own.is_some_and(|own| same_group || own == child || own.has_same_definition(child))
         };
@@ -136,12 +135,12 @@ impl ServiceGroupRecord {
     fn find_conflict<'a>(
         &'a self,
         requested: &'a ServiceGroupRecord,
-        common_resource: impl Fn(&ExclusiveServiceResources, &ExclusiveServiceResources) -> Option<String>,
+        common_resource: impl Fn(&ClaimedPortAndVolumes, &ClaimedPortAndVolumes) -> Option<String>,
     ) -> Option<(&'a str, String)> {
         let same_group = self.command == requested.command;
         let is_same_service =
-            |(name, own): (&String, &ExclusiveServiceResources),
-             (other, child): (&String, &ExclusiveServiceResources)| {
+            |(name, own): (&String, &ClaimedPortAndVolumes),
+             (other, child): (&String, &ClaimedPortAndVolumes)| {
                 own.has_same_definition(child) || (same_group && name == other)
             };
         self.children.iter().find_map(|own| {
@@ -194,7 +193,7 @@ pub fn decide(
             .filter(|group| !requested.prerequisite_pids.contains(&group.process))
     };
     for group in others() {
-        let volume = |own: &ExclusiveServiceResources, other: &ExclusiveServiceResources| {
+        let volume = |own: &ClaimedPortAndVolumes, other: &ClaimedPortAndVolumes| {
             own.volumes.intersection(&other.volumes).next().cloned()
         };
         if let Some((child, volume)) = group.find_conflict(requested, volume) {
@@ -209,7 +208,7 @@ pub fn decide(
                 },
             );
         }
-        let port = |own: &ExclusiveServiceResources, other: &ExclusiveServiceResources| {
+        let port = |own: &ClaimedPortAndVolumes, other: &ClaimedPortAndVolumes| {
             own.port.clone().filter(|_| own.port == other.port)
         };
         if let (false, Some((child, port))) = (prerequisite, group.find_conflict(requested, port)) {
@@ -291,9 +290,9 @@ mod tests {
 
     fn group(command: &str, children: &[(&str, &[&str])]) -> ServiceGroupRecord {
         let to_entry = |(name, volumes): &(&str, &[&str])| {
-            let resources = ExclusiveServiceResources {
+            let resources = ClaimedPortAndVolumes {
                 volumes: volumes.iter().map(|v| v.to_string()).collect(),
-                ..ExclusiveServiceResources::default()
+                ..ClaimedPortAndVolumes::default()
             };
             (name.to_string(), resources)
         };

@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use crate::container::{MountOpSource, MountPlan, RootfsBaseFilesystem};
+use crate::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileLock;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
@@ -16,7 +16,7 @@ use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::host_integration;
-use crate::vagga::ids::{self, CommandCredentials, ContainerIdMaps};
+use crate::vagga::ids::{self, CommandUidAndGids, ContainerIdMaps};
 use crate::vagga::masking::{self, MaskedProjectDirs};
 use crate::vagga::network::hosts;
 use crate::vagga::options::VaggaGlobalOptions;
@@ -24,7 +24,7 @@ use crate::vagga::storage::{metadata, AnonymousVolumeOwner, ContainerImage, Proj
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
 use super::volumes::{
-    self, ContainerMountInputs, DefaultMountConvention, NameResolutionFileSource, PROJECT_MOUNT_POINT,
+    self, ContainerMountPlanParams, DefaultMountConvention, DnsConfigFileOrigin, PROJECT_MOUNT_POINT,
 };
 use super::{image_command, image_volumes};
 use crate::vagga::program::ProgramInvocation;
@@ -42,7 +42,7 @@ use crate::vagga::run::supervision::prober::ReadinessProbe;
 const CANTAL_PATH_VARIABLE: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
 /// The inputs shared by all processes of one vagga invocation.
-pub struct VaggaInvocationContext<'a> {
+pub struct InvocationWideSettings<'a> {
     pub project: &'a VaggaProject,
     /// The project's storage directories.
     pub storage: &'a ProjectStorage,
@@ -55,12 +55,12 @@ pub struct VaggaInvocationContext<'a> {
     /// Name of the service being planned, if the command is a service group.
     pub service: Option<&'a str>,
     /// Name resolution files for a private network. If `None`, the host's files are used.
-    pub name_resolution: Option<&'a NameResolutionFiles>,
+    pub name_resolution: Option<&'a GeneratedDnsFileContents>,
 }
 
 /// The contents of `/etc/hosts` and `/etc/resolv.conf` for a private network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NameResolutionFiles {
+pub struct GeneratedDnsFileContents {
     /// Contents of `/etc/hosts`.
     pub hosts: Vec<u8>,
     /// Contents of `/etc/resolv.conf`. If `None`, the host's file is used.
@@ -82,7 +82,7 @@ pub struct VaggaProcessSpec {
     /// Tasks to run before the root file system is built.
     pub setup_tasks: Vec<StorageSetupTask>,
     /// The user and group IDs that the process runs as.
-    pub ids: CommandCredentials,
+    pub ids: CommandUidAndGids,
     /// The UID and GID maps of the container.
     pub maps: ContainerIdMaps,
     /// A listening socket that is passed as file descriptor 3.
@@ -110,7 +110,7 @@ pub struct VaggaProcessSpec {
     pub _image_lock: Option<FileLock>,
 }
 
-impl VaggaInvocationContext<'_> {
+impl InvocationWideSettings<'_> {
     /// Builds the process spec of a command. The environment variables in `fixed` override all others.
     pub fn plan_process(
         &self,
@@ -306,7 +306,7 @@ impl VaggaInvocationContext<'_> {
             let path = Path::new(path);
             fs::metadata(path)
                 .is_ok()
-                .then_some(NameResolutionFileSource::Host(path))
+                .then_some(DnsConfigFileOrigin::Host(path))
         };
         self.create_bind_sources(container, info)?;
         let image_root = match convention {
@@ -324,19 +324,19 @@ impl VaggaInvocationContext<'_> {
         };
         let hosts = hosts::with_hostname();
         let image = |name: &str| Ok(self.storage_path(&self.image(name)?.root()).source());
-        let sources = ContainerMountInputs {
+        let sources = ContainerMountPlanParams {
             project: &self.project.root,
             cache,
             external: &self.project.settings.external_volumes,
             binary_dir: binary.parent().unwrap_or(Path::new("/")),
             resolv_conf: match self.name_resolution.and_then(|l| l.resolv_conf.as_deref()) {
-                Some(text) => Some(NameResolutionFileSource::Generated(text)),
+                Some(text) => Some(DnsConfigFileOrigin::Generated(text)),
                 None => host_file_if_exists("/etc/resolv.conf"),
             },
             hosts: match self.name_resolution {
-                Some(lookup) => Some(NameResolutionFileSource::Generated(&lookup.hosts)),
+                Some(lookup) => Some(DnsConfigFileOrigin::Generated(&lookup.hosts)),
                 None => match &hosts {
-                    Some(text) => Some(NameResolutionFileSource::Generated(text.as_bytes())),
+                    Some(text) => Some(DnsConfigFileOrigin::Generated(text.as_bytes())),
                     None => host_file_if_exists("/etc/hosts"),
                 },
             },
@@ -408,7 +408,7 @@ impl VaggaInvocationContext<'_> {
         &self,
         info: &ContainerCommandConfig,
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
-    ) -> Option<MountOpSource> {
+    ) -> Option<BindMountSource> {
         let owner = (info.external_user_id.unwrap_or(info.user_id), info.group_id);
         let caches = self.storage_path(&self.storage.home_caches());
         let (dir, setup_task) = home_cache::prepare(caches, self.storage, &info.container, owner)?;
@@ -499,7 +499,7 @@ pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> 
 fn command_ids(
     info: &ContainerCommandConfig,
     maps: &ContainerIdMaps,
-) -> Result<CommandCredentials, VaggaError> {
+) -> Result<CommandUidAndGids, VaggaError> {
     let mapped_uid = info.external_user_id.unwrap_or(info.user_id);
     let check = |map: &crate::sys::namespace::UserNamespaceIdMap, id: u32, key: &str| {
         map.to_outside(id).map(drop).ok_or_else(|| {
@@ -526,7 +526,7 @@ fn command_ids(
     for gid in &info.supplementary_gids {
         check(&maps.gid, *gid, "supplementary-gids: group")?;
     }
-    Ok(CommandCredentials {
+    Ok(CommandUidAndGids {
         uid: info.user_id,
         external: info.external_user_id,
         gid: info.group_id,

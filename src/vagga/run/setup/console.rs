@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::sys::{at, process, tty};
 
 /// Path of the terminal inside the container.
@@ -26,7 +26,7 @@ pub fn mount() -> Option<MountOperation> {
         terminal_path(io::stderr().as_fd()),
     ];
     Some(MountOperation::Bind {
-        source: MountOpSource::Host(names.into_iter().flatten().next()?),
+        source: BindMountSource::Host(names.into_iter().flatten().next()?),
         target: CONSOLE_PATH.into(),
         write: true,
     })

@@ -6,24 +6,24 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{MountOpSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation};
 use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
-use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::network::setup::ServiceGroupNamespaces;
 use crate::vagga::network::topology::ServiceNetworkTopology;
 use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
-use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaProcessSpec};
+use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 
 /// Size of the tmpfs that holds the namespace files of a bridge command.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
 
 /// The way a service is attached to its group's network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ServiceNetworkRole {
+enum ServiceNetworkAttachment {
     /// The service uses the host's network.
     Host,
     /// The service has its own network namespace. The value is its index in the topology.
@@ -52,8 +52,8 @@ pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ContainerComm
 pub struct ServiceGroupNetwork {
     topology: ServiceNetworkTopology,
     /// The network role of each service, by service index.
-    roles: Vec<ServiceNetworkRole>,
-    name_resolution: NameResolutionFiles,
+    roles: Vec<ServiceNetworkAttachment>,
+    name_resolution: GeneratedDnsFileContents,
     /// The gateway to external hosts, if one has been set up.
     gateway: Option<GatewayNamespaces>,
 }
@@ -67,15 +67,17 @@ impl ServiceGroupNetwork {
         isolate: bool,
     ) -> Result<Option<ServiceGroupNetwork>, VaggaError> {
         let mut nodes = 0..;
-        let roles: Vec<ServiceNetworkRole> = children
+        let roles: Vec<ServiceNetworkAttachment> = children
             .iter()
             .map(|(_, command)| match command {
-                ServiceCommandConfig::BridgeCommand(_) => ServiceNetworkRole::Bridge,
-                c if c.info().network.is_some() => ServiceNetworkRole::Node(nodes.next().unwrap_or_default()),
-                _ => ServiceNetworkRole::Host,
+                ServiceCommandConfig::BridgeCommand(_) => ServiceNetworkAttachment::Bridge,
+                c if c.info().network.is_some() => {
+                    ServiceNetworkAttachment::Node(nodes.next().unwrap_or_default())
+                }
+                _ => ServiceNetworkAttachment::Host,
             })
             .collect();
-        if roles.iter().all(|role| *role == ServiceNetworkRole::Host) {
+        if roles.iter().all(|role| *role == ServiceNetworkAttachment::Host) {
             return Ok(None);
         }
         if isolate {
@@ -95,7 +97,7 @@ impl ServiceGroupNetwork {
         }
         let hosts = hosts::contents();
         Ok(Some(ServiceGroupNetwork {
-            name_resolution: NameResolutionFiles {
+            name_resolution: GeneratedDnsFileContents {
                 hosts: topology.hosts(&hosts).into_bytes(),
                 resolv_conf: gateway.as_ref().and_then(|_| dns::resolv_conf()),
             },
@@ -106,10 +108,12 @@ impl ServiceGroupNetwork {
     }
 
     /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
-    pub fn name_resolution(&self, index: usize) -> Option<&NameResolutionFiles> {
+    pub fn name_resolution(&self, index: usize) -> Option<&GeneratedDnsFileContents> {
         match self.roles.get(index)? {
-            ServiceNetworkRole::Host => None,
-            ServiceNetworkRole::Node(_) | ServiceNetworkRole::Bridge => Some(&self.name_resolution),
+            ServiceNetworkAttachment::Host => None,
+            ServiceNetworkAttachment::Node(_) | ServiceNetworkAttachment::Bridge => {
+                Some(&self.name_resolution)
+            }
         }
     }
 
@@ -125,12 +129,12 @@ impl ServiceGroupNetwork {
     pub fn create_namespaces(
         &self,
         processes: &mut [VaggaProcessSpec],
-    ) -> Result<(Vec<Option<NetworkNamespaces>>, ServiceGroupNamespaces), VaggaError> {
+    ) -> Result<(Vec<Option<JoinableNetworkNamespaces>>, ServiceGroupNamespaces), VaggaError> {
         let maps: Vec<_> = self
             .roles
             .iter()
             .zip(processes.iter())
-            .filter(|(role, _)| matches!(role, ServiceNetworkRole::Node(_)))
+            .filter(|(role, _)| matches!(role, ServiceNetworkAttachment::Node(_)))
             .map(|(_, process)| &process.maps)
             .collect();
         let namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
@@ -148,14 +152,14 @@ impl ServiceGroupNetwork {
 
     fn namespaces_for(
         &self,
-        role: ServiceNetworkRole,
+        role: ServiceNetworkAttachment,
         process: &mut VaggaProcessSpec,
         namespaces: &ServiceGroupNamespaces,
-    ) -> io::Result<Option<NetworkNamespaces>> {
+    ) -> io::Result<Option<JoinableNetworkNamespaces>> {
         match role {
-            ServiceNetworkRole::Host => Ok(None),
-            ServiceNetworkRole::Node(index) => namespaces.service_namespaces(index),
-            ServiceNetworkRole::Bridge => {
+            ServiceNetworkAttachment::Host => Ok(None),
+            ServiceNetworkAttachment::Node(index) => namespaces.service_namespaces(index),
+            ServiceNetworkAttachment::Bridge => {
                 self.set_up_bridge_command(process, namespaces)?;
                 namespaces.bridge_namespaces().map(Some)
             }
@@ -198,7 +202,7 @@ impl ServiceGroupNetwork {
         ]);
         for (name, fd) in files {
             ops.push(MountOperation::Bind {
-                source: MountOpSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
+                source: BindMountSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
                 target: format!("{NAMESPACES_DIR}/{name}").into(),
                 write: true,
             });

@@ -18,7 +18,7 @@ use crate::sys::namespace;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ExecPlan, ExecPlanError, ForkOutcome,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ExecPlan, ExecPlanError, ForkParentOrChild,
     NamespaceFlags,
 };
 use crate::sys::{descriptors, loopback, mount};
@@ -117,7 +117,7 @@ fn try_run(
     };
     terminal.cancel_lend_if_suspended();
     match signals {
-        Some(signals) => ContainerInitState {
+        Some(signals) => RunningContainerInit {
             command: if uses_exec_plan {
                 spawn_program(process, program, &environ, terminal)?
             } else {
@@ -293,8 +293,8 @@ fn fork_program(
     terminal: &ControllingTerminal,
 ) -> Result<i32, VaggaError> {
     match privileges::fork().map_err(start_error)? {
-        ForkOutcome::Child => exit_with_failure(&exec_command(process, program, environ, terminal)),
-        ForkOutcome::Parent(child) => Ok(make_group_leader(child.pid)),
+        ForkParentOrChild::Child => exit_with_failure(&exec_command(process, program, environ, terminal)),
+        ForkParentOrChild::Parent(child) => Ok(make_group_leader(child.pid)),
     }
 }
 
@@ -398,14 +398,14 @@ fn reopen_console(terminal: &ControllingTerminal) {
 }
 
 /// The state of a container's init process while the command runs.
-struct ContainerInitState<'a> {
+struct RunningContainerInit<'a> {
     command: i32,
     prober: Option<ChildProcess>,
     channel: InitProcessChannel,
     terminal: &'a ControllingTerminal,
 }
 
-impl ContainerInitState<'_> {
+impl RunningContainerInit<'_> {
     fn supervise(&self, signals: &SignalReceiver, process: &VaggaProcessSpec) -> Result<u8, VaggaError> {
         let mut state = ContainerInitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children);
         let mut deadline = None;

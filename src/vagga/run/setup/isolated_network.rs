@@ -9,21 +9,21 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use crate::sys::loopback;
-use crate::sys::process::{self, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
-use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 
 use crate::vagga::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
 };
 
 /// Creates a network namespace that has only a loopback interface, and brings that interface up.
-pub fn create() -> Result<NetworkNamespaces, VaggaError> {
+pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
     let maps = ids::maximal_maps()?;
     let (ours, theirs) = InitProcessChannel::pair().map_err(network_error)?;
     match process::fork(NamespaceFlags::USER | NamespaceFlags::NET).map_err(network_error)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
                 crate::tell!(
@@ -33,7 +33,7 @@ pub fn create() -> Result<NetworkNamespaces, VaggaError> {
             }
             process::exit_now(0)
         }
-        ForkOutcome::Parent(helper) => {
+        ForkParentOrChild::Parent(helper) => {
             drop(theirs);
             let started = maps
                 .write(helper.pid)
@@ -43,7 +43,7 @@ pub fn create() -> Result<NetworkNamespaces, VaggaError> {
             drop(ours);
             process::wait(Some(helper.pid), ChildWaitOptions::default()).map_err(network_error)?;
             let (user, net) = opened?;
-            Ok(NetworkNamespaces {
+            Ok(JoinableNetworkNamespaces {
                 user: Some(user),
                 net,
                 uts: None,

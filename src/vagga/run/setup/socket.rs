@@ -10,7 +10,7 @@ use crate::vagga::failure::VaggaError;
 
 /// A parsed `pass-tcp-socket` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum PassedSocketAddress {
+enum PassTcpSocketAddress {
     /// An IP address and port that need no name resolution.
     Numeric(SocketAddr),
     /// A host name that must be resolved, and a port.
@@ -28,8 +28,8 @@ pub fn listen(value: &str) -> Result<OwnedFd, VaggaError> {
         VaggaError::new(text).with_hint("check the command's `pass-tcp-socket`")
     };
     let address = match parse(value).map_err(|reason| fail(reason.into()))? {
-        PassedSocketAddress::Numeric(address) => address,
-        PassedSocketAddress::Named(name, port) => {
+        PassTcpSocketAddress::Numeric(address) => address,
+        PassTcpSocketAddress::Named(name, port) => {
             let addresses = hostnames::resolve(&name, port).map_err(|e| fail(e.to_string()))?;
             addresses
                 .first()
@@ -57,16 +57,16 @@ fn privileged_port_hint(port: u16) -> String {
 }
 
 /// Parses an address such as `8080`, `*:8080`, `192.0.2.1:8080`, `[2001:db8::1]:8080` or `name:8080`.
-fn parse(value: &str) -> Result<PassedSocketAddress, &'static str> {
+fn parse(value: &str) -> Result<PassTcpSocketAddress, &'static str> {
     if let Ok(port) = value.parse::<u16>() {
-        return Ok(PassedSocketAddress::Numeric(([127, 0, 0, 1], port).into()));
+        return Ok(PassTcpSocketAddress::Numeric(([127, 0, 0, 1], port).into()));
     }
     if let Some(port) = value.strip_prefix("*:") {
         let port: u16 = port.parse().map_err(|_| INVALID_PORT_MESSAGE)?;
-        return Ok(PassedSocketAddress::Numeric(([0, 0, 0, 0], port).into()));
+        return Ok(PassTcpSocketAddress::Numeric(([0, 0, 0, 0], port).into()));
     }
     if let Ok(address) = value.parse() {
-        return Ok(PassedSocketAddress::Numeric(address));
+        return Ok(PassTcpSocketAddress::Numeric(address));
     }
     let (name, port) = value.rsplit_once(':').ok_or(
         if value.bytes().all(|b| b.is_ascii_digit()) && !value.is_empty() {
@@ -79,7 +79,7 @@ fn parse(value: &str) -> Result<PassedSocketAddress, &'static str> {
     if name.is_empty() || name.contains(':') || name.contains('[') {
         return Err("invalid address");
     }
-    Ok(PassedSocketAddress::Named(name.to_string(), port))
+    Ok(PassTcpSocketAddress::Named(name.to_string(), port))
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn parses_documented_address_forms() {
         let numeric = |s: &str| match parse(s) {
-            Ok(PassedSocketAddress::Numeric(a)) => a.to_string(),
+            Ok(PassTcpSocketAddress::Numeric(a)) => a.to_string(),
             other => panic!("{s}: {other:?}"),
         };
         assert_eq!(numeric("8080"), "127.0.0.1:8080");
@@ -99,7 +99,7 @@ mod tests {
         assert_eq!(numeric("[2001:db8::1]:80"), "[2001:db8::1]:80");
         assert_eq!(
             parse("localhost:80"),
-            Ok(PassedSocketAddress::Named("localhost".into(), 80))
+            Ok(PassTcpSocketAddress::Named("localhost".into(), 80))
         );
         for bad in ["foo", "", "70000", "*:x", "a:b", ":80", "::1:80x"] {
             assert!(parse(bad).is_err(), "{bad}");

@@ -10,36 +10,36 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::{namespace, pidfd};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{method_inside, translate_to_namespace};
-use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 
-use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaProcessSpec};
+use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 use crate::vagga::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
-use crate::vagga::run::supervision::launcher::{CommandLauncher, ContainerProcessHandle};
+use crate::vagga::run::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use crate::vagga::run::supervision::terminal::HANDLED_SIGNALS;
 
 /// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]
 pub struct NetworkToJoin {
-    pub namespaces: NetworkNamespaces,
+    pub namespaces: JoinableNetworkNamespaces,
     /// The name resolution files of the network. If `None`, the host's files are used.
-    pub name_resolution: Option<NameResolutionFiles>,
+    pub name_resolution: Option<GeneratedDnsFileContents>,
 }
 
 /// Starts `process` in the namespaces of `network`. Fails with exit code 121.
 pub fn start(
-    network: &NetworkNamespaces,
-    launcher: &CommandLauncher,
+    network: &JoinableNetworkNamespaces,
+    launcher: &RunningCommandEventLoop,
     process: &VaggaProcessSpec,
 ) -> Result<ContainerProcessHandle, VaggaError> {
     let (ours, theirs) = InitProcessChannel::pair().map_err(spawn_error)?;
     let (pid_reader, pid_writer) = process::pipe().map_err(spawn_error)?;
     match process::fork(NamespaceFlags::empty()).map_err(spawn_error)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(pid_reader);
             let result = spawn(
                 network,
@@ -55,7 +55,7 @@ pub fn start(
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }
-        ForkOutcome::Parent(spawner) => {
+        ForkParentOrChild::Parent(spawner) => {
             drop((theirs, pid_writer));
             let mut pid_bytes = [0; 4];
             let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
@@ -86,8 +86,8 @@ pub fn start(
 /// Runs in the spawner process. Forks the init process, reports its PID, writes its ID maps and sends it the
 /// start message.
 fn spawn(
-    network: &NetworkNamespaces,
-    launcher: &CommandLauncher,
+    network: &JoinableNetworkNamespaces,
+    launcher: &RunningCommandEventLoop,
     process: &VaggaProcessSpec,
     (ours, theirs): (&InitProcessChannel, InitProcessChannel),
     mut pid_writer: File,
@@ -109,7 +109,7 @@ fn spawn(
         clone_parent: true,
         ..namespaces.into()
     };
-    let ForkOutcome::Parent(ChildProcess { pid, .. }) = process::fork(options)? else {
+    let ForkParentOrChild::Parent(ChildProcess { pid, .. }) = process::fork(options)? else {
         launcher.run_init_process(process, theirs);
     };
     pid_writer.write_all(&pid.to_ne_bytes())?;

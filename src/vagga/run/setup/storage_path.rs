@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::MountOpSource;
+use crate::container::BindMountSource;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::storage::ProjectStorage;
 
@@ -51,8 +51,8 @@ impl ConfinedStoragePath {
     }
 
     /// Returns this path as a mount source.
-    pub fn source(&self) -> MountOpSource {
-        MountOpSource::Beneath {
+    pub fn source(&self) -> BindMountSource {
+        BindMountSource::Beneath {
             dir: self.anchor.clone(),
             path: self.path.clone(),
         }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::container::RootfsBaseFilesystem;
 use crate::sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
@@ -213,7 +213,7 @@ fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Re
     let maps = ids::maximal_maps().map_err(|e| e.report())?;
     let (read, write) = process::pipe().map_err(|e| e.to_string())?;
     match process::fork(NamespaceFlags::USER).map_err(|e| e.to_string())? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(write);
             let mut byte = [0];
             let started = matches!(io::Read::read(&mut fs::File::from(read), &mut byte), Ok(1));
@@ -224,7 +224,7 @@ fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Re
             };
             process::exit_now(result.err().and_then(|e| e.raw_os_error()).unwrap_or(0))
         }
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             drop(read);
             let mapped = maps.write(child.pid).map_err(|e| e.to_string());
             let started = match &mapped {

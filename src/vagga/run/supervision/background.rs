@@ -16,13 +16,13 @@ use nix::sys::socket::{shutdown, Shutdown};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::{descriptors, tty};
 use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids;
-use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
 use crate::vagga::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 
@@ -53,7 +53,7 @@ pub struct BackgroundServiceGroupHandle {
     /// PID of the vagga process that supervises the group, if another command started the group.
     external_pid: Option<u32>,
     connection: FdPassingSocket,
-    network: Option<NetworkNamespaces>,
+    network: Option<JoinableNetworkNamespaces>,
     launcher: Option<ChildProcess>,
     output: Option<OutputRelayProcessHandle>,
     disconnected: bool,
@@ -61,7 +61,7 @@ pub struct BackgroundServiceGroupHandle {
 
 /// The outcome of starting or joining a background service group.
 #[derive(Debug)]
-pub enum ServiceStartOutcome {
+pub enum BackgroundGroupStartResult {
     /// All services are ready.
     Ready(BackgroundServiceGroupHandle),
     /// The group exited before it became ready, or vagga received a termination signal. Contains vagga's exit
@@ -75,11 +75,11 @@ pub struct PrerequisiteServices<'a> {
     /// The background service groups that the command depends on.
     pub services: &'a [&'a BackgroundServiceGroupHandle],
     /// The network that the command must join. If `None`, the command uses the host's network or its own.
-    pub network: Option<&'a NetworkNamespaces>,
+    pub network: Option<&'a JoinableNetworkNamespaces>,
 }
 
 /// The event that ended the wait for services to become ready.
-enum ReadinessWaitOutcome {
+enum ReadinessWaitEndReason {
     Ready,
     Exited,
     Signal(i32),
@@ -92,7 +92,7 @@ pub fn start(
     claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
     prerequisites: &PrerequisiteServices<'_>,
     run: &mut dyn FnMut(ServiceGroupControlSocket) -> Result<u8, VaggaError>,
-) -> Result<ServiceStartOutcome, VaggaError> {
+) -> Result<BackgroundGroupStartResult, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
             "cannot start {name:?}: {e}; check the process and open file limits (`ulimit -a`)"
@@ -109,11 +109,11 @@ pub fn start(
         .map_err(fail)?;
     let (output, streams) = relay.unzip();
     match process::fork(NamespaceFlags::empty()).map_err(fail)? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop((signals, ours, output));
             process::exit_now(run_background_launcher(theirs, claim, streams, prerequisites, run).into())
         }
-        ForkOutcome::Parent(launcher) => {
+        ForkParentOrChild::Parent(launcher) => {
             drop((theirs, streams, claim));
             let services = BackgroundServiceGroupHandle {
                 name: name.to_string(),
@@ -125,13 +125,13 @@ pub fn start(
                 disconnected: false,
             };
             let outcome = services.await_startup(&signals).map_err(fail)?;
-            Ok(outcome.unwrap_or_else(ServiceStartOutcome::Exited))
+            Ok(outcome.unwrap_or_else(BackgroundGroupStartResult::Exited))
         }
     }
 }
 
 /// Joins a running group and waits until it is ready. Returns `None` if the group exits first.
-pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<ServiceStartOutcome>> {
+pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<BackgroundGroupStartResult>> {
     let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
     let services = BackgroundServiceGroupHandle {
         name: name.to_string(),
@@ -205,18 +205,21 @@ fn detach(streams: Option<ReplacementOutputStreams>) -> io::Result<()> {
 impl BackgroundServiceGroupHandle {
     /// Waits until all services are ready. If the group exits first, returns `Ok(Err(code))` with its exit
     /// code.
-    fn await_startup(mut self, signals: &SignalReceiver) -> io::Result<Result<ServiceStartOutcome, u8>> {
+    fn await_startup(
+        mut self,
+        signals: &SignalReceiver,
+    ) -> io::Result<Result<BackgroundGroupStartResult, u8>> {
         Ok(match self.wait_until_ready(signals)? {
-            ReadinessWaitOutcome::Ready => Ok(ServiceStartOutcome::Ready(self)),
-            ReadinessWaitOutcome::Exited => Err(self.disconnect()?),
-            ReadinessWaitOutcome::Signal(signal) => {
+            ReadinessWaitEndReason::Ready => Ok(BackgroundGroupStartResult::Ready(self)),
+            ReadinessWaitEndReason::Exited => Err(self.disconnect()?),
+            ReadinessWaitEndReason::Signal(signal) => {
                 self.disconnect()?;
-                Ok(ServiceStartOutcome::Exited(128 + signal as u8))
+                Ok(BackgroundGroupStartResult::Exited(128 + signal as u8))
             }
         })
     }
 
-    fn wait_until_ready(&mut self, signals: &SignalReceiver) -> io::Result<ReadinessWaitOutcome> {
+    fn wait_until_ready(&mut self, signals: &SignalReceiver) -> io::Result<ReadinessWaitEndReason> {
         let mut announce = self
             .external_pid
             .map(|process| (process, Instant::now() + WAIT_MESSAGE_DELAY));
@@ -227,9 +230,9 @@ impl BackgroundServiceGroupHandle {
                 return Ok(match self.connection.receive()? {
                     Some((_, namespaces)) => {
                         self.network = network_from_fds(namespaces)?;
-                        ReadinessWaitOutcome::Ready
+                        ReadinessWaitEndReason::Ready
                     }
-                    None => ReadinessWaitOutcome::Exited,
+                    None => ReadinessWaitEndReason::Exited,
                 });
             }
             if let (Some((process, _)), [false, false]) = (announce, &ready[..]) {
@@ -243,7 +246,7 @@ impl BackgroundServiceGroupHandle {
                 match signal {
                     libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => tty::suspend(signal, false)?,
                     libc::SIGCHLD | libc::SIGCONT => {}
-                    signal => return Ok(ReadinessWaitOutcome::Signal(signal)),
+                    signal => return Ok(ReadinessWaitEndReason::Signal(signal)),
                 }
             }
         }
@@ -339,13 +342,13 @@ impl Drop for BackgroundServiceGroupHandle {
 }
 
 /// Builds the network of a service group from the user and network namespaces that the group sent.
-fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<NetworkNamespaces>> {
+fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<JoinableNetworkNamespaces>> {
     let mut namespaces = namespaces.into_iter();
     let (Some(user), Some(net)) = (namespaces.next(), namespaces.next()) else {
         return Ok(None);
     };
     let maps = ids::maximal_maps().map_err(io::Error::other)?;
-    Ok(Some(NetworkNamespaces {
+    Ok(Some(JoinableNetworkNamespaces {
         user: Some(user),
         net,
         uts: None,
@@ -391,7 +394,8 @@ impl<'a> PrerequisiteServices<'a> {
 
 /// Returns the inode number that identifies the group's network namespace, or `None` for the host's network.
 fn network_id(services: &BackgroundServiceGroupHandle) -> io::Result<Option<u64>> {
-    let inode =
-        |network: &NetworkNamespaces| Ok(std::fs::File::from(network.net.try_clone()?).metadata()?.ino());
+    let inode = |network: &JoinableNetworkNamespaces| {
+        Ok(std::fs::File::from(network.net.try_clone()?).metadata()?.ino())
+    };
     services.network.as_ref().map(inode).transpose()
 }

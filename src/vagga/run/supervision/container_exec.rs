@@ -19,7 +19,7 @@ use nix::fcntl::OFlag;
 use crate::sys::namespace::{owner, setns};
 use crate::sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::{at, capability, descriptors, pidfd};
 use crate::vagga::config::CommandScriptOrArgv;
@@ -29,7 +29,7 @@ use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::terminal_name;
 
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
-use super::launcher::{CommandLauncher, ContainerProcessHandle, ServiceProcessTable};
+use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
 
 /// The number of the capability that allows mounting.
@@ -48,7 +48,7 @@ const NAMESPACE_KINDS: [(&str, NamespaceFlags); 5] = [
 
 /// The namespaces and attributes of the process that `vagga _exec` joins. They are opened before any
 /// namespace is entered.
-struct ExecTargetProcess {
+struct ProcessNamespacesToJoin {
     /// The namespaces to enter, in order.
     namespaces: Vec<(OwnedFd, NamespaceFlags)>,
     /// The directory `/proc/PID` of the process.
@@ -68,13 +68,13 @@ pub fn run(init_pid: i32, argv: &[String]) -> Result<u8, VaggaError> {
         ))
     };
     let target = find_command_pid(init_pid)
-        .and_then(ExecTargetProcess::open)
+        .and_then(ProcessNamespacesToJoin::open)
         .map_err(fail)?;
     let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(argv.to_vec()), &[], &[]);
-    let mut launcher = CommandLauncher::new(None, None)?;
+    let mut launcher = RunningCommandEventLoop::new(None, None)?;
     let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     group.add("command", ServiceSupervisionRules::default());
-    let mut starter = |_: &CommandLauncher, _: usize| start(&target, &program).map_err(fail);
+    let mut starter = |_: &RunningCommandEventLoop, _: usize| start(&target, &program).map_err(fail);
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
 }
 
@@ -97,8 +97,8 @@ fn find_command_pid(init_pid: i32) -> io::Result<u32> {
     Ok(oldest.map_or(init_pid, |(_, pid)| pid))
 }
 
-impl ExecTargetProcess {
-    fn open(pid: u32) -> io::Result<ExecTargetProcess> {
+impl ProcessNamespacesToJoin {
+    fn open(pid: u32) -> io::Result<ProcessNamespacesToJoin> {
         let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
         let read = |name: &str| -> io::Result<Vec<u8>> {
             let mut text = Vec::new();
@@ -133,7 +133,7 @@ impl ExecTargetProcess {
         let bounding_set = bounding_set
             .and_then(|text| u64::from_str_radix(text, 16).ok())
             .unwrap_or(0);
-        Ok(ExecTargetProcess {
+        Ok(ProcessNamespacesToJoin {
             namespaces,
             proc_dir: File::open(format!("/proc/{pid}"))?.into(),
             work_dir: open("cwd")?.into(),
@@ -172,10 +172,13 @@ fn parse_environ(text: &[u8]) -> EnvironmentVariableMap {
 
 /// Forks a short-lived spawner process that enters the namespaces and starts `program` as a child of this
 /// process.
-fn start(target: &ExecTargetProcess, program: &ProgramInvocation) -> io::Result<ContainerProcessHandle> {
+fn start(
+    target: &ProcessNamespacesToJoin,
+    program: &ProgramInvocation,
+) -> io::Result<ContainerProcessHandle> {
     let (pid_reader, pid_writer) = process::pipe()?;
     match process::fork(NamespaceFlags::empty())? {
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             drop(pid_reader);
             let result = spawn(target, program, File::from(pid_writer));
             if let Err(e) = &result {
@@ -186,7 +189,7 @@ fn start(target: &ExecTargetProcess, program: &ProgramInvocation) -> io::Result<
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }
-        ForkOutcome::Parent(spawner) => {
+        ForkParentOrChild::Parent(spawner) => {
             drop(pid_writer);
             let mut pid_bytes = [0; 4];
             let read_result = File::from(pid_reader).read_exact(&mut pid_bytes);
@@ -201,7 +204,11 @@ fn start(target: &ExecTargetProcess, program: &ProgramInvocation) -> io::Result<
     }
 }
 
-fn spawn(target: &ExecTargetProcess, program: &ProgramInvocation, mut pid_writer: File) -> io::Result<()> {
+fn spawn(
+    target: &ProcessNamespacesToJoin,
+    program: &ProgramInvocation,
+    mut pid_writer: File,
+) -> io::Result<()> {
     // From here on, processes in the container can see this process, so block their access to it through
     // `/proc` and ptrace.
     descriptors::set_non_dumpable()?;
@@ -215,8 +222,8 @@ fn spawn(target: &ExecTargetProcess, program: &ProgramInvocation, mut pid_writer
         ..NamespaceFlags::empty().into()
     };
     match process::fork(options)? {
-        ForkOutcome::Parent(ChildProcess { pid, .. }) => pid_writer.write_all(&pid.to_ne_bytes()),
-        ForkOutcome::Child => {
+        ForkParentOrChild::Parent(ChildProcess { pid, .. }) => pid_writer.write_all(&pid.to_ne_bytes()),
+        ForkParentOrChild::Child => {
             drop(pid_writer);
             let failure = match prepare_exec(target) {
                 Ok(()) => program.exec(&environment(target)),
@@ -229,7 +236,7 @@ fn spawn(target: &ExecTargetProcess, program: &ProgramInvocation, mut pid_writer
 }
 
 /// Adopts the working directory, IDs and restrictions of the target process before the exec.
-fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
+fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
     process::set_process_group(0, 0).with_action("create a process group")?;
     nix::unistd::fchdir(target.work_dir.as_fd())
         .map_err(io::Error::from)
@@ -260,7 +267,7 @@ fn prepare_exec(target: &ExecTargetProcess) -> Result<(), VaggaError> {
 }
 
 /// Returns the environment of the target process, with `TERM` set for the caller's terminal.
-fn environment(target: &ExecTargetProcess) -> EnvironmentVariableMap {
+fn environment(target: &ProcessNamespacesToJoin) -> EnvironmentVariableMap {
     let mut environ = target.environ.clone();
     if let Some(name) = std::env::var_os("TERM") {
         let term = terminal_name::fallback_for(&name).map_or(name, OsString::from);

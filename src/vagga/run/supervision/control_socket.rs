@@ -18,7 +18,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
 use crate::sys::fd_passing::FdPassingSocket;
-use crate::vagga::network::namespaces::NetworkNamespaces;
+use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::run::setup::registry::ServiceGroupRegistration;
 
 use super::control::PendingControlRequest;
@@ -90,7 +90,7 @@ impl ServiceGroupControlSocket {
     }
 
     /// Sets the network that dependent commands must join.
-    pub fn set_network(&mut self, namespaces: &NetworkNamespaces) -> io::Result<()> {
+    pub fn set_network(&mut self, namespaces: &JoinableNetworkNamespaces) -> io::Result<()> {
         if let Some(user) = &namespaces.user {
             self.network = Some((user.try_clone()?, namespaces.net.try_clone()?));
         }

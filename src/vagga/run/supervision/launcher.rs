@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::cli::output::{print, print_stderr_colored};
 use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::tty;
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::failure::{exit, VaggaError};
@@ -34,7 +34,7 @@ const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 
 /// A callback that starts the service with the given index.
 pub type ServiceStartCallback<'a> =
-    dyn FnMut(&CommandLauncher, usize) -> Result<ContainerProcessHandle, VaggaError> + 'a;
+    dyn FnMut(&RunningCommandEventLoop, usize) -> Result<ContainerProcessHandle, VaggaError> + 'a;
 
 /// The processes of a group's services, by service index, and the callback that starts them.
 pub struct ServiceProcessTable<'a> {
@@ -56,7 +56,7 @@ impl<'a> ServiceProcessTable<'a> {
 
 /// The event loop state of one running command: signal handling, the terminal and output.
 #[derive(Debug)]
-pub struct CommandLauncher {
+pub struct RunningCommandEventLoop {
     signals: SignalReceiver,
     terminal: ControllingTerminal,
     /// Banners that have not been printed yet, with their due times.
@@ -74,13 +74,13 @@ pub struct CommandLauncher {
     streams: RefCell<ReplacementOutputStreams>,
 }
 
-impl CommandLauncher {
+impl RunningCommandEventLoop {
     /// Creates a launcher and starts collecting signals. If given, `status_block` displays the state of the
     /// services and `output` captures their output.
     pub fn new(
         status_block: Option<Block>,
         output: Option<ServiceOutputForwarder>,
-    ) -> Result<CommandLauncher, VaggaError> {
+    ) -> Result<RunningCommandEventLoop, VaggaError> {
         let mut signals = HANDLED_SIGNALS.to_vec();
         // Under nohup(1), SIGHUP is ignored and is therefore not collected.
         signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
@@ -91,7 +91,7 @@ impl CommandLauncher {
                  file limit (`ulimit -n`)"
             ))
         })?;
-        Ok(CommandLauncher {
+        Ok(RunningCommandEventLoop {
             signals,
             terminal: ControllingTerminal::open(),
             banners: Vec::new(),
@@ -150,7 +150,7 @@ impl CommandLauncher {
             ..namespaces.into()
         })
         .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
-        let ForkOutcome::Parent(child) = fork else {
+        let ForkParentOrChild::Parent(child) = fork else {
             drop(ours);
             self.run_init_process(process, theirs);
         };

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use crate::daemon::ready_notification::{self, listener_owner};
 use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::listeners::ListenerOwnerCheckResult;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags,
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::vagga::config::children::tcp_addresses;
 use crate::vagga::config::command::{ContainerCommandConfig, ServiceReadinessCheck};
@@ -101,8 +101,8 @@ pub fn start(
         _ => None,
     };
     match process::fork(NamespaceFlags::empty())? {
-        ForkOutcome::Parent(child) => Ok(child),
-        ForkOutcome::Child => {
+        ForkParentOrChild::Parent(child) => Ok(child),
+        ForkParentOrChild::Child => {
             // If the container has no `/dev/null`, the output of the checks remains visible.
             let _ = silence_output();
             let result = process::set_parent_death_signal(libc::SIGKILL)
@@ -184,17 +184,17 @@ fn socket_stat(path: &Path) -> Option<FileStatMetadata> {
 /// Returns whether another program on the host is listening on the checked port, such as another instance of
 /// the same server.
 fn is_port_in_use(condition: &ReadinessProbeCondition) -> bool {
-    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenSocketOwnership::Other))
+    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenerOwnerCheckResult::Other))
 }
 
 /// Returns whether the container is listening on `address`. Falls back to a connection attempt if the
 /// listener's owner is unknown, or if a non-loopback address has no local listener.
 fn is_listening(address: &SocketAddr) -> bool {
     match listener_owner(address) {
-        ListenSocketOwnership::Candidate => true,
-        ListenSocketOwnership::Other => false,
-        ListenSocketOwnership::NoListener if address.ip().is_loopback() => false,
-        ListenSocketOwnership::NoListener | ListenSocketOwnership::Unknown => {
+        ListenerOwnerCheckResult::Candidate => true,
+        ListenerOwnerCheckResult::Other => false,
+        ListenerOwnerCheckResult::NoListener if address.ip().is_loopback() => false,
+        ListenerOwnerCheckResult::NoListener | ListenerOwnerCheckResult::Unknown => {
             ready_notification::accepts_connection(&[*address], CONNECT_TIMEOUT)
         }
     }

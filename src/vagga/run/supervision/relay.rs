@@ -18,7 +18,7 @@ use nix::pty::{openpty, Winsize};
 use nix::sys::stat::{fstat, SFlag};
 use nix::sys::termios::{tcgetattr, OutputFlags};
 
-use crate::sys::process::{self, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ForkParentOrChild, NamespaceFlags};
 use crate::sys::{descriptors, poll, tty};
 
 /// Number of bytes copied at a time, equal to the capacity of a pipe.
@@ -54,7 +54,7 @@ impl OutputRelayProcessHandle {
     pub fn start() -> io::Result<(OutputRelayProcessHandle, ReplacementOutputStreams)> {
         let (ours, theirs) = UnixStream::pair()?;
         let (streams, sources) = create_streams(false)?;
-        if let ForkOutcome::Child = process::fork(NamespaceFlags::empty())? {
+        if let ForkParentOrChild::Child = process::fork(NamespaceFlags::empty())? {
             let mut keep: Vec<BorrowedFd<'_>> = vec![theirs.as_fd()];
             keep.extend(sources.iter().flat_map(|s| [s.from.as_fd(), s.to.as_fd()]));
             let detached = nix::unistd::setsid()

@@ -12,7 +12,7 @@ use crate::vagga::run::setup::spawner;
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
-use super::launcher::{CommandLauncher, ServiceProcessTable};
+use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
 
 /// Runs `process` and returns its exit code. `register` is called after the start, and returns the control
 /// socket through which other terminals reach the command.
@@ -22,7 +22,7 @@ pub fn run(
     prerequisites: &PrerequisiteServices<'_>,
     register: impl FnOnce() -> Option<ServiceGroupControlSocket>,
 ) -> Result<u8, VaggaError> {
-    let mut launcher = CommandLauncher::new(None, None)?;
+    let mut launcher = RunningCommandEventLoop::new(None, None)?;
     launcher.set_prerequisites(prerequisites.services);
     // When joining the network of a prerequisite, do not create another one.
     process.isolate_network &= prerequisites.network.is_none();
@@ -40,7 +40,7 @@ pub fn run(
     process.socket = None;
     set_banner(&mut launcher, common);
     launcher.set_control_socket(register());
-    let mut starter = |_: &CommandLauncher, _: usize| {
+    let mut starter = |_: &RunningCommandEventLoop, _: usize| {
         let already_started = || {
             VaggaError::new("internal error: the command has already been started; please report this bug")
         };
@@ -51,7 +51,7 @@ pub fn run(
 }
 
 /// Schedules the command's banner, which is printed `banner-delay` seconds from now.
-pub fn set_banner(launcher: &mut CommandLauncher, common: &CommonCommandOptions) {
+pub fn set_banner(launcher: &mut RunningCommandEventLoop, common: &CommonCommandOptions) {
     if let Some(text) = &common.banner {
         let delay = Duration::from_secs(common.banner_delay.unwrap_or(0).into());
         launcher.add_banner(Instant::now() + delay, text.clone());
@@ -64,7 +64,7 @@ pub fn set_banner(launcher: &mut CommandLauncher, common: &CommonCommandOptions)
 /// A fatal signal is returned as an exit code rather than raised, so that the caller can also stop the
 /// prerequisite services.
 pub fn finish(
-    launcher: &CommandLauncher,
+    launcher: &RunningCommandEventLoop,
     processes: Vec<VaggaProcessSpec>,
     result: Result<u8, VaggaError>,
 ) -> Result<u8, VaggaError> {

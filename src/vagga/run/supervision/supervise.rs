@@ -10,14 +10,14 @@ use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
-use super::launcher::{CommandLauncher, ServiceProcessTable};
+use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
 use super::output::ServiceOutputForwarder;
 use super::single::{finish, set_banner};
 use super::status::TerminalStatusBlock;
 use crate::vagga::network::hosts;
 use crate::vagga::network::topology::shared_hosts;
 use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
-use crate::vagga::run::planning::spec::{NameResolutionFiles, VaggaInvocationContext, VaggaProcessSpec};
+use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, InvocationWideSettings, VaggaProcessSpec};
 use crate::vagga::run::setup::group_network::{effective_config, ServiceGroupNetwork};
 use crate::vagga::run::setup::{isolated_network, socket, spawner};
 use crate::vagga::run::UserCommandArguments;
@@ -25,7 +25,7 @@ use crate::vagga::run::UserCommandArguments;
 /// Runs the service group and returns its exit code. Other commands that depend on the services connect
 /// through `control_socket`.
 pub fn run(
-    context: &VaggaInvocationContext<'_>,
+    context: &InvocationWideSettings<'_>,
     name: &str,
     info: &ServiceGroupConfig,
     args: &UserCommandArguments,
@@ -86,7 +86,7 @@ pub fn run(
         None
     };
     let names: Vec<&str> = children.iter().map(|(child, _)| *child).collect();
-    let mut launcher = CommandLauncher::new(status, Some(ServiceOutputForwarder::new(&names)))?;
+    let mut launcher = RunningCommandEventLoop::new(status, Some(ServiceOutputForwarder::new(&names)))?;
     launcher.set_control_socket(control_socket);
     launcher.set_prerequisites(prerequisites.services);
     let mut group = build_group(info, grace, &children);
@@ -94,7 +94,7 @@ pub fn run(
     for common in std::iter::once(&info.common).chain(commons) {
         set_banner(&mut launcher, common);
     }
-    let mut starter = |launcher: &CommandLauncher, index: usize| {
+    let mut starter = |launcher: &RunningCommandEventLoop, index: usize| {
         let process = processes
             .get_mut(index)
             .ok_or_else(|| VaggaError::new("no such service"))?;
@@ -125,7 +125,7 @@ pub fn run(
 
 /// Builds the process spec of each service, including its name resolution for the group's network.
 fn plan_services(
-    context: &VaggaInvocationContext<'_>,
+    context: &InvocationWideSettings<'_>,
     name: &str,
     children: &[(&str, &ServiceCommandConfig)],
     network: Option<&ServiceGroupNetwork>,
@@ -140,7 +140,7 @@ fn plan_services(
         let fixed = service_variables(name, child, variables);
         let name_resolution = network.and_then(|n| n.name_resolution(index)).or(shared.as_ref());
         let service = Some(*child);
-        let mut process = VaggaInvocationContext {
+        let mut process = InvocationWideSettings {
             service,
             name_resolution,
             ..*context
@@ -173,9 +173,9 @@ fn internal_hosts<'a>(children: &[(&'a str, &'a ServiceCommandConfig)]) -> Vec<&
 }
 
 /// Returns a hosts file that lets services in a shared network resolve each other by name.
-fn shared_name_resolution(children: &[(&str, &ServiceCommandConfig)]) -> Option<NameResolutionFiles> {
+fn shared_name_resolution(children: &[(&str, &ServiceCommandConfig)]) -> Option<GeneratedDnsFileContents> {
     let hosts = shared_hosts(&hosts::contents(), children.iter().map(|(name, _)| *name))?;
-    Some(NameResolutionFiles {
+    Some(GeneratedDnsFileContents {
         hosts: hosts.into_bytes(),
         resolv_conf: None,
     })

@@ -7,7 +7,7 @@ use crate::sys::time::MonotonicTime;
 
 /// The desired or actual state of a role on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RoleDeploymentState {
+pub enum RoleRenderedOrRemoved {
     /// The role is rendered from the inputs that have this fingerprint.
     Rendered(String),
     /// The role is removed from this node.
@@ -51,7 +51,7 @@ const SLOW_RENDER_THRESHOLD: Duration = Duration::from_secs(60);
 /// The render state of a role, as shown to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum RoleRenderState {
+pub enum RoleRenderPhase {
     /// The role is waiting to be rendered.
     Waiting,
     /// The role is being rendered or removed.
@@ -64,11 +64,11 @@ pub enum RoleRenderState {
 
 /// The render queue's bookkeeping for one role.
 #[derive(Debug, Clone, Default)]
-pub struct RenderQueueEntry {
+pub struct RoleRenderQueueRecord {
     /// The desired state, or `None` if no schedule has arrived since the daemon started.
-    goal: Option<RoleDeploymentState>,
-    reached: Option<RoleDeploymentState>,
-    in_progress: Option<RoleDeploymentState>,
+    goal: Option<RoleRenderedOrRemoved>,
+    reached: Option<RoleRenderedOrRemoved>,
+    in_progress: Option<RoleRenderedOrRemoved>,
     /// Whether files or processes of the role may exist on this node.
     may_be_present: bool,
     is_forced: bool,
@@ -85,7 +85,7 @@ pub struct RenderQueueEntry {
     pub deployment: Option<String>,
 }
 
-impl RenderQueueEntry {
+impl RoleRenderQueueRecord {
     fn needs_work(&self) -> bool {
         self.in_progress.is_none() && self.goal.is_some() && (self.is_forced || self.reached != self.goal)
     }
@@ -94,18 +94,18 @@ impl RenderQueueEntry {
         self.needs_work() && self.not_before <= now
     }
 
-    pub fn state(&self) -> RoleRenderState {
+    pub fn state(&self) -> RoleRenderPhase {
         match self {
-            role if role.in_progress.is_some() => RoleRenderState::Working,
-            role if role.error.is_some() => RoleRenderState::Failed,
-            role if role.needs_work() || role.goal.is_none() => RoleRenderState::Waiting,
-            _ => RoleRenderState::Applied,
+            role if role.in_progress.is_some() => RoleRenderPhase::Working,
+            role if role.error.is_some() => RoleRenderPhase::Failed,
+            role if role.needs_work() || role.goal.is_none() => RoleRenderPhase::Waiting,
+            _ => RoleRenderPhase::Applied,
         }
     }
 
     /// Returns whether the role has left the schedule but has not been removed from this node yet.
     pub fn is_leaving(&self) -> bool {
-        self.goal == Some(RoleDeploymentState::Removed)
+        self.goal == Some(RoleRenderedOrRemoved::Removed)
     }
 
     /// Returns the time of the next retry, if the last attempt failed.
@@ -113,7 +113,7 @@ impl RenderQueueEntry {
         (self.needs_work() && self.failures > 0).then_some(self.not_before)
     }
 
-    fn set_goal(&mut self, goal: RoleDeploymentState, now: MonotonicTime) {
+    fn set_goal(&mut self, goal: RoleRenderedOrRemoved, now: MonotonicTime) {
         // If the role is still queued in an older deployment (batch of renders), take it out of that queue.
         // The role will join the next deployment.
         self.is_queued = false;
@@ -136,16 +136,16 @@ impl RenderQueueEntry {
 #[derive(Debug, Clone, Default)]
 pub struct RoleRenderQueue {
     limits: RenderQueueLimits,
-    roles: BTreeMap<String, RenderQueueEntry>,
+    roles: BTreeMap<String, RoleRenderQueueRecord>,
 }
 
 impl RoleRenderQueue {
     /// Creates a queue. `known` lists the roles that may have left files on this node.
     pub fn new(limits: RenderQueueLimits, known: impl IntoIterator<Item = String>) -> RoleRenderQueue {
         let role = |name| {
-            let role = RenderQueueEntry {
+            let role = RoleRenderQueueRecord {
                 may_be_present: true,
-                ..RenderQueueEntry::default()
+                ..RoleRenderQueueRecord::default()
             };
             (name, role)
         };
@@ -156,7 +156,7 @@ impl RoleRenderQueue {
     }
 
     /// Returns all roles by name.
-    pub fn roles(&self) -> &BTreeMap<String, RenderQueueEntry> {
+    pub fn roles(&self) -> &BTreeMap<String, RoleRenderQueueRecord> {
         &self.roles
     }
 
@@ -165,12 +165,12 @@ impl RoleRenderQueue {
     pub fn set_goals(&mut self, fingerprints: BTreeMap<String, String>, now: MonotonicTime) {
         for (name, role) in &mut self.roles {
             if !fingerprints.contains_key(name) {
-                role.set_goal(RoleDeploymentState::Removed, now);
+                role.set_goal(RoleRenderedOrRemoved::Removed, now);
             }
         }
         for (name, fingerprint) in fingerprints {
             let role = self.roles.entry(name).or_default();
-            role.set_goal(RoleDeploymentState::Rendered(fingerprint), now);
+            role.set_goal(RoleRenderedOrRemoved::Rendered(fingerprint), now);
         }
         self.drop_removed();
     }
@@ -216,7 +216,7 @@ impl RoleRenderQueue {
     }
 
     /// Marks the next queued role as running and returns it, if a render slot is free.
-    pub fn start_next(&mut self, now: MonotonicTime) -> Option<(String, RoleDeploymentState)> {
+    pub fn start_next(&mut self, now: MonotonicTime) -> Option<(String, RoleRenderedOrRemoved)> {
         let used_slots = self.slot_expiry_times().filter(|end| now < *end).count();
         if used_slots >= self.limits.max_parallel.max(1) {
             return None;
@@ -249,7 +249,7 @@ impl RoleRenderQueue {
         role.since = now;
         match result {
             Ok(()) => {
-                role.may_be_present = goal != Some(RoleDeploymentState::Removed);
+                role.may_be_present = goal != Some(RoleRenderedOrRemoved::Removed);
                 role.reached = goal;
                 role.error = None;
                 role.failures = 0;

@@ -53,7 +53,7 @@ const EVENTS: [RenderQueueTestEvent; 10] = [
 struct RenderQueueTestModel {
     queue: RoleRenderQueue,
     present: BTreeSet<String>,
-    working: Option<(String, RoleDeploymentState)>,
+    working: Option<(String, RoleRenderedOrRemoved)>,
     now: MonotonicTime,
 }
 
@@ -77,7 +77,7 @@ impl RenderQueueTestModel {
                     return;
                 };
                 match (failed, goal) {
-                    (None, RoleDeploymentState::Removed) => self.present.remove(&role),
+                    (None, RoleRenderedOrRemoved::Removed) => self.present.remove(&role),
                     (None | Some(true), _) => self.present.insert(role.clone()),
                     _ => false,
                 };
@@ -102,7 +102,7 @@ impl RenderQueueTestModel {
             self.handle(RenderQueueTestEvent::End(None));
         }
         assert_eq!(self.queue.roles.keys().collect::<Vec<_>>(), ["a"]);
-        assert_eq!(self.queue.roles["a"].state(), RoleRenderState::Applied);
+        assert_eq!(self.queue.roles["a"].state(), RoleRenderPhase::Applied);
         assert_eq!(self.present, BTreeSet::from(["a".to_string()]));
         assert!(!self.queue.has_unassigned_work(MonotonicTime::MAX) && self.queue.deadline(at(0)).is_none());
         assert!(!self.queue.is_open("D"));
@@ -152,7 +152,7 @@ fn failed_role_backs_off_while_other_roles_continue() {
         assert_eq!(queue.deadline(at(0)), Some(now + wait));
         now += wait;
     }
-    assert_eq!(queue.roles["a"].state(), RoleRenderState::Failed);
+    assert_eq!(queue.roles["a"].state(), RoleRenderPhase::Failed);
     // A new schedule resets the backoff.
     queue.set_goals(
         fingerprints(&[("a", "2"), ("b", "1")]),
@@ -170,7 +170,7 @@ fn known_roles_are_untouched_until_first_schedule() {
     queue.open_deployment("D", at(5));
     assert_eq!(
         queue.start_next(at(5)),
-        Some(("old".into(), RoleDeploymentState::Removed))
+        Some(("old".into(), RoleRenderedOrRemoved::Removed))
     );
     queue.finish("old", Ok(()), at(6));
     assert!(queue.roles.is_empty());
@@ -191,7 +191,7 @@ fn newest_schedule_takes_over_queued_roles() {
     assert!(!queue.is_open("D1"));
     assert_eq!(
         queue.start_next(at(2)),
-        Some(("b".into(), RoleDeploymentState::Rendered("3".into())))
+        Some(("b".into(), RoleRenderedOrRemoved::Rendered("3".into())))
     );
     queue.finish("b", Ok(()), at(3));
     assert!(

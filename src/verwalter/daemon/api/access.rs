@@ -16,7 +16,7 @@ use super::routes::VerwalterEndpoint;
 use crate::cluster::{auth, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
 use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::error_subject::DaemonErrorSubject;
+use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;
 
 /// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
@@ -43,11 +43,11 @@ const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
 
 /// The kinds of status errors whose messages are hidden from unauthenticated clients. These messages can
 /// quote the operator's files or the output of the operator's code.
-const SENSITIVE_ERRORS: [DaemonErrorSubject; 4] = [
-    DaemonErrorSubject::Query,
-    DaemonErrorSubject::Runtime,
-    DaemonErrorSubject::Scheduler,
-    DaemonErrorSubject::SchedulerLoad,
+const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
+    FailingDaemonComponent::Query,
+    FailingDaemonComponent::Runtime,
+    FailingDaemonComponent::Scheduler,
+    FailingDaemonComponent::SchedulerLoad,
 ];
 /// The text that replaces a sensitive error message for unauthenticated clients.
 const REDACTED_MESSAGE: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
@@ -168,7 +168,7 @@ pub fn redacted_status(mut redacted_status: Value) -> Value {
             *text = REDACTED_MESSAGE.into();
         }
     };
-    for subject in SENSITIVE_ERRORS.map(DaemonErrorSubject::name) {
+    for subject in SENSITIVE_ERRORS.map(FailingDaemonComponent::name) {
         redact(redacted_status["errors"].get_mut(subject));
     }
     for role in redacted_status["own_roles"].as_array_mut().into_iter().flatten() {

@@ -8,12 +8,12 @@ use serde_json::{json, Value};
 
 use super::{access, status};
 use crate::cluster::ClockReading;
-use crate::daemon::usage::ResourceUsageMonitor;
+use crate::daemon::usage::CpuMemoryIoMonitor;
 use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
 use crate::http::{HttpConnectionId, WebSocketMessage};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::exchange::ScheduleFetchState;
+use crate::verwalter::exchange::ScheduleReplicationStatus;
 use crate::verwalter::schedule::ClusterSchedule;
 
 /// The daemon's GraphQL schema.
@@ -32,7 +32,7 @@ pub struct GraphqlStatusSnapshot {
     schedule: Option<Rc<ClusterSchedule>>,
     /// Whether the client may see the schedule's variables.
     may_read_secrets: bool,
-    usage: Rc<ResourceUsageMonitor>,
+    usage: Rc<CpuMemoryIoMonitor>,
     time: UnixTime,
 }
 
@@ -80,10 +80,10 @@ fn status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     let all = status::node_status(daemon, now);
     let election = &all["election_state"];
     let fetch = match daemon.network.exchange().state() {
-        ScheduleFetchState::Unstable => "UNSTABLE",
-        ScheduleFetchState::StableLeader => "STABLE_LEADER",
-        ScheduleFetchState::Prefetching => "PREFETCHING",
-        ScheduleFetchState::Replicating { .. } => "REPLICATING",
+        ScheduleReplicationStatus::Unstable => "UNSTABLE",
+        ScheduleReplicationStatus::StableLeader => "STABLE_LEADER",
+        ScheduleReplicationStatus::Prefetching => "PREFETCHING",
+        ScheduleReplicationStatus::Replicating { .. } => "REPLICATING",
     };
     let mut leader = all["leader"].clone();
     if leader.is_object() {

@@ -11,10 +11,10 @@ use crate::sys::time;
 use crate::verwalter::daemon::membership::peers::public_address_warning;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::election::ElectionStatus;
-use crate::verwalter::exchange::{ScheduleExchangeStateMachine, ScheduleFetchState};
+use crate::verwalter::exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
 use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RoleRolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
 pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
@@ -110,7 +110,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
 /// read warnings.
 fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
-    let invalid = RoleRolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
+    let invalid = RoleRolloutProgress::all(schedule.data()).filter(|(_, state)| state.is_err());
     let roles: Vec<&str> = invalid.map(|(role, _)| role.as_str()).collect();
     if roles.is_empty() {
         return None;
@@ -185,15 +185,15 @@ fn leader(daemon: &VerwalterDaemon, status: &ElectionStatus) -> Value {
     })
 }
 
-fn schedule_status(status: &ElectionStatus, exchange: &ScheduleExchangeStateMachine) -> &'static str {
+fn schedule_status(status: &ElectionStatus, exchange: &ScheduleReplicationStateMachine) -> &'static str {
     match exchange.state() {
         _ if status.is_leader => "ok",
-        ScheduleFetchState::Replicating {
+        ScheduleReplicationStatus::Replicating {
             schedule: Some(_), ..
         } => "fetching",
-        ScheduleFetchState::Replicating { .. } if exchange.stable().is_some() => "ok",
+        ScheduleReplicationStatus::Replicating { .. } if exchange.stable().is_some() => "ok",
         // The leader has no schedule yet.
-        ScheduleFetchState::Replicating { .. } => "waiting",
+        ScheduleReplicationStatus::Replicating { .. } => "waiting",
         _ => "unstable",
     }
 }

@@ -13,7 +13,7 @@ use crate::sys::calendar::UtcDateTime;
 use crate::sys::poller::EpollPoller;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::apply::{
-    RendererProgram, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
+    RendererLaunchMethod, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
 };
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
@@ -71,9 +71,9 @@ impl ActiveScheduleManager {
         );
         let settings = ScheduleApplierSettings {
             program: if options.sudo {
-                RendererProgram::Sudo
+                RendererLaunchMethod::Sudo
             } else {
-                RendererProgram::CurrentExe
+                RendererLaunchMethod::CurrentExe
             },
             dry_run: options.dry_run,
             time_limit: options.time_limit.unwrap_or(defaults.time_limit),

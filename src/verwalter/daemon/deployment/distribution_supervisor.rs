@@ -26,14 +26,14 @@ use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
 use crate::verwalter::daemon::scheduling::SchedulerDriver;
 use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::verwalter::distribution::ipc::{
-    ConfigActivationReport, DeploymentMetadata, ImageDistributionInputs, ImageDistributionReport,
-    ImageDistributionSettings, JsonLineChannel, RoleHealthLevel, RoleImageUsage,
+    ConfigActivationReport, DaemonToDistributionUpdate, DeployedReleaseCatalog, ImageDistributionReport,
+    ImageDistributionSettings, JsonLineChannel, RoleHealthLevel, RoleImagesAndHealth,
 };
 use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
 use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
 use crate::verwalter::schedule::disk;
-use crate::verwalter::schedule::rollout::RoleRolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Delay before the distribution process is restarted. It doubles with each further failure.
 const INITIAL_RESTART_BACKOFF: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ pub struct ImageDistributionSupervisor {
     process: Option<ImageDistributionChildProcess>,
     /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
     files_revision: u64,
-    last_inputs: ImageDistributionInputs,
+    last_inputs: DaemonToDistributionUpdate,
     next_update_at: MonotonicTime,
     /// Whether the distribution process may not have received the latest state yet.
     update_pending: bool,
@@ -94,7 +94,7 @@ impl ImageDistributionSupervisor {
             token,
             process: None,
             files_revision: 0,
-            last_inputs: ImageDistributionInputs::default(),
+            last_inputs: DaemonToDistributionUpdate::default(),
             next_update_at: MonotonicTime::ZERO,
             update_pending: false,
             report: ImageDistributionReport::default(),
@@ -160,7 +160,7 @@ impl ImageDistributionSupervisor {
         self.poller
             .add(&running.channel, self.token, EpollInterest::Read)?;
         self.process = Some(running);
-        self.last_inputs = ImageDistributionInputs::default();
+        self.last_inputs = DaemonToDistributionUpdate::default();
         Ok(())
     }
 
@@ -222,7 +222,7 @@ impl ImageDistributionSupervisor {
         self.update_pending = now < self.next_update_at;
         if !self.update_pending {
             self.next_update_at = now + UPDATE_INTERVAL;
-            let inputs = ImageDistributionInputs {
+            let inputs = DaemonToDistributionUpdate {
                 files_revision: self.files_revision,
                 activation: self
                     .configuration
@@ -282,7 +282,7 @@ impl ImageDistributionSupervisor {
     }
 
     /// Returns the deployment order, signer type and persistent volumes of the deployed releases.
-    pub fn deployments(&self) -> &DeploymentMetadata {
+    pub fn deployments(&self) -> &DeployedReleaseCatalog {
         &self.report.deployments
     }
 
@@ -344,7 +344,7 @@ fn collect_inputs(
     active_schedule: &ActiveScheduleManager,
     instances: &InstanceHealthTracker,
     now: MonotonicTime,
-) -> ImageDistributionInputs {
+) -> DaemonToDistributionUpdate {
     let wall_time = UnixTime::now();
     let peer_entry = |id| {
         let mut address = network.address(id)?;
@@ -353,9 +353,9 @@ fn collect_inputs(
     };
     let empty = BTreeMap::new();
     let [scheduled, applied] = active_schedule.variables().unwrap_or([&empty; 2]);
-    let mut roles: BTreeMap<String, RoleImageUsage> = applied
+    let mut roles: BTreeMap<String, RoleImagesAndHealth> = applied
         .iter()
-        .map(|(name, variables)| (name.clone(), RoleImageUsage::from_variables([variables])))
+        .map(|(name, variables)| (name.clone(), RoleImagesAndHealth::from_variables([variables])))
         .collect();
     roles.retain(|_, role| !role.images.is_empty());
     let statuses = if roles.is_empty() {
@@ -374,13 +374,13 @@ fn collect_inputs(
             observe(role, instances.local_instances().get(&status.role), wall_time);
         }
     }
-    let mut needed: BTreeSet<String> = RoleImageUsage::from_variables(scheduled.values()).images;
+    let mut needed: BTreeSet<String> = RoleImagesAndHealth::from_variables(scheduled.values()).images;
     needed.extend(roles.values().flat_map(|role| role.images.iter().cloned()));
     let schedule = network.exchange().last();
     let rollouts = schedule
         .into_iter()
-        .flat_map(|schedule| RoleRolloutState::all(schedule.data()));
-    ImageDistributionInputs {
+        .flat_map(|schedule| RoleRolloutProgress::all(schedule.data()));
+    DaemonToDistributionUpdate {
         peers: network.peers().keys().filter_map(|id| peer_entry(*id)).collect(),
         unreachable_nodes: instances
             .unreachable_nodes(network, now)
@@ -440,7 +440,7 @@ fn role_state(
 /// therefore not yet considered stable. If such an instance has also been restarted after a failure, a
 /// running role is reported as starting.
 fn observe(
-    role: &mut RoleImageUsage,
+    role: &mut RoleImagesAndHealth,
     daemons: Option<&BTreeMap<String, Vec<ServiceInstanceStatus>>>,
     now: UnixTime,
 ) {

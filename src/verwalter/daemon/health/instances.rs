@@ -16,7 +16,7 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
 use crate::verwalter::daemon::TIMER_SLACK;
 use crate::verwalter::election::ElectionMember;
-use crate::verwalter::instances::lithos::LithosStateReader;
+use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
 use crate::verwalter::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
 use crate::verwalter::instances::{
     self, ClusterProblem, ClusterProblemKind, InstancesByRole, NodeHealthReport,
@@ -53,7 +53,7 @@ const SLOW_APPLY_THRESHOLD: Duration = Duration::from_secs(1);
 /// Tracks the health of service instances on this node and across the cluster.
 pub struct InstanceHealthTracker {
     hostname: String,
-    lithos: LithosStateReader,
+    lithos: LithosInstanceStatusReader,
     /// The service instances on this node.
     local_services: InstancesByRole,
     next_scan_at: MonotonicTime,
@@ -98,7 +98,7 @@ pub struct InstanceHealthTracker {
 
 impl InstanceHealthTracker {
     /// Creates a tracker that reads the local instances from `lithos`.
-    pub fn new(hostname: &str, lithos: LithosStateReader) -> InstanceHealthTracker {
+    pub fn new(hostname: &str, lithos: LithosInstanceStatusReader) -> InstanceHealthTracker {
         InstanceHealthTracker {
             hostname: hostname.into(),
             lithos,

@@ -9,7 +9,7 @@ use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
 use crate::verwalter::daemon::membership::network::NodeStatusReport;
 use crate::verwalter::daemon::membership::peers;
 use crate::verwalter::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
-use crate::verwalter::error_subject::DaemonErrorSubject;
+use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::roles;
 
 impl VerwalterDaemon {
@@ -39,13 +39,13 @@ impl VerwalterDaemon {
     }
 
     /// Returns the daemon's current errors, indexed by subject. Failed roles are not included.
-    pub fn errors(&self, now: ClockReading) -> BTreeMap<DaemonErrorSubject, String> {
+    pub fn errors(&self, now: ClockReading) -> BTreeMap<FailingDaemonComponent, String> {
         let mut errors = self.scheduling.errors();
         // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
         let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL;
         if let (false, Err(reason)) = (is_starting, &self.cantal) {
             errors.insert(
-                DaemonErrorSubject::Cantal,
+                FailingDaemonComponent::Cantal,
                 format!(
                     "cannot query the cantal agent at {}: {reason}",
                     self.options.cantal
@@ -55,52 +55,52 @@ impl VerwalterDaemon {
         errors.extend(
             self.metrics
                 .error(now)
-                .map(|e| (DaemonErrorSubject::Metrics, e.to_string())),
+                .map(|e| (FailingDaemonComponent::Metrics, e.to_string())),
         );
         errors.extend(
             self.key_error
                 .clone()
-                .map(|e| (DaemonErrorSubject::ClusterKey, e)),
+                .map(|e| (FailingDaemonComponent::ClusterKey, e)),
         );
         errors.extend(
             self.network
                 .error()
-                .map(|e| (DaemonErrorSubject::Vote, e.to_string())),
+                .map(|e| (FailingDaemonComponent::Vote, e.to_string())),
         );
         errors.extend(
             self.network
                 .isolation_error()
-                .map(|e| (DaemonErrorSubject::Isolated, e)),
+                .map(|e| (FailingDaemonComponent::Isolated, e)),
         );
         let local_node = (&*self.options.hostname, self.options.address);
         errors.extend(
             peers::duplicate_hostname_error(self.network.peers(), local_node, now.wall)
-                .map(|e| (DaemonErrorSubject::Hostname, e)),
+                .map(|e| (FailingDaemonComponent::Hostname, e)),
         );
         errors.extend(
             self.instances
                 .unscheduled_error(now.monotonic)
-                .map(|e| (DaemonErrorSubject::MisplacedDaemon, e)),
+                .map(|e| (FailingDaemonComponent::MisplacedDaemon, e)),
         );
         errors.extend(
             self.active_schedule
                 .log_error()
-                .map(|e| (DaemonErrorSubject::Logs, e.to_string())),
+                .map(|e| (FailingDaemonComponent::Logs, e.to_string())),
         );
         errors.extend(
             self.active_schedule
                 .error()
-                .map(|e| (DaemonErrorSubject::Storage, e.to_string())),
+                .map(|e| (FailingDaemonComponent::Storage, e.to_string())),
         );
         errors.extend(
             self.distribution
                 .error()
-                .map(|e| (DaemonErrorSubject::Distribution, e)),
+                .map(|e| (FailingDaemonComponent::Distribution, e)),
         );
         errors.extend(
             self.active_schedule
                 .query_error()
-                .map(|e| (DaemonErrorSubject::Query, e.to_string())),
+                .map(|e| (FailingDaemonComponent::Query, e.to_string())),
         );
         errors
     }

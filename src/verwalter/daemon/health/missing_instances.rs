@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::verwalter::instances::state::ServiceInstanceState;
+use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::InstancesByRole;
 
 /// Returns the roles for which the schedule assigns instances to `node`, but for which lithos reports none.
@@ -29,7 +29,7 @@ pub fn roles<'a>(
             .flat_map(|daemons| daemons.values());
         daemons
             .flatten()
-            .any(|instance| instance.state != ServiceInstanceState::Unknown)
+            .any(|instance| instance.state != ReportedInstancePhase::Unknown)
     };
     roles
         .into_iter()

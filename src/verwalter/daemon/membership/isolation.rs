@@ -32,7 +32,7 @@ pub struct NodeIsolationProbe {
 }
 
 #[derive(Deserialize)]
-struct ProbedPeerStatus {
+struct IsolationProbeResponse {
     leader: Value,
     #[serde(default)]
     troubles: Vec<ClusterProblem>,
@@ -93,7 +93,7 @@ fn source_address(to: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-fn diagnose(status: &ProbedPeerStatus, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {
+fn diagnose(status: &IsolationProbeResponse, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {
     let is_about_this_node = |problem: &&ClusterProblem| local_ip.is_some() && problem.address == local_ip;
     if let Some(ClusterProblem { node, .. }) = status.troubles.iter().find(is_about_this_node) {
         return Some(format!(

@@ -5,14 +5,14 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use crate::sys::fs::replace;
-use crate::verwalter::election::DurableElectionState;
+use crate::verwalter::election::PersistedElectionVote;
 
 /// The file that stores this node's last election vote, and any vote that could not be written to it.
 #[derive(Debug)]
 pub struct ElectionVoteFile {
     file: PathBuf,
     /// The vote that could not be saved, with the error message.
-    unsaved: Option<(DurableElectionState, String)>,
+    unsaved: Option<(PersistedElectionVote, String)>,
 }
 
 impl ElectionVoteFile {
@@ -31,17 +31,17 @@ impl ElectionVoteFile {
 
     /// Loads the last vote. A missing file means that the node has never voted. Error messages include the
     /// path.
-    pub fn load(&self) -> Result<DurableElectionState, String> {
+    pub fn load(&self) -> Result<PersistedElectionVote, String> {
         let file_error = |e: &dyn std::fmt::Display| format!("{}: {e}", self.file.display());
         match fs::read(&self.file) {
             Ok(text) => serde_json::from_slice(&text).map_err(|e| file_error(&e)),
-            Err(e) if e.kind() == ErrorKind::NotFound => Ok(DurableElectionState::default()),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(PersistedElectionVote::default()),
             Err(e) => Err(file_error(&e)),
         }
     }
 
     /// Writes `vote` durably. On failure, `error` returns the reason afterwards.
-    pub fn store(&mut self, vote: DurableElectionState) {
+    pub fn store(&mut self, vote: PersistedElectionVote) {
         let describe_error = |e| {
             format!(
                 "cannot write {}: {e}; this node cannot vote in elections until that is fixed",
@@ -64,7 +64,7 @@ impl ElectionVoteFile {
         self.unsaved.as_ref().map(|(_, message)| message.as_str())
     }
 
-    fn write(&self, vote: DurableElectionState) -> io::Result<()> {
+    fn write(&self, vote: PersistedElectionVote) -> io::Result<()> {
         let text = serde_json::to_string(&vote)?;
         replace(&self.file, text.as_bytes(), 0o600).or_else(|e| match e.raw_os_error() {
             Some(libc::ENOSPC | libc::EDQUOT) => self.overwrite(&text).or(Err(e)),
@@ -94,9 +94,9 @@ mod tests {
         let dir = TestTempDir::new();
         let storage = dir.0.join("storage");
         let mut vote_file = ElectionVoteFile::new(&storage);
-        let vote = DurableElectionState {
+        let vote = PersistedElectionVote {
             epoch: 1000,
-            ..DurableElectionState::default()
+            ..PersistedElectionVote::default()
         };
         vote_file.store(vote);
         assert!(vote_file
@@ -106,8 +106,8 @@ mod tests {
         fs::create_dir(&storage).unwrap();
         vote_file.retry();
         assert_eq!((vote_file.error(), vote_file.load()), (None, Ok(vote)));
-        let shorter = serde_json::to_string(&DurableElectionState::default()).unwrap();
+        let shorter = serde_json::to_string(&PersistedElectionVote::default()).unwrap();
         vote_file.overwrite(&shorter).unwrap();
-        assert_eq!(vote_file.load(), Ok(DurableElectionState::default()));
+        assert_eq!(vote_file.load(), Ok(PersistedElectionVote::default()));
     }
 }

@@ -7,7 +7,7 @@ pub mod peers;
 
 use super::VerwalterDaemon;
 use crate::cluster::{ClockReading, MachineId};
-use crate::verwalter::exchange::ScheduleExchangeAction;
+use crate::verwalter::exchange::ScheduleReplicationAction;
 
 impl VerwalterDaemon {
     /// Reloads the cluster keys if they have changed on disk.
@@ -20,15 +20,15 @@ impl VerwalterDaemon {
     }
 
     /// Performs an action that the schedule exchange has requested.
-    pub fn handle_exchange_action(&mut self, action: ScheduleExchangeAction, now: ClockReading) {
+    pub fn handle_exchange_action(&mut self, action: ScheduleReplicationAction, now: ClockReading) {
         match action {
-            ScheduleExchangeAction::Fetch(from) => match self.network.address(from) {
+            ScheduleReplicationAction::Fetch(from) => match self.network.address(from) {
                 Some(address) => self.fetch_schedule(from, address),
                 None => self.network.on_schedule_fetched(from, None, now.monotonic),
             },
-            ScheduleExchangeAction::ParentsCollected => self.scheduling.start_leading(now),
-            ScheduleExchangeAction::ParentAdded => self.scheduling.request_run(now),
-            ScheduleExchangeAction::Confirmed(schedule) => self.active_schedule.adopt(&schedule, None),
+            ScheduleReplicationAction::ParentsCollected => self.scheduling.start_leading(now),
+            ScheduleReplicationAction::ParentAdded => self.scheduling.request_run(now),
+            ScheduleReplicationAction::Confirmed(schedule) => self.active_schedule.adopt(&schedule, None),
         }
     }
 

@@ -16,12 +16,12 @@ use crate::sys::random;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::election::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec,
-    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachability,
-    MAX_PACKET_BYTES,
+    ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec, ElectionPacketFilter,
+    ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachableClusterShare,
+    PersistedElectionVote, MAX_PACKET_BYTES,
 };
-use crate::verwalter::exchange::{self, ScheduleExchangeStateMachine};
-use crate::verwalter::facts::NodeZoneAndResources;
+use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
+use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
 use crate::verwalter::schedule::ClusterSchedule;
 
@@ -64,10 +64,10 @@ pub struct ClusterProtocolDriver {
     codec: ElectionPacketCodec,
     gate: ElectionPacketFilter,
     election: LeaderElectionStateMachine,
-    exchange: ScheduleExchangeStateMachine,
+    exchange: ScheduleReplicationStateMachine,
     peers: ClusterPeerTable,
     /// The zone, memory size and CPU count of this node, and of each peer that has reported them.
-    facts: BTreeMap<MachineId, NodeZoneAndResources>,
+    facts: BTreeMap<MachineId, NodeZoneAndCapacity>,
     /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     source_addresses: BTreeMap<MachineId, SocketAddr>,
     /// Peers that run an older release, which fetches schedules without authentication.
@@ -85,9 +85,9 @@ pub struct ClusterProtocolDriver {
     /// Whether a node has applied its schedule or changed its error count since the last call of
     /// `take_progress`.
     progressed: bool,
-    actions: Vec<exchange::ScheduleExchangeAction>,
+    actions: Vec<exchange::ScheduleReplicationAction>,
     /// The election state at the last call of `poll`.
-    election_snapshot: Option<ElectionSnapshot>,
+    election_snapshot: Option<ElectionChangeDetectionKey>,
 }
 
 /// The parts of the election state whose changes concern the rest of the daemon. The fields are:
@@ -96,7 +96,7 @@ pub struct ClusterProtocolDriver {
 /// 2. The leader, if that is another node.
 /// 3. Whether the leader lacks a quorum.
 /// 4. The numbers of reachable and known nodes, if this node is the leader.
-type ElectionSnapshot = (u64, Option<MachineId>, bool, Option<LeaderReachability>);
+type ElectionChangeDetectionKey = (u64, Option<MachineId>, bool, Option<LeaderReachableClusterShare>);
 
 impl ClusterProtocolDriver {
     /// Binds the UDP socket and registers it with `poller`. `saved_schedule` is the schedule that was loaded
@@ -121,7 +121,7 @@ impl ClusterProtocolDriver {
                 "{e}; starting without the saved election vote; the next vote replaces the file, so no \
                  action is needed unless this repeats"
             );
-            DurableElectionState::default()
+            PersistedElectionVote::default()
         });
         let seed = random::bytes().map_err(|e| {
             format!(
@@ -145,11 +145,11 @@ impl ClusterProtocolDriver {
             socket,
             gate: ElectionPacketFilter::new(codec.clone()),
             codec,
-            exchange: ScheduleExchangeStateMachine::new(saved_schedule, SeededRng::new(random.next_u64()))
+            exchange: ScheduleReplicationStateMachine::new(saved_schedule, SeededRng::new(random.next_u64()))
                 .with_hostname(&options.hostname),
             election: LeaderElectionStateMachine::new(settings, durable, random, now),
             peers: ClusterPeerTable::default(),
-            facts: BTreeMap::from([(options.id, NodeZoneAndResources::detect(options.zone.clone()))]),
+            facts: BTreeMap::from([(options.id, NodeZoneAndCapacity::detect(options.zone.clone()))]),
             source_addresses: BTreeMap::new(),
             legacy_peers: BTreeSet::new(),
             last_vote,
@@ -170,7 +170,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Returns the schedule exchange state machine, for status output and for the scheduler.
-    pub fn exchange(&self) -> &ScheduleExchangeStateMachine {
+    pub fn exchange(&self) -> &ScheduleReplicationStateMachine {
         &self.exchange
     }
 
@@ -180,7 +180,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Returns the zone and resources that node `id` has reported.
-    pub fn facts(&self, id: MachineId) -> NodeZoneAndResources {
+    pub fn facts(&self, id: MachineId) -> NodeZoneAndCapacity {
         self.facts.get(&id).cloned().unwrap_or_default()
     }
 
@@ -392,10 +392,10 @@ impl ClusterProtocolDriver {
                 self.changed_peers.insert(packet.id);
             }
             self.step_exchange(
-                exchange::ScheduleExchangeEvent::Election(&self.election.status()),
+                exchange::ScheduleReplicationEvent::Election(&self.election.status()),
                 now,
             );
-            self.step_exchange(exchange::ScheduleExchangeEvent::Packet(packet), now);
+            self.step_exchange(exchange::ScheduleReplicationEvent::Packet(packet), now);
         }
     }
 
@@ -417,7 +417,7 @@ impl ClusterProtocolDriver {
         self.service_revisions.retain(|id, _| peers.contains_key(id));
         self.last_seen_at.retain(|id, _| peers.contains_key(id));
         self.step_election(ElectionEvent::Peers(&ids), now);
-        self.step_exchange(exchange::ScheduleExchangeEvent::Peers(&ids), now);
+        self.step_exchange(exchange::ScheduleReplicationEvent::Peers(&ids), now);
     }
 
     /// Handles a finished schedule download. `schedule` is `None` if the download failed.
@@ -427,7 +427,7 @@ impl ClusterProtocolDriver {
         schedule: Option<Rc<ClusterSchedule>>,
         now: MonotonicTime,
     ) {
-        self.step_exchange(exchange::ScheduleExchangeEvent::Fetched(from, schedule), now);
+        self.step_exchange(exchange::ScheduleReplicationEvent::Fetched(from, schedule), now);
     }
 
     /// Returns the earlier schedules from which the next scheduler run computes the new schedule.
@@ -439,7 +439,7 @@ impl ClusterProtocolDriver {
     pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
         let hash = |stamp: &crate::verwalter::schedule::ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
-        self.step_exchange(exchange::ScheduleExchangeEvent::Computed(schedule), now);
+        self.step_exchange(exchange::ScheduleReplicationEvent::Computed(schedule), now);
         if self.exchange.stamp().map(hash) != before {
             self.step_election(ElectionEvent::Announce, now);
         }
@@ -457,7 +457,7 @@ impl ClusterProtocolDriver {
     }
 
     /// Runs the timers and returns the pending actions of the schedule exchange.
-    pub fn poll(&mut self, now: MonotonicTime) -> Vec<exchange::ScheduleExchangeAction> {
+    pub fn poll(&mut self, now: MonotonicTime) -> Vec<exchange::ScheduleReplicationAction> {
         self.election_snapshot = self.tick(now);
         std::mem::take(&mut self.actions)
     }
@@ -473,12 +473,12 @@ impl ClusterProtocolDriver {
     }
 
     /// Runs the election and exchange timers. Returns `None` if there is no leader.
-    fn tick(&mut self, now: MonotonicTime) -> Option<ElectionSnapshot> {
+    fn tick(&mut self, now: MonotonicTime) -> Option<ElectionChangeDetectionKey> {
         self.step_election(ElectionEvent::Timer, now);
         let status = self.status();
         self.leaderless_since = (!status.is_stable).then(|| self.leaderless_since.unwrap_or(now));
-        self.step_exchange(exchange::ScheduleExchangeEvent::Election(&status), now);
-        self.step_exchange(exchange::ScheduleExchangeEvent::Timer, now);
+        self.step_exchange(exchange::ScheduleReplicationEvent::Election(&status), now);
+        self.step_exchange(exchange::ScheduleReplicationEvent::Timer, now);
         let election_snapshot = (status.epoch, status.leader, status.minority, status.partition);
         status.is_stable.then_some(election_snapshot)
     }
@@ -488,7 +488,7 @@ impl ClusterProtocolDriver {
         self.election.status()
     }
 
-    fn step_exchange(&mut self, event: exchange::ScheduleExchangeEvent<'_>, now: MonotonicTime) {
+    fn step_exchange(&mut self, event: exchange::ScheduleReplicationEvent<'_>, now: MonotonicTime) {
         self.exchange.step(event, now, &mut self.actions);
     }
 

@@ -194,7 +194,7 @@ pub fn public_address_warning(peers: &BTreeMap<MachineId, DiscoveredPeer>) -> Op
 }
 
 #[derive(Deserialize)]
-struct AllPeersResponse {
+struct CantalPeerListResponse {
     peers: Vec<Value>,
     #[serde(default)]
     startup_time: UnixTime,
@@ -204,7 +204,7 @@ struct AllPeersResponse {
 }
 
 #[derive(Deserialize)]
-struct AllPeersEntry {
+struct CantalPeerJson {
     id: MachineId,
     primary_addr: Option<String>,
     hostname: Option<String>,
@@ -219,14 +219,14 @@ struct AllPeersEntry {
 ///
 /// Fails if the response is not a peer list.
 pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Result<CantalPeerList, String> {
-    let reply: AllPeersResponse = serde_json::from_slice(response).map_err(|e| {
+    let reply: CantalPeerListResponse = serde_json::from_slice(response).map_err(|e| {
         format!("invalid peer list: {e}; check that --cantal is the address of a cantal agent")
     })?;
     let entries = reply
         .peers
         .into_iter()
         .filter_map(|v| serde_json::from_value(v).ok());
-    let others = entries.filter(|entry: &AllPeersEntry| entry.id != local_id);
+    let others = entries.filter(|entry: &CantalPeerJson| entry.id != local_id);
     Ok(CantalPeerList {
         peers: others.map(|entry| peer_from_entry(entry, port)).collect(),
         agent_started: reply.startup_time,
@@ -239,7 +239,7 @@ pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Resul
     })
 }
 
-fn peer_from_entry(entry: AllPeersEntry, port: u16) -> (MachineId, DiscoveredPeer) {
+fn peer_from_entry(entry: CantalPeerJson, port: u16) -> (MachineId, DiscoveredPeer) {
     let address = entry
         .primary_addr
         .and_then(|text| text.parse::<SocketAddr>().ok());

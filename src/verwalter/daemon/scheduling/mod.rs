@@ -23,11 +23,11 @@ use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::ElectionMember;
-use crate::verwalter::error_subject::DaemonErrorSubject;
+use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;
 use crate::verwalter::scheduler::worker::unhandled_actions::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{
-    SchedulerEvent, SchedulerInput, SchedulerInputPeer, SchedulerResourceLimits, SchedulerRunner,
+    SchedulerClusterSnapshot, SchedulerEvent, SchedulerResourceLimits, SchedulerRunner, SchedulerSnapshotPeer,
 };
 
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
@@ -58,7 +58,7 @@ pub struct SchedulerDriver {
 
 /// The results of one call of `SchedulerDriver::poll`.
 #[derive(Default)]
-pub struct SchedulerDriverOutput {
+pub struct SchedulerPollResults {
     /// A newly computed schedule. It is often equal to the previous schedule.
     pub schedule: Option<Rc<ClusterSchedule>>,
     /// The responses for waiting clients.
@@ -166,7 +166,7 @@ impl SchedulerDriver {
     }
 
     /// Returns the scheduler's errors by subject.
-    pub fn errors(&self) -> BTreeMap<DaemonErrorSubject, String> {
+    pub fn errors(&self) -> BTreeMap<FailingDaemonComponent, String> {
         self.scheduler
             .errors()
             .map(|(name, text)| (name, text.to_string()))
@@ -196,8 +196,8 @@ impl SchedulerDriver {
         options: &VerwalterDaemonOptions,
         sources: SchedulerInputSources<'_>,
         now: ClockReading,
-    ) -> SchedulerDriverOutput {
-        let mut output = SchedulerDriverOutput::default();
+    ) -> SchedulerPollResults {
+        let mut output = SchedulerPollResults::default();
         while let Some(event) = self.scheduler.poll(now.monotonic, &mut || {
             let parents = network.parents();
             scheduler_state(parents, network, options, sources, now)
@@ -255,7 +255,7 @@ fn scheduler_state(
     options: &VerwalterDaemonOptions,
     (metrics, instances, distribution): SchedulerInputSources<'_>,
     now: ClockReading,
-) -> SchedulerInput {
+) -> SchedulerClusterSnapshot {
     let newest = parents
         .iter()
         .map(|parent| parent.stamp())
@@ -265,7 +265,7 @@ fn scheduler_state(
     let peers = members.iter().filter_map(|member| {
         let peer = network.peers().get(&member.id)?;
         let report = network.exchange().report(member.id);
-        Some(SchedulerInputPeer {
+        Some(SchedulerSnapshotPeer {
             id: member.id,
             addr: network.address(member.id),
             name: peer.name.clone(),
@@ -286,7 +286,7 @@ fn scheduler_state(
             role_health: instances.role_health(Some(member.id), newest.as_deref()),
         })
     });
-    SchedulerInput {
+    SchedulerClusterSnapshot {
         now: now.wall,
         current_host: options.hostname.clone(),
         current_id: options.id,

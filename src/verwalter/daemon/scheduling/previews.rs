@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::cluster::ClockReading;
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerInput, SchedulerRunner};
+use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerClusterSnapshot, SchedulerRunner};
 
 const MAX_QUEUED_PREVIEWS: usize = 20;
 
@@ -55,7 +55,7 @@ impl ActionPreviewQueue {
         &mut self,
         scheduler: &SchedulerRunner,
         now: ClockReading,
-        state: impl Fn() -> SchedulerInput,
+        state: impl Fn() -> SchedulerClusterSnapshot,
     ) -> Option<(HttpConnectionId, HttpResponse)> {
         if let Some((client, preview)) = &mut self.running {
             let result = preview.poll(now.monotonic)?;

@@ -23,12 +23,12 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
-use self::payload::DeployPayload;
+use self::payload::ScannedReleaseFiles;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
 use super::listing;
 use super::manifest::{SignedReleaseManifest, CONFIGURATION};
-use super::messages::{DeployPreflightInfo, ReleaseRolloutStatus};
+use super::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
 use crate::cli::output::{print, print_stderr};
 use crate::image::layout::ImageBlockLayout;
 use crate::secrets::{file, Ed25519PrivateKey};
@@ -73,7 +73,7 @@ pub struct DeployOptions {
 struct DeploySession<'a> {
     deployment: &'a DeployOptions,
     key: &'a Ed25519PrivateKey,
-    payload: DeployPayload,
+    payload: ScannedReleaseFiles,
     /// Nodes that have yet to be tried.
     candidates: VecDeque<SocketAddr>,
     /// All nodes that have ever been added to `candidates`.
@@ -93,7 +93,7 @@ impl DeployOptions {
         let key = read_key(&self.key)?;
         let mut session = DeploySession {
             deployment: self,
-            payload: DeployPayload::new(self)?,
+            payload: ScannedReleaseFiles::new(self)?,
             key: &key,
             candidates: self.addresses.iter().copied().collect(),
             seen_addresses: self.addresses.clone(),
@@ -163,7 +163,7 @@ impl DeploySession<'_> {
         let application = &self.deployment.application;
         let mut uploader = ReleaseUploader::new(address, self.key, self.deployment.rate)
             .map_err(ReleaseUploadError::Fatal)?;
-        let preflight: DeployPreflightInfo = uploader.get(&format!("/v1/terms/{application}"))?;
+        let preflight: DeployPreflightResponse = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(MonotonicTime::now());
         for other in preflight.other_nodes.values() {
             if !self.seen_addresses.contains(other) {
@@ -230,7 +230,7 @@ impl DeploySession<'_> {
         &mut self,
         release: &SignedReleaseManifest,
         layout: &ImageBlockLayout,
-        preflight: &DeployPreflightInfo,
+        preflight: &DeployPreflightResponse,
     ) {
         let sent = &release.manifest.directories;
         for (name, before) in preflight

@@ -4,7 +4,7 @@
 //! deploy parts of a configuration on purpose. An omitted directory is therefore left unchanged and reported,
 //! unless the operator has clearly removed `keys/`.
 
-use crate::verwalter::distribution::messages::DeployPreflightInfo;
+use crate::verwalter::distribution::messages::DeployPreflightResponse;
 
 /// Name of the configuration directory that holds the deploy keys.
 pub const KEYS_DIR: &str = "keys";
@@ -14,7 +14,7 @@ pub const KEYS_DIR: &str = "keys";
 ///
 /// Fails if it is unclear whether the operator has removed `keys/` or is deploying only part of the
 /// configuration.
-pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightInfo) -> Result<bool, String> {
+pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) -> Result<bool, String> {
     let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
     if is_sent(KEYS_DIR) || !preflight.directories.contains_key(KEYS_DIR) {
         return Ok(false);
@@ -57,7 +57,7 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightInfo) -> Res
 }
 
 /// Returns a notice for each directory that the deployment omits and that has files on the node.
-pub fn notices(sent: &[String], preflight: &DeployPreflightInfo) -> Vec<String> {
+pub fn notices(sent: &[String], preflight: &DeployPreflightResponse) -> Vec<String> {
     let omitted = preflight.directories.keys().filter(|name| !sent.contains(name));
     let notice = |name: &String| {
         let remaining = files(preflight, name);
@@ -73,7 +73,7 @@ pub fn notices(sent: &[String], preflight: &DeployPreflightInfo) -> Vec<String> 
 }
 
 /// Returns the top-level entries of a directory on the node, except hidden ones such as `.gitkeep`.
-fn files<'a>(preflight: &'a DeployPreflightInfo, directory: &str) -> Vec<&'a str> {
+fn files<'a>(preflight: &'a DeployPreflightResponse, directory: &str) -> Vec<&'a str> {
     let listing = preflight.directories.get(directory).into_iter().flatten();
     let paths = listing.flat_map(|listing| listing.keys()).map(String::as_str);
     paths
@@ -96,11 +96,11 @@ mod tests {
     /// Returns a sample response to the client's first request, which describes the receiving node. The node
     /// has one file in each configuration directory, and its newest deployment contained the directories
     /// `deployed`.
-    fn sample_preflight(deployed: &str) -> DeployPreflightInfo {
+    fn sample_preflight(deployed: &str) -> DeployPreflightResponse {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
         let mut newest = sample_manifest("v1");
         newest.directories = names(deployed);
-        DeployPreflightInfo {
+        DeployPreflightResponse {
             directories: names(ALL).into_iter().map(listing).collect(),
             deployed_together: Some(
                 names(deployed)
@@ -109,7 +109,7 @@ mod tests {
                     .collect(),
             ),
             newest: Some(newest),
-            ..DeployPreflightInfo::default()
+            ..DeployPreflightResponse::default()
         }
     }
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn an_old_node_with_keys_of_unknown_origin_needs_a_decision() {
-        let old_node = |deployed| DeployPreflightInfo {
+        let old_node = |deployed| DeployPreflightResponse {
             deployed_together: None,
             ..sample_preflight(deployed)
         };

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::{read_key, DeployOptions};
 use crate::cli::output::print_stderr;
-use crate::image::description::{ImageEntryAttributes, ImageIndexAndAttributes};
+use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use crate::image::layout::ImageBlockLayout;
 use crate::image::scan::{describe, describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
@@ -19,13 +19,13 @@ use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::manifest::{
     image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::DeployPreflightInfo;
+use crate::verwalter::distribution::messages::DeployPreflightResponse;
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
 
 /// A scanned image or configuration that is ready to be signed and uploaded.
-pub struct DeployPayload {
+pub struct ScannedReleaseFiles {
     /// The image layout with the local file owners, before ID mapping.
     layout: ImageBlockLayout,
     /// The top-level directories of a configuration. Empty for an image.
@@ -38,9 +38,9 @@ pub struct DeployPayload {
     version: Option<String>,
 }
 
-impl DeployPayload {
+impl ScannedReleaseFiles {
     /// Scans the files to deploy. Error messages include the path.
-    pub fn new(options: &DeployOptions) -> Result<DeployPayload, String> {
+    pub fn new(options: &DeployOptions) -> Result<ScannedReleaseFiles, String> {
         let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
         let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", options.path.display());
         let mut directories = Vec::new();
@@ -63,13 +63,13 @@ impl DeployPayload {
         } else if is_configuration {
             // Configuration belongs to root and must not depend on the user, time or umask of the checkout.
             layout = layout.with_attributes(|file| {
-                *file = ImageEntryAttributes {
+                *file = ImageFileExtraAttributes {
                     mode: file.mode & 0o755,
-                    ..ImageEntryAttributes::default()
+                    ..ImageFileExtraAttributes::default()
                 }
             });
         }
-        Ok(DeployPayload {
+        Ok(ScannedReleaseFiles {
             layout,
             directories,
             signature: if is_configuration || sign_key.is_some() {
@@ -89,9 +89,9 @@ impl DeployPayload {
 
     /// Adds an empty configuration directory, which replaces the directory of that name on all nodes.
     pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
-        let attributes = ImageEntryAttributes {
+        let attributes = ImageFileExtraAttributes {
             mode: 0o755,
-            ..ImageEntryAttributes::default()
+            ..ImageFileExtraAttributes::default()
         };
         self.layout = self.layout.with_empty_directory(name.as_ref(), attributes)?;
         self.directories.push(name.into());
@@ -107,7 +107,7 @@ impl DeployPayload {
         &mut self,
         options: &DeployOptions,
         key: &Ed25519PrivateKey,
-        preflight: &DeployPreflightInfo,
+        preflight: &DeployPreflightResponse,
     ) -> Result<(SignedReleaseManifest, ImageBlockLayout), String> {
         if let Some(other) = self
             .directories

@@ -18,7 +18,7 @@ use crate::image::layout::{block_digest, ImageBlockLayout};
 use crate::secrets::Ed25519PrivateKey;
 use crate::sys::time::{self, MonotonicTime, UnixTime};
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::messages::MissingImageData;
+use crate::verwalter::distribution::messages::ImagePartsToUpload;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::distribution::reader::{self, ImageBlockReader};
 use crate::verwalter::distribution::{auth, block_ranges};
@@ -194,12 +194,12 @@ impl<'a> ReleaseUploader<'a> {
         let mut rounds = 0;
         while rounds < MAX_UPLOAD_ROUNDS {
             match self.request(HttpMethod::Post, "/v1/version", release.text.clone().into_bytes())? {
-                MissingImageData::Unknown => {
+                ImagePartsToUpload::Unknown => {
                     std::thread::sleep(SEARCH_POLL_INTERVAL);
                     continue;
                 }
-                MissingImageData::Description => self.upload_index(name, layout)?,
-                MissingImageData::Blocks(text) => {
+                ImagePartsToUpload::Description => self.upload_index(name, layout)?,
+                ImagePartsToUpload::Blocks(text) => {
                     let missing = block_ranges::decode(&text, layout.block_count());
                     let missing = missing
                         .ok_or_else(|| ReleaseUploadError::Fatal(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;

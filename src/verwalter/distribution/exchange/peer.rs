@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{ImageDistributionRequest, PeerRequestOutcome};
+use super::{ImagePeerRequestResult, ImageTransferPeerRequest};
 use crate::cluster::SeededRng;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::messages::NodeReleaseAnnouncement;
@@ -80,8 +80,8 @@ impl ImageDistributionPeer {
     /// then probably receiving blocks too, and will soon have some to offer.
     pub fn record_outcome(
         &mut self,
-        request: &ImageDistributionRequest,
-        outcome: PeerRequestOutcome,
+        request: &ImageTransferPeerRequest,
+        outcome: ImagePeerRequestResult,
         random: &mut SeededRng,
         is_progressing: bool,
         now: MonotonicTime,
@@ -89,9 +89,9 @@ impl ImageDistributionPeer {
         let backoff = |(first, max): (Duration, Duration), attempts: u32| {
             now + (first * 2u32.pow(attempts.min(16))).min(max)
         };
-        if outcome == PeerRequestOutcome::Unreachable {
+        if outcome == ImagePeerRequestResult::Unreachable {
             self.withheld_count += u32::from(
-                self.unreachable_count == 0 && matches!(request, ImageDistributionRequest::Blocks(..)),
+                self.unreachable_count == 0 && matches!(request, ImageTransferPeerRequest::Blocks(..)),
             );
             if self.withheld_count >= MAX_WITHHELD_REQUESTS {
                 let reason = "announces image blocks but does not send them; ignoring that node for a minute";
@@ -106,17 +106,17 @@ impl ImageDistributionPeer {
         }
         self.unreachable_count = 0;
         match (request, outcome) {
-            (ImageDistributionRequest::Announce(_, count), _) => {
+            (ImageTransferPeerRequest::Announce(_, count), _) => {
                 (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL)
             }
-            (_, PeerRequestOutcome::NotAvailable) => {
+            (_, ImagePeerRequestResult::NotAvailable) => {
                 self.next_request_at = backoff(NOT_AVAILABLE_BACKOFF, self.not_available_count);
                 self.not_available_count += u32::from(!is_progressing || self.not_available_count < 3);
             }
-            (_, PeerRequestOutcome::Busy) => {
+            (_, ImagePeerRequestResult::Busy) => {
                 self.next_request_at = now + random_duration(random, BUSY_DELAY_RANGE)
             }
-            (_, PeerRequestOutcome::Corrupt) => {
+            (_, ImagePeerRequestResult::Corrupt) => {
                 let reason =
                     "sent corrupt data and is ignored for 10 minutes; check the disk and memory of that node";
                 self.ban = Some((now + CORRUPT_DATA_BAN, reason));

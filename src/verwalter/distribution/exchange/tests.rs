@@ -20,7 +20,7 @@ const fn ms(millis: u64) -> Duration {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum SimulatedNodeBehavior {
+enum SimulatedImagePeerBehavior {
     Healthy,
     /// Announces the complete image but sends corrupt blocks.
     Corrupt,
@@ -37,10 +37,10 @@ struct SimulatedImageStore {
     pieces: BTreeSet<usize>,
 }
 
-struct SimulatedExchangeNode {
-    kind: SimulatedNodeBehavior,
+struct SimulatedImageTransferNode {
+    kind: SimulatedImagePeerBehavior,
     zone: &'static str,
-    exchange: ImageExchangeStateMachine,
+    exchange: ImageTransferStateMachine,
     disk: SimulatedImageStore,
     /// Number of pieces that this node has sent.
     sent: usize,
@@ -50,7 +50,7 @@ struct SimulatedExchangeNode {
     busy_until: MonotonicTime,
 }
 
-impl MissingImageDataLookup for SimulatedImageStore {
+impl MissingImagePartsLookup for SimulatedImageStore {
     fn needs_manifest(&self, _: &str, _: &str) -> bool {
         !self.has_version
     }
@@ -67,13 +67,13 @@ impl MissingImageDataLookup for SimulatedImageStore {
 type InFlightResponse = (
     MonotonicTime,
     usize,
-    ImageDistributionRequest,
-    PeerRequestOutcome,
+    ImageTransferPeerRequest,
+    ImagePeerRequestResult,
     Option<usize>,
 );
 
-struct ImageExchangeSimulation {
-    nodes: Vec<SimulatedExchangeNode>,
+struct ImageTransferSimulation {
+    nodes: Vec<SimulatedImageTransferNode>,
     now: MonotonicTime,
     in_flight: Vec<InFlightResponse>,
     random: SeededRng,
@@ -84,24 +84,24 @@ struct ImageExchangeSimulation {
     link_busy_until: MonotonicTime,
 }
 
-impl ImageExchangeSimulation {
+impl ImageTransferSimulation {
     /// Creates a cluster in which node 0 has the image. The nodes from index `second_zone_start` on are in a
     /// second zone.
-    fn new(kinds: &[SimulatedNodeBehavior], second_zone_start: usize) -> ImageExchangeSimulation {
-        let node = |(number, kind): (usize, &SimulatedNodeBehavior)| {
+    fn new(kinds: &[SimulatedImagePeerBehavior], second_zone_start: usize) -> ImageTransferSimulation {
+        let node = |(number, kind): (usize, &SimulatedImagePeerBehavior)| {
             let has_all = number == 0
                 || matches!(
                     kind,
-                    SimulatedNodeBehavior::Corrupt | SimulatedNodeBehavior::Withholding
+                    SimulatedImagePeerBehavior::Corrupt | SimulatedImagePeerBehavior::Withholding
                 );
-            let mut exchange = ImageExchangeStateMachine::new(number as u64);
+            let mut exchange = ImageTransferStateMachine::new(number as u64);
             let others = (0..kinds.len()).filter(|other| *other != number);
             exchange.set_peers(
                 &others
                     .map(|other| (other.to_string(), ([10, 0, 0, other as u8], 8380).into()))
                     .collect(),
             );
-            SimulatedExchangeNode {
+            SimulatedImageTransferNode {
                 kind: *kind,
                 zone: if number < second_zone_start {
                     "east"
@@ -119,7 +119,7 @@ impl ImageExchangeSimulation {
                 busy_until: MonotonicTime::ZERO,
             }
         };
-        ImageExchangeSimulation {
+        ImageTransferSimulation {
             nodes: kinds.iter().enumerate().map(node).collect(),
             now: at(1),
             in_flight: Vec::new(),
@@ -137,7 +137,7 @@ impl ImageExchangeSimulation {
             .nodes
             .iter_mut()
             .enumerate()
-            .filter(|(_, node)| node.kind != SimulatedNodeBehavior::Dead)
+            .filter(|(_, node)| node.kind != SimulatedImagePeerBehavior::Dead)
         {
             let tenths = (node.disk.pieces.len() * 10 / PIECE_COUNT) as f64 / 10.0;
             node.exchange.set_announcement(NodeReleaseAnnouncement {
@@ -171,18 +171,18 @@ impl ImageExchangeSimulation {
             let at = self.now + random_duration(&mut self.random, (ms(1), ms(10)));
             let peer: usize = request.peer_name().parse().unwrap();
             let (at, outcome, piece) = match (&request, self.nodes[peer].kind) {
-                (_, SimulatedNodeBehavior::Dead)
-                | (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Withholding) => {
-                    (at + ms(5000), PeerRequestOutcome::Unreachable, None)
+                (_, SimulatedImagePeerBehavior::Dead)
+                | (ImageTransferPeerRequest::Blocks(..), SimulatedImagePeerBehavior::Withholding) => {
+                    (at + ms(5000), ImagePeerRequestResult::Unreachable, None)
                 }
-                (ImageDistributionRequest::Blocks(..), SimulatedNodeBehavior::Corrupt) => {
-                    (at, PeerRequestOutcome::Corrupt, None)
+                (ImageTransferPeerRequest::Blocks(..), SimulatedImagePeerBehavior::Corrupt) => {
+                    (at, ImagePeerRequestResult::Corrupt, None)
                 }
-                (ImageDistributionRequest::Blocks(.., share), _) => self.send(peer, number, *share, at),
-                _ => (at, PeerRequestOutcome::Success, None),
+                (ImageTransferPeerRequest::Blocks(.., share), _) => self.send(peer, number, *share, at),
+                _ => (at, ImagePeerRequestResult::Success, None),
             };
             self.cross_zone_indexes += usize::from(
-                matches!(request, ImageDistributionRequest::Index(..))
+                matches!(request, ImageTransferPeerRequest::Index(..))
                     && self.nodes[peer].zone != self.nodes[number].zone,
             );
             self.in_flight.push((at, number, request, outcome, piece));
@@ -195,7 +195,7 @@ impl ImageExchangeSimulation {
         to: usize,
         share: ImageBlockShard,
         at: MonotonicTime,
-    ) -> (MonotonicTime, PeerRequestOutcome, Option<usize>) {
+    ) -> (MonotonicTime, ImagePeerRequestResult, Option<usize>) {
         let missing = (0..PIECE_COUNT).filter(|piece| !self.nodes[to].disk.pieces.contains(piece));
         let mut useful = share.select_blocks(missing.map(|piece| piece * BLOCKS_PER_STRIPE).collect());
         useful.retain(|block| {
@@ -205,7 +205,7 @@ impl ImageExchangeSimulation {
                 .contains(&(block / BLOCKS_PER_STRIPE))
         });
         let Some(block) = useful.get(self.random.between(0, useful.len() as u64) as usize) else {
-            return (at, PeerRequestOutcome::NotAvailable, None);
+            return (at, ImagePeerRequestResult::NotAvailable, None);
         };
         let (busy_until, time) = if share.is_cross_zone {
             (&mut self.link_busy_until, CROSS_ZONE_SEND_TIME)
@@ -213,13 +213,17 @@ impl ImageExchangeSimulation {
             (&mut self.nodes[from].busy_until, SAME_ZONE_SEND_TIME)
         };
         if *busy_until > self.now + 4 * time {
-            return (at, PeerRequestOutcome::Busy, None);
+            return (at, ImagePeerRequestResult::Busy, None);
         }
         *busy_until = at.max(*busy_until) + time;
         let at = *busy_until;
         self.nodes[from].sent += 1;
         self.cross_zone_pieces += usize::from(share.is_cross_zone);
-        (at, PeerRequestOutcome::Success, Some(block / BLOCKS_PER_STRIPE))
+        (
+            at,
+            ImagePeerRequestResult::Success,
+            Some(block / BLOCKS_PER_STRIPE),
+        )
     }
 
     fn deliver(&mut self, (_, number, request, outcome, piece): InFlightResponse) {
@@ -231,15 +235,17 @@ impl ImageExchangeSimulation {
         let node = &mut self.nodes[number];
         node.exchange.complete_request(&request, outcome, self.now);
         match (request, outcome) {
-            (ImageDistributionRequest::Announce(..), PeerRequestOutcome::Success) => {
+            (ImageTransferPeerRequest::Announce(..), ImagePeerRequestResult::Success) => {
                 node.exchange.receive_announcement(theirs);
                 self.nodes[peer].exchange.receive_announcement(ours);
             }
-            (ImageDistributionRequest::Manifest(..), PeerRequestOutcome::Success) => {
+            (ImageTransferPeerRequest::Manifest(..), ImagePeerRequestResult::Success) => {
                 node.disk.has_version = true
             }
-            (ImageDistributionRequest::Index(..), PeerRequestOutcome::Success) => node.disk.has_index = true,
-            (ImageDistributionRequest::Blocks(..), PeerRequestOutcome::Success) => {
+            (ImageTransferPeerRequest::Index(..), ImagePeerRequestResult::Success) => {
+                node.disk.has_index = true
+            }
+            (ImageTransferPeerRequest::Blocks(..), ImagePeerRequestResult::Success) => {
                 node.disk.pieces.extend(piece);
                 node.last_received_at = self.now;
             }
@@ -255,7 +261,7 @@ impl ImageExchangeSimulation {
             let alive = self
                 .nodes
                 .iter()
-                .filter(|node| node.kind != SimulatedNodeBehavior::Dead);
+                .filter(|node| node.kind != SimulatedImagePeerBehavior::Dead);
             let timers = alive.filter_map(|node| node.exchange.deadline());
             let Some(next) = responses.chain(timers).min().filter(|at| *at < end_time) else {
                 return;
@@ -274,7 +280,7 @@ impl ImageExchangeSimulation {
         let healthy = self
             .nodes
             .iter()
-            .filter(|node| node.kind == SimulatedNodeBehavior::Healthy);
+            .filter(|node| node.kind == SimulatedImagePeerBehavior::Healthy);
         healthy
             .inspect(|node| assert_eq!(node.disk.pieces.len(), PIECE_COUNT))
             .map(|node| node.last_received_at)
@@ -286,7 +292,7 @@ impl ImageExchangeSimulation {
 
 #[test]
 fn image_reaches_all_nodes_and_traffic_stops() {
-    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 30], 30);
+    let mut world = ImageTransferSimulation::new(&[SimulatedImagePeerBehavior::Healthy; 30], 30);
     world.run(at(600_000));
     // Distribution should take about as long as sending the image to two nodes sequentially.
     let (max_sent, copy_time) = (
@@ -311,14 +317,14 @@ fn image_reaches_all_nodes_and_traffic_stops() {
 
 #[test]
 fn faulty_peers_do_not_block_distribution() {
-    let mut world = ImageExchangeSimulation::new(
+    let mut world = ImageTransferSimulation::new(
         &[
-            SimulatedNodeBehavior::Healthy,
-            SimulatedNodeBehavior::Corrupt,
-            SimulatedNodeBehavior::Dead,
-            SimulatedNodeBehavior::Withholding,
-            SimulatedNodeBehavior::Healthy,
-            SimulatedNodeBehavior::Healthy,
+            SimulatedImagePeerBehavior::Healthy,
+            SimulatedImagePeerBehavior::Corrupt,
+            SimulatedImagePeerBehavior::Dead,
+            SimulatedImagePeerBehavior::Withholding,
+            SimulatedImagePeerBehavior::Healthy,
+            SimulatedImagePeerBehavior::Healthy,
         ],
         6,
     );
@@ -334,8 +340,11 @@ fn faulty_peers_do_not_block_distribution() {
 
 #[test]
 fn peer_that_withholds_blocks_is_banned() {
-    let mut world = ImageExchangeSimulation::new(
-        &[SimulatedNodeBehavior::Withholding, SimulatedNodeBehavior::Healthy],
+    let mut world = ImageTransferSimulation::new(
+        &[
+            SimulatedImagePeerBehavior::Withholding,
+            SimulatedImagePeerBehavior::Healthy,
+        ],
         2,
     );
     world.run(at(40_000));
@@ -348,17 +357,17 @@ fn peer_that_withholds_blocks_is_banned() {
 
 #[test]
 fn recovered_node_catches_up() {
-    let mut world = ImageExchangeSimulation::new(
+    let mut world = ImageTransferSimulation::new(
         &[
-            SimulatedNodeBehavior::Healthy,
-            SimulatedNodeBehavior::Healthy,
-            SimulatedNodeBehavior::Dead,
+            SimulatedImagePeerBehavior::Healthy,
+            SimulatedImagePeerBehavior::Healthy,
+            SimulatedImagePeerBehavior::Dead,
         ],
         3,
     );
     world.run(at(10_000));
     assert!(world.completion_time() < ms(10_000) && world.nodes[2].disk.pieces.is_empty());
-    world.nodes[2].kind = SimulatedNodeBehavior::Healthy;
+    world.nodes[2].kind = SimulatedImagePeerBehavior::Healthy;
     let recovered_at = world.now;
     world.run(recovered_at + ms(120_000));
     assert!(at(0) + world.completion_time() < recovered_at + ms(10_000));
@@ -366,7 +375,7 @@ fn recovered_node_catches_up() {
 
 #[test]
 fn each_piece_crosses_the_link_between_two_zones_once() {
-    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 10], 5);
+    let mut world = ImageTransferSimulation::new(&[SimulatedImagePeerBehavior::Healthy; 10], 5);
     world.run(at(600_000));
     assert_eq!(
         (world.cross_zone_pieces, world.cross_zone_indexes),
@@ -391,7 +400,7 @@ fn each_piece_crosses_the_link_between_two_zones_once() {
 
 #[test]
 fn blocks_available_in_zone_are_not_fetched_across_zones() {
-    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 3], 1);
+    let mut world = ImageTransferSimulation::new(&[SimulatedImagePeerBehavior::Healthy; 3], 1);
     world.nodes[2].disk = SimulatedImageStore {
         has_version: true,
         has_index: true,
@@ -407,9 +416,9 @@ fn blocks_available_in_zone_are_not_fetched_across_zones() {
 
 #[test]
 fn zone_completes_download_after_one_of_its_nodes_dies() {
-    let mut world = ImageExchangeSimulation::new(&[SimulatedNodeBehavior::Healthy; 4], 1);
+    let mut world = ImageTransferSimulation::new(&[SimulatedImagePeerBehavior::Healthy; 4], 1);
     world.run(at(10_000));
-    world.nodes[1].kind = SimulatedNodeBehavior::Dead;
+    world.nodes[1].kind = SimulatedImagePeerBehavior::Dead;
     world.run(at(600_000));
     assert!(
         world.completion_time() < 2 * PIECE_COUNT as u32 * CROSS_ZONE_SEND_TIME,

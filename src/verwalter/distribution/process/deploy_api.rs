@@ -21,7 +21,7 @@ use crate::verwalter::distribution::accept::AuthorizedSigner;
 use crate::verwalter::distribution::manifest::{
     application_of, is_application_name, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::{DeployPreflightInfo, MissingImageData};
+use crate::verwalter::distribution::messages::{DeployPreflightResponse, ImagePartsToUpload};
 use crate::verwalter::distribution::{auth, block_ranges, listing, release_variables};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
@@ -93,7 +93,7 @@ pub(super) fn handle_preflight(
         .directories()
         .iter()
         .filter(|_| application == CONFIGURATION);
-    Ok(HttpResponse::json(&DeployPreflightInfo {
+    Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
         newest: process
@@ -193,7 +193,7 @@ pub(super) fn handle_manifest_upload(
     })?;
     let uploaded = take_upload(&mut process.uploads.complete, &image.name).map(Rc::new);
     let Some(layout) = uploaded.or_else(|| process.store.indexes.get(image)) else {
-        return Ok(HttpResponse::json(&MissingImageData::Description));
+        return Ok(HttpResponse::json(&ImagePartsToUpload::Description));
     };
     if layout.id != image.id {
         return Err((
@@ -229,8 +229,8 @@ pub(super) fn handle_manifest_upload(
     process.needs_reconcile = true;
     let missing = store.missing_blocks(&image.name).map_err(storage_error)?;
     Ok(HttpResponse::json(
-        &missing.map_or(MissingImageData::Unknown, |missing| {
-            MissingImageData::Blocks(block_ranges::encode(missing))
+        &missing.map_or(ImagePartsToUpload::Unknown, |missing| {
+            ImagePartsToUpload::Blocks(block_ranges::encode(missing))
         }),
     ))
 }

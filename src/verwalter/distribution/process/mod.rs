@@ -20,18 +20,18 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::accept::DeployAcceptanceRules;
-use super::exchange::{ImageDistributionRequest, ImageExchangeStateMachine};
+use super::exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
 use super::ipc::{
-    ImageDistributionInputs, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
+    DaemonToDistributionUpdate, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
 };
 use super::manifest::SignedReleaseManifest;
 use super::rate_limit::TransferRateLimiter;
 use super::store::configuration::ConfigInstaller;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
-use super::store::schedule_reader::ScheduleImageReader;
+use super::store::schedule_reader::ScheduledImageNameReader;
 use super::store::ImageStore;
-use super::volumes::{self, PersistentVolumeConfigs};
+use super::volumes::{self, StatefulContainerConfigPaths};
 use super::MAX_BATCH_BYTES;
 use crate::cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
 use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
@@ -70,15 +70,15 @@ struct ImageDistributionProcess {
     rules: DeployAcceptanceRules,
     /// The error from the last attempt to reload the rules or the cluster keys.
     rules_error: Option<String>,
-    inputs: ImageDistributionInputs,
+    inputs: DaemonToDistributionUpdate,
     store: ImageStore,
     installer: ConfigInstaller,
     retention: ImageRetentionTracker,
     revocations: PendingDeployKeyRevocations,
-    persistent_configs: PersistentVolumeConfigs,
-    schedule_reader: ScheduleImageReader,
-    exchange: ImageExchangeStateMachine,
-    pending_requests: BTreeMap<HttpRequestId, ImageDistributionRequest>,
+    persistent_configs: StatefulContainerConfigPaths,
+    schedule_reader: ScheduledImageNameReader,
+    exchange: ImageTransferStateMachine,
+    pending_requests: BTreeMap<HttpRequestId, ImageTransferPeerRequest>,
     uploads: deploy_api::PendingIndexUploads,
     /// For each application, the newest release that this node has rejected or replaced with another
     /// manifest, and the reason.
@@ -145,8 +145,8 @@ impl ImageDistributionProcess {
             installer: ConfigInstaller::open(&dir.join("installed.json")),
             retention: ImageRetentionTracker::open(&dir.join("good.json")),
             revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
-            persistent_configs: PersistentVolumeConfigs::new(),
-            schedule_reader: ScheduleImageReader::new(&settings.schedule),
+            persistent_configs: StatefulContainerConfigPaths::new(),
+            schedule_reader: ScheduledImageNameReader::new(&settings.schedule),
             settings,
             clock: WallAndMonotonicClock::default(),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
@@ -156,8 +156,8 @@ impl ImageDistributionProcess {
             keys,
             rules,
             rules_error: None,
-            inputs: ImageDistributionInputs::default(),
-            exchange: ImageExchangeStateMachine::new(u64::from_ne_bytes(
+            inputs: DaemonToDistributionUpdate::default(),
+            exchange: ImageTransferStateMachine::new(u64::from_ne_bytes(
                 random::bytes().map_err(to_message)?,
             )),
             pending_requests: BTreeMap::new(),
@@ -199,7 +199,7 @@ impl ImageDistributionProcess {
                 }
             }
             // Wait for the daemon's first message, because the needed images are unknown until then.
-            if self.inputs == ImageDistributionInputs::default() {
+            if self.inputs == DaemonToDistributionUpdate::default() {
                 continue;
             }
             let now = self.clock.read();
@@ -217,7 +217,7 @@ impl ImageDistributionProcess {
         }
     }
 
-    fn apply_inputs(&mut self, inputs: ImageDistributionInputs) {
+    fn apply_inputs(&mut self, inputs: DaemonToDistributionUpdate) {
         if inputs.needed_images != self.inputs.needed_images {
             self.store.releases.clear_declined();
         }

@@ -9,7 +9,7 @@ use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpRe
 use crate::image::description::MAX_DESCRIPTION_BYTES;
 use crate::image::layout::ImageBlockLayout;
 use crate::sys::random;
-use crate::verwalter::distribution::exchange::{ImageDistributionRequest, PeerRequestOutcome};
+use crate::verwalter::distribution::exchange::{ImagePeerRequestResult, ImageTransferPeerRequest};
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::{auth, block_ranges};
 
@@ -20,32 +20,32 @@ const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lifetime of the authorization token in a request to a peer.
 const AUTH_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
-fn request_path(request: &ImageDistributionRequest) -> String {
+fn request_path(request: &ImageTransferPeerRequest) -> String {
     match request {
-        ImageDistributionRequest::Announce(..) => "/v1/news".into(),
-        ImageDistributionRequest::Manifest(_, name) => format!("/v1/version/{name}"),
-        ImageDistributionRequest::Index(_, image) => format!("/v1/index/{image}"),
-        ImageDistributionRequest::Blocks(_, image, shard) if shard.is_cross_zone => {
+        ImageTransferPeerRequest::Announce(..) => "/v1/news".into(),
+        ImageTransferPeerRequest::Manifest(_, name) => format!("/v1/version/{name}"),
+        ImageTransferPeerRequest::Index(_, image) => format!("/v1/index/{image}"),
+        ImageTransferPeerRequest::Blocks(_, image, shard) if shard.is_cross_zone => {
             format!("/v1/far/{image}")
         }
-        ImageDistributionRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
+        ImageTransferPeerRequest::Blocks(_, image, _) => format!("/v1/blocks/{image}"),
     }
 }
 
 pub(super) fn send_request(
     process: &mut ImageDistributionProcess,
-    request: ImageDistributionRequest,
+    request: ImageTransferPeerRequest,
     now: ClockReading,
 ) {
     let (method, body, limit) = match &request {
-        ImageDistributionRequest::Announce(..) => (
+        ImageTransferPeerRequest::Announce(..) => (
             HttpMethod::Post,
             serde_json::to_vec(process.exchange.local_announcement()).unwrap_or_default(),
             super::MAX_BODY_BYTES,
         ),
-        ImageDistributionRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
-        ImageDistributionRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
-        ImageDistributionRequest::Blocks(_, image, shard) => {
+        ImageTransferPeerRequest::Manifest(..) => (HttpMethod::Get, Vec::new(), super::MAX_BODY_BYTES),
+        ImageTransferPeerRequest::Index(..) => (HttpMethod::Get, Vec::new(), MAX_DESCRIPTION_BYTES),
+        ImageTransferPeerRequest::Blocks(_, image, shard) => {
             let missing = shard.select_blocks(
                 process
                     .store
@@ -57,7 +57,7 @@ pub(super) fn send_request(
             if missing.is_empty() {
                 return process.exchange.complete_request(
                     &request,
-                    PeerRequestOutcome::NotAvailable,
+                    ImagePeerRequestResult::NotAvailable,
                     now.monotonic,
                 );
             }
@@ -75,9 +75,11 @@ pub(super) fn send_request(
         process.exchange.address(request.peer_name()),
         process.keys.all().first(),
     ) else {
-        return process
-            .exchange
-            .complete_request(&request, PeerRequestOutcome::Unreachable, now.monotonic);
+        return process.exchange.complete_request(
+            &request,
+            ImagePeerRequestResult::Unreachable,
+            now.monotonic,
+        );
     };
     let path = request_path(&request);
     let signed_parts = cluster::SignedRequestParts {
@@ -110,16 +112,16 @@ pub(super) fn handle_response(
         return;
     };
     let outcome = match response {
-        Err(_) => PeerRequestOutcome::Unreachable,
+        Err(_) => ImagePeerRequestResult::Unreachable,
         Ok(response) => match response.status {
             200 => apply_response(process, &request, &response.body, now).unwrap_or_else(|reason| {
                 log::warn!(
 "discarding invalid deployment data from node {}: {reason}; if this repeats, check the disk \
                      and the verwalter version of that node", request.peer_name());
-                PeerRequestOutcome::Corrupt
+                ImagePeerRequestResult::Corrupt
             }),
-            404 => PeerRequestOutcome::NotAvailable,
-            503 => PeerRequestOutcome::Busy,
+            404 => ImagePeerRequestResult::NotAvailable,
+            503 => ImagePeerRequestResult::Busy,
             _ => {
                 log::warn!(
                     "cannot fetch deployment data from node {} (retrying automatically); that node \
@@ -127,7 +129,7 @@ pub(super) fn handle_response(
                     request.peer_name(),
                     api_client::error_message(&response)
                 );
-                PeerRequestOutcome::Unreachable
+                ImagePeerRequestResult::Unreachable
             }
         },
     };
@@ -139,31 +141,33 @@ pub(super) fn handle_response(
 /// Verifies a response and stores its content. Returns an error if the content is invalid.
 fn apply_response(
     process: &mut ImageDistributionProcess,
-    request: &ImageDistributionRequest,
+    request: &ImageTransferPeerRequest,
     body: &[u8],
     now: ClockReading,
-) -> Result<PeerRequestOutcome, String> {
+) -> Result<ImagePeerRequestResult, String> {
     let body = match request {
-        ImageDistributionRequest::Index(..) | ImageDistributionRequest::Blocks(..) => Some(body),
-        ImageDistributionRequest::Announce(..) | ImageDistributionRequest::Manifest(..) => {
+        ImageTransferPeerRequest::Index(..) | ImageTransferPeerRequest::Blocks(..) => Some(body),
+        ImageTransferPeerRequest::Announce(..) | ImageTransferPeerRequest::Manifest(..) => {
             auth::verify_response_mac(process.keys.all(), &request_path(request), body)
         }
     };
     // An invalid MAC does not ban the peer, because a rotation of the cluster key may be in progress.
     let Some(body) = body else {
-        return Ok(PeerRequestOutcome::Unreachable);
+        return Ok(ImagePeerRequestResult::Unreachable);
     };
     // A local write error, such as a full disk, is not the peer's fault. The request is retried later.
     let storage_outcome = |result: Result<(), String>| {
         result
             .inspect_err(|reason| log::error!("{reason}"))
-            .map_or(PeerRequestOutcome::NotAvailable, |()| PeerRequestOutcome::Success)
+            .map_or(ImagePeerRequestResult::NotAvailable, |()| {
+                ImagePeerRequestResult::Success
+            })
     };
     match request {
-        ImageDistributionRequest::Announce(..) => process
+        ImageTransferPeerRequest::Announce(..) => process
             .exchange
             .receive_announcement(serde_json::from_slice(body).map_err(|e| e.to_string())?),
-        ImageDistributionRequest::Manifest(_, name) => {
+        ImageTransferPeerRequest::Manifest(_, name) => {
             let release = SignedReleaseManifest::parse(&String::from_utf8_lossy(body))?;
             let is_forged = process
                 .rules
@@ -176,10 +180,10 @@ fn apply_response(
             }
             return Ok(storage_outcome(store_release(process, release)));
         }
-        ImageDistributionRequest::Index(_, name) => {
+        ImageTransferPeerRequest::Index(_, name) => {
             let layout = ImageBlockLayout::parse(&String::from_utf8_lossy(body))?;
             let Some(release) = process.store.release_for_image(name) else {
-                return Ok(PeerRequestOutcome::NotAvailable);
+                return Ok(ImagePeerRequestResult::NotAvailable);
             };
             if layout.id != release.image().id {
                 return Err(format!(
@@ -191,7 +195,7 @@ fn apply_response(
                 process.store.indexes.add(release.image(), &layout),
             ));
         }
-        ImageDistributionRequest::Blocks(_, name, _) => {
+        ImageTransferPeerRequest::Blocks(_, name, _) => {
             process
                 .receive_limiter
                 .record_transfer(body.len(), process.rules.rate(), now.monotonic);
@@ -203,7 +207,7 @@ fn apply_response(
             }
         }
     }
-    Ok(PeerRequestOutcome::Success)
+    Ok(ImagePeerRequestResult::Success)
 }
 
 fn store_release(

@@ -9,11 +9,12 @@ use super::ImageDistributionProcess;
 use crate::cluster::ClockReading;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::{
-    ImageDistributionReport, ImageOriginAndRetention, ReleaseInfo, RoleHealthLevel, RoleImageUsage,
+    DeployedReleaseSummary, ImageDistributionReport, ImageOriginAndRetention, RoleHealthLevel,
+    RoleImagesAndHealth,
 };
 use crate::verwalter::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{
-    ActiveVersionStatus, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
+    ActiveAppVersionHealth, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
 };
 use crate::verwalter::distribution::release_variables;
 
@@ -27,14 +28,16 @@ pub(super) fn signer_name<'a>(
         .map_or(&release.manifest.key, |authorized| &authorized.name)
 }
 
-fn applications(role: &RoleImageUsage) -> impl Iterator<Item = &str> {
+fn applications(role: &RoleImagesAndHealth) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
 /// Returns the active version of each application on this node, with its health. If roles use several
 /// versions, the newest version is reported. The health is the worst state among the roles that use that
 /// version.
-pub(super) fn active_versions(process: &ImageDistributionProcess) -> BTreeMap<String, ActiveVersionStatus> {
+pub(super) fn active_versions(
+    process: &ImageDistributionProcess,
+) -> BTreeMap<String, ActiveAppVersionHealth> {
     let roles = process.inputs.roles.values();
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
     let running = |application: &str| {
@@ -48,7 +51,7 @@ pub(super) fn active_versions(process: &ImageDistributionProcess) -> BTreeMap<St
         let ((_, version), state, is_observed) = versions.max()?;
         Some((
             application.into(),
-            ActiveVersionStatus {
+            ActiveAppVersionHealth {
                 version: version.into(),
                 state: state.clone(),
                 is_observed,
@@ -60,7 +63,7 @@ pub(super) fn active_versions(process: &ImageDistributionProcess) -> BTreeMap<St
 
 pub(super) fn build_announcement(
     process: &ImageDistributionProcess,
-    mut active: BTreeMap<String, ActiveVersionStatus>,
+    mut active: BTreeMap<String, ActiveAppVersionHealth>,
     now: ClockReading,
 ) -> NodeReleaseAnnouncement {
     let store = &process.store;
@@ -260,7 +263,7 @@ fn add_release(
     let variables = scheduler_variables(release, by_owner, &mut report.restricted_releases);
     let versions = report.versions.entry(application.clone()).or_default();
     versions.insert(version.clone(), variables.into());
-    let info = ReleaseInfo {
+    let info = DeployedReleaseSummary {
         image: release.image().name.clone(),
         sequence,
         supersedes: release.manifest.supersedes,

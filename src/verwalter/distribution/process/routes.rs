@@ -22,7 +22,7 @@ use crate::cluster::{auth as cluster, ClockReading};
 use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
 use crate::verwalter::distribution::auth;
-use crate::verwalter::distribution::messages::ClusterJoinInfo;
+use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
@@ -114,7 +114,7 @@ fn handle_peer_request(
             release.map(|release| release.text.clone().into_bytes())
         }
         (HttpMethod::Get, ["v1", "welcome"]) => {
-            let welcome = ClusterJoinInfo {
+            let welcome = ClusterJoinSettings {
                 node: process.settings.hostname.clone(),
                 cluster: process.settings.cluster.clone(),
                 accept: process.rules.text.clone(),

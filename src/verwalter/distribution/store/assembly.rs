@@ -23,7 +23,7 @@ pub use self::disk_space::check_space_for_image;
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
 use crate::image::content_digest;
 use crate::image::layout::{
-    block_digest, ImageBlockLayout, ImageEntryKind, ImageLayoutEntry, SINGLE_FILE_ENTRY_NAME,
+    block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode, SINGLE_FILE_ENTRY_NAME,
 };
 use crate::sys::at;
 use crate::sys::fs::{replace, FileTimestamp};
@@ -58,12 +58,12 @@ pub struct ImageAssembler {
     reserve: DiskSpaceReserve,
     has_block: Vec<bool>,
     blocks_left: usize,
-    search: Option<LocalBlockSearch>,
+    search: Option<ReusableImageBlockSearch>,
 }
 
 /// The state of the search for files and blocks that can be reused from existing images.
 #[derive(Debug)]
-struct LocalBlockSearch {
+struct ReusableImageBlockSearch {
     next_entry: usize,
     /// Paths of existing files, indexed by size, content digest and attributes.
     files: HashMap<FileDedupKey, Rc<Path>>,
@@ -101,7 +101,7 @@ impl ImageAssembler {
             images,
             image: image.clone(),
             reserve,
-            search: Some(LocalBlockSearch::new(base_images)),
+            search: Some(ReusableImageBlockSearch::new(base_images)),
         };
         assembly.make_dirs().map_err(fail)?;
         Ok(assembly)
@@ -126,7 +126,7 @@ impl ImageAssembler {
             .layout
             .entries
             .iter()
-            .filter(|entry| entry.kind == ImageEntryKind::Dir);
+            .filter(|entry| entry.kind == ImageFileKind::Dir);
         for entry in dirs.skip(1) {
             match self.dir.mkdir(&entry.path, 0o700) {
                 Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
@@ -160,8 +160,12 @@ impl ImageAssembler {
         Ok(true)
     }
 
-    fn reuse_local_data(&mut self, entry: &ImageLayoutEntry, search: &LocalBlockSearch) -> io::Result<()> {
-        let ImageEntryKind::File { size, content, .. } = entry.kind else {
+    fn reuse_local_data(
+        &mut self,
+        entry: &ImageLayoutFileNode,
+        search: &ReusableImageBlockSearch,
+    ) -> io::Result<()> {
+        let ImageFileKind::File { size, content, .. } = entry.kind else {
             return Ok(());
         };
         let numbers = self.layout.blocks_of(entry);
@@ -214,7 +218,7 @@ impl ImageAssembler {
             .hard_link(from, Path::new(&self.temporary_name()).join(to))
     }
 
-    fn copy_local_block(&mut self, number: usize, search: &LocalBlockSearch) -> io::Result<()> {
+    fn copy_local_block(&mut self, number: usize, search: &ReusableImageBlockSearch) -> io::Result<()> {
         if self.has_block.get(number) != Some(&false) {
             return Ok(());
         }
@@ -442,9 +446,9 @@ pub fn write_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> i
     line.map_or(Ok(()), |line| replace(&file, line.as_bytes(), 0o644))
 }
 
-impl LocalBlockSearch {
-    fn new(base_images: &[ReusableImage]) -> LocalBlockSearch {
-        let mut search = LocalBlockSearch {
+impl ReusableImageBlockSearch {
+    fn new(base_images: &[ReusableImage]) -> ReusableImageBlockSearch {
+        let mut search = ReusableImageBlockSearch {
             next_entry: 0,
             files: HashMap::new(),
             blocks: HashMap::new(),
@@ -476,9 +480,9 @@ impl LocalBlockSearch {
 /// Creates `entry` if it is a symlink, and applies its metadata.
 ///
 /// The owner is set first, because `chown` clears the setuid and setgid bits and file capabilities.
-fn apply_metadata(dir: &ConfinedRootDir, entry: &ImageLayoutEntry) -> io::Result<()> {
+fn apply_metadata(dir: &ConfinedRootDir, entry: &ImageLayoutFileNode) -> io::Result<()> {
     let (path, a) = (&entry.path, &entry.attributes);
-    if let ImageEntryKind::Link(text) = &entry.kind {
+    if let ImageFileKind::Link(text) = &entry.kind {
         match dir.symlink(text, path) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 dir.unlink(path)?;
@@ -489,13 +493,13 @@ fn apply_metadata(dir: &ConfinedRootDir, entry: &ImageLayoutEntry) -> io::Result
     }
     let stat = dir.lstat(path)?;
     // The file is hard-linked from another image and already has the same attributes.
-    if entry.kind != ImageEntryKind::Dir && stat.nlink > 1 {
+    if entry.kind != ImageFileKind::Dir && stat.nlink > 1 {
         return Ok(());
     }
     if (stat.uid, stat.gid) != (a.uid, a.gid) {
         dir.chown(path, a.uid, a.gid)?;
     }
-    if !matches!(entry.kind, ImageEntryKind::Link(_)) {
+    if !matches!(entry.kind, ImageFileKind::Link(_)) {
         dir.chmod(path, a.mode)?;
         for (name, value) in &a.xattrs {
             dir.set_xattr(path, OsStr::from_bytes(name), value)?;

@@ -22,7 +22,7 @@ use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptance
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::ActiveVersionStatus;
+use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
 /// Returns a directory's position in the installation order.
@@ -124,7 +124,7 @@ impl ConfigInstaller {
     }
 
     /// Returns the newest configuration version known to this node and its installation state.
-    pub fn status(&self, store: &ImageStore) -> Option<ActiveVersionStatus> {
+    pub fn status(&self, store: &ImageStore) -> Option<ActiveAppVersionHealth> {
         let version = store
             .releases
             .for_application(CONFIGURATION)
@@ -137,7 +137,7 @@ impl ConfigInstaller {
             None if self.pending_directories(store).is_empty() => RoleHealthLevel::Running,
             None => RoleHealthLevel::Starting,
         };
-        Some(ActiveVersionStatus {
+        Some(ActiveAppVersionHealth {
             version,
             state,
             is_observed: false,

@@ -13,7 +13,7 @@ use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
 /// The download state of an image on this node.
 #[derive(Debug)]
-pub enum ImageDownloadState {
+pub enum ImageDownloadPhase {
     /// A release refers to the image, but the download has not started.
     NotStarted,
     /// The image is being assembled from blocks.
@@ -24,13 +24,13 @@ pub enum ImageDownloadState {
 
 /// An image in the local store, with its download state.
 #[derive(Debug)]
-pub struct ImageStoreEntry {
+pub struct LocallyStoredImage {
     /// The newest release that uses the image.
     pub release: Rc<SignedReleaseManifest>,
     /// The directory that stores the image. `None` if this node does not accept the application.
     pub dir: Option<PathBuf>,
     pub has_index: bool,
-    pub state: ImageDownloadState,
+    pub state: ImageDownloadPhase,
     /// The error that prevents storing the image, and the time of the next attempt.
     pub failure: Option<(String, MonotonicTime)>,
     /// Whether a failure has been logged. Only the first failure is logged.
@@ -43,13 +43,13 @@ pub struct ImageStoreEntry {
     pub last_upload_at: Option<MonotonicTime>,
 }
 
-impl ImageStoreEntry {
-    pub fn new(release: &Rc<SignedReleaseManifest>, now: MonotonicTime) -> ImageStoreEntry {
-        ImageStoreEntry {
+impl LocallyStoredImage {
+    pub fn new(release: &Rc<SignedReleaseManifest>, now: MonotonicTime) -> LocallyStoredImage {
+        LocallyStoredImage {
             release: Rc::clone(release),
             dir: None,
             has_index: false,
-            state: ImageDownloadState::NotStarted,
+            state: ImageDownloadPhase::NotStarted,
             failure: None,
             has_failed: false,
             is_wanted: false,
@@ -72,7 +72,7 @@ impl ImageStoreEntry {
         let dir = sandbox.map(|sandbox| sandbox.image_dir.clone());
         let exists = dir.as_ref().is_some_and(|dir| dir.join(name).exists());
         if dir != self.dir || self.is_complete() && !exists || !self.is_wanted && !self.is_complete() {
-            self.state = ImageDownloadState::NotStarted;
+            self.state = ImageDownloadPhase::NotStarted;
         }
         if !self.is_pending() {
             self.last_progress_at = now;
@@ -82,7 +82,7 @@ impl ImageStoreEntry {
         let Some(sandbox) = sandbox.filter(|_| exists && !self.is_started()) else {
             return;
         };
-        (self.state, self.last_upload_at) = (ImageDownloadState::Complete, None);
+        (self.state, self.last_upload_at) = (ImageDownloadPhase::Complete, None);
         // Update the image's `.sig` file if necessary. If the sandbox has started to require a signature, the
         // same image may have been deployed again with one.
         let image = self.release.image();
@@ -99,24 +99,24 @@ impl ImageStoreEntry {
 
     pub fn available_fraction(&self) -> f64 {
         match &self.state {
-            ImageDownloadState::NotStarted => 0.0,
+            ImageDownloadPhase::NotStarted => 0.0,
             // The reported fraction is at least 0.01, because a node that has one block can already serve
             // that block. The fraction is rounded down to tenths, because every change causes an announcement
             // to all peers.
-            ImageDownloadState::Assembling(assembly) => match assembly.fraction_complete() {
+            ImageDownloadPhase::Assembling(assembly) => match assembly.fraction_complete() {
                 0.0 => 0.0,
                 fraction => ((fraction * 10.0).floor() / 10.0).clamp(0.01, 0.99),
             },
-            ImageDownloadState::Complete => 1.0,
+            ImageDownloadPhase::Complete => 1.0,
         }
     }
 
     pub fn is_started(&self) -> bool {
-        !matches!(self.state, ImageDownloadState::NotStarted)
+        !matches!(self.state, ImageDownloadPhase::NotStarted)
     }
 
     pub fn is_complete(&self) -> bool {
-        matches!(self.state, ImageDownloadState::Complete)
+        matches!(self.state, ImageDownloadPhase::Complete)
     }
 
     pub fn is_pending(&self) -> bool {
@@ -125,8 +125,8 @@ impl ImageStoreEntry {
 
     /// Records a failure, frees the disk space of the partial image and schedules a retry.
     pub fn fail(&mut self, error: String, now: MonotonicTime) {
-        if let ImageDownloadState::Assembling(assembly) =
-            std::mem::replace(&mut self.state, ImageDownloadState::NotStarted)
+        if let ImageDownloadPhase::Assembling(assembly) =
+            std::mem::replace(&mut self.state, ImageDownloadPhase::NotStarted)
         {
             assembly.remove_temporary_files();
         }

@@ -32,12 +32,12 @@ use serde::de::DeserializeOwned;
 use serde::Serialize;
 
 use self::assembly::{ImageAssembler, ReusableImage};
-use self::image::{ImageDownloadState, ImageStoreEntry};
+use self::image::{ImageDownloadPhase, LocallyStoredImage};
 use self::indexes::ImageIndexStore;
 use self::releases::ReleaseManifestStore;
 use super::accept::DeployAcceptanceRules;
-use super::exchange::MissingImageDataLookup;
-use super::ipc::ImageDistributionInputs;
+use super::exchange::MissingImagePartsLookup;
+use super::ipc::DaemonToDistributionUpdate;
 use super::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
 use super::reader::{self, ImageBlockReader};
 use super::sandbox::SandboxImageSettings;
@@ -69,7 +69,7 @@ pub struct ImageStore {
     /// The directory that stores received configuration before it is installed.
     config_staging_dir: PathBuf,
     /// The images of all known releases, indexed by name.
-    images: BTreeMap<String, ImageStoreEntry>,
+    images: BTreeMap<String, LocallyStoredImage>,
     /// Images that this node's roles need, or that are the source or target of a rollout.
     needed: BTreeSet<String>,
     /// For each configuration directory, the release from which it should be installed, indexed by directory
@@ -79,7 +79,7 @@ pub struct ImageStore {
     reconciled_at: MonotonicTime,
 }
 
-impl MissingImageDataLookup for ImageStore {
+impl MissingImagePartsLookup for ImageStore {
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool {
         // Fetch the manifests of all applications, even if this node does not accept their images. This node
         // may become the leader, and the scheduler needs all releases.
@@ -93,7 +93,7 @@ impl MissingImageDataLookup for ImageStore {
     }
 
     fn images_missing_blocks(&self) -> Vec<String> {
-        self.wanted_images(|image| matches!(&image.state, ImageDownloadState::Assembling(assembly) if assembly.is_search_complete()))
+        self.wanted_images(|image| matches!(&image.state, ImageDownloadPhase::Assembling(assembly) if assembly.is_search_complete()))
     }
 }
 
@@ -171,7 +171,7 @@ impl ImageStore {
     pub fn reconcile(
         &mut self,
         rules: &DeployAcceptanceRules,
-        inputs: &ImageDistributionInputs,
+        inputs: &DaemonToDistributionUpdate,
         now: ClockReading,
     ) {
         self.reconciled_at = now.monotonic;
@@ -214,7 +214,7 @@ impl ImageStore {
         self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
     }
 
-    fn needed_images(&self, inputs: &ImageDistributionInputs) -> BTreeSet<String> {
+    fn needed_images(&self, inputs: &DaemonToDistributionUpdate) -> BTreeSet<String> {
         let mut needed = inputs.needed_images.clone();
         for (role, rollout) in &inputs.rollouts {
             let images = inputs.roles.get(role).into_iter().flat_map(|role| &role.images);
@@ -256,9 +256,9 @@ impl ImageStore {
             let image = self
                 .images
                 .entry(name.clone())
-                .or_insert_with(|| ImageStoreEntry::new(release, now));
+                .or_insert_with(|| LocallyStoredImage::new(release, now));
             if image.release.image() != release.image() {
-                *image = ImageStoreEntry::new(release, now);
+                *image = LocallyStoredImage::new(release, now);
             }
             image.release = Rc::clone(release);
         }
@@ -294,7 +294,7 @@ impl ImageStore {
             None => image.has_index = false,
             Some(Ok(assembly)) => {
                 (image.state, image.last_progress_at) =
-                    (ImageDownloadState::Assembling(Box::new(assembly)), now)
+                    (ImageDownloadPhase::Assembling(Box::new(assembly)), now)
             }
             Some(Err(error)) => image.fail(error, now),
         }
@@ -336,7 +336,7 @@ impl ImageStore {
             .collect();
         for (name, image) in &mut self.images {
             if image.release.is_configuration() && image.is_complete() && !image.is_wanted {
-                image.state = ImageDownloadState::NotStarted;
+                image.state = ImageDownloadPhase::NotStarted;
                 old.push(self.config_staging_dir.join(name));
             }
         }
@@ -387,7 +387,7 @@ impl ImageStore {
     pub fn advance_assemblies(&mut self, now: MonotonicTime) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
         for image in self.images.values_mut() {
-            let ImageDownloadState::Assembling(assembly) = &mut image.state else {
+            let ImageDownloadPhase::Assembling(assembly) = &mut image.state else {
                 continue;
             };
             if assembly.is_search_complete() && assembly.missing_count() > 0 {
@@ -396,13 +396,13 @@ impl ImageStore {
             image.last_progress_at = now;
             match assembly.search_local_blocks() {
                 Ok(true) if assembly.missing_count() == 0 => match assembly.finish() {
-                    Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadState::Complete, None),
+                    Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadPhase::Complete, None),
                     Err(error) => image.fail(error, now),
                 },
                 Ok(is_done) => has_more |= !is_done,
                 Err(error) => image.fail(error, now),
             }
-            has_changed |= !matches!(image.state, ImageDownloadState::Assembling(_));
+            has_changed |= !matches!(image.state, ImageDownloadPhase::Assembling(_));
         }
         (has_more, has_changed)
     }
@@ -416,12 +416,12 @@ impl ImageStore {
             .get(name)
             .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
         match (&image.state, &image.failure) {
-            (ImageDownloadState::Complete, _) => Ok(Some(Vec::new())),
-            (ImageDownloadState::Assembling(assembly), _) => Ok(assembly
+            (ImageDownloadPhase::Complete, _) => Ok(Some(Vec::new())),
+            (ImageDownloadPhase::Assembling(assembly), _) => Ok(assembly
                 .is_search_complete()
                 .then(|| assembly.missing().collect())),
-            (ImageDownloadState::NotStarted, Some((error, _))) => Err(error.clone()),
-            (ImageDownloadState::NotStarted, None) => Ok(None),
+            (ImageDownloadPhase::NotStarted, Some((error, _))) => Err(error.clone()),
+            (ImageDownloadPhase::NotStarted, None) => Ok(None),
         }
     }
 
@@ -435,8 +435,8 @@ impl ImageStore {
             .get_mut(name)
             .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
         let assembly = match (&mut image.state, &image.failure) {
-            (ImageDownloadState::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
-            (ImageDownloadState::NotStarted, Some((error, _))) => return Err(error.clone()),
+            (ImageDownloadPhase::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
+            (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),
             // The image cannot receive blocks in its current state, so the batch is ignored. This is safe,
             // because the sender later asks again which blocks are missing.
             _ => return Ok(true),
@@ -460,7 +460,7 @@ impl ImageStore {
     ) -> Option<Vec<u8>> {
         let image = self.images.get(name).filter(|image| image.is_started())?;
         let (layout, path, assembly) = match &image.state {
-            ImageDownloadState::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
+            ImageDownloadPhase::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
             _ => (self.indexes.get(image.release.image())?, self.path(name)?, None),
         };
         let requested = super::block_ranges::decode(requested, layout.block_count())?
@@ -548,7 +548,7 @@ impl ImageStore {
 
     /// Returns the names of the images that this node should store, that have no error, and that match
     /// `predicate`. Configuration comes first, followed by the images that roles need.
-    fn wanted_images(&self, predicate: impl Fn(&ImageStoreEntry) -> bool) -> Vec<String> {
+    fn wanted_images(&self, predicate: impl Fn(&LocallyStoredImage) -> bool) -> Vec<String> {
         let matching = self
             .images
             .iter()

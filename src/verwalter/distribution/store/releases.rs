@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::list_directory;
 use crate::sys::fs::replace;
 use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
-use crate::verwalter::distribution::ipc::RoleImageUsage;
+use crate::verwalter::distribution::ipc::RoleImagesAndHealth;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 
 /// The signed manifests of all releases known to this node.
@@ -104,7 +104,11 @@ impl ReleaseManifestStore {
     }
 
     /// Returns the release of `application` that the variables of `role` refer to.
-    pub fn for_role(&self, application: &str, role: &RoleImageUsage) -> Option<&Rc<SignedReleaseManifest>> {
+    pub fn for_role(
+        &self,
+        application: &str,
+        role: &RoleImagesAndHealth,
+    ) -> Option<&Rc<SignedReleaseManifest>> {
         let mut candidates = self.for_application(application);
         candidates.retain(|release| role.images.contains(&release.image().name));
         let named = candidates
@@ -185,10 +189,12 @@ mod tests {
             (remaining.len(), remaining[0], &remaining[19..]),
             (21, 23, &[4, 2][..])
         );
-        let mut role = RoleImageUsage::from_variables([&sample_manifest("v1").variables]);
+        let mut role = RoleImagesAndHealth::from_variables([&sample_manifest("v1").variables]);
         assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v23");
         role.version = Some("v7".into());
         assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v7");
-        assert!(versions.for_role("shop", &RoleImageUsage::default()).is_none());
+        assert!(versions
+            .for_role("shop", &RoleImagesAndHealth::default())
+            .is_none());
     }
 }

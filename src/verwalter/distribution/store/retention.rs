@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::schedule_reader::ScheduleImageReader;
+use super::schedule_reader::ScheduledImageNameReader;
 use super::{load_state, save_state, ImageStore};
 use crate::daemon::executable;
 use crate::image::NEEDED_IMAGES_FILE;
@@ -17,7 +17,7 @@ use crate::sys::fs::replace;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
-use crate::verwalter::distribution::messages::ActiveVersionStatus;
+use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);
@@ -72,7 +72,7 @@ impl ImageRetentionTracker {
     pub fn update_known_good(
         &mut self,
         store: &ImageStore,
-        active_versions: &BTreeMap<String, ActiveVersionStatus>,
+        active_versions: &BTreeMap<String, ActiveAppVersionHealth>,
         now: MonotonicTime,
     ) {
         let mut probation = BTreeMap::new();
@@ -114,7 +114,7 @@ impl ImageRetentionTracker {
         &mut self,
         store: &ImageStore,
         rules: &DeployAcceptanceRules,
-        schedule_reader: &ScheduleImageReader,
+        schedule_reader: &ScheduledImageNameReader,
         now: MonotonicTime,
     ) -> bool {
         let has_exited = self.reap(now);
@@ -185,7 +185,7 @@ impl ImageRetentionTracker {
     fn clean(
         &mut self,
         store: &ImageStore,
-        schedule_reader: &ScheduleImageReader,
+        schedule_reader: &ScheduledImageNameReader,
         reasons: &mut BTreeMap<String, ImageRetentionReason>,
         now: MonotonicTime,
     ) -> Result<(), String> {

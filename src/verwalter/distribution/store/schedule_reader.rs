@@ -13,24 +13,24 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 use super::list_directory;
-use crate::verwalter::distribution::ipc::{collect_image_names, RoleImageUsage};
+use crate::verwalter::distribution::ipc::{collect_image_names, RoleImagesAndHealth};
 
 /// Maximum age of the schedule backups whose images are retained for a rollback.
 const BACKUP_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Reads image references from the schedule file and caches the roles of each node.
 #[derive(Debug)]
-pub struct ScheduleImageReader {
+pub struct ScheduledImageNameReader {
     file: PathBuf,
     /// Modification time of the schedule file when `roles` was computed.
     modified_at: Option<SystemTime>,
-    roles: BTreeMap<String, Vec<RoleImageUsage>>,
+    roles: BTreeMap<String, Vec<RoleImagesAndHealth>>,
 }
 
-impl ScheduleImageReader {
+impl ScheduledImageNameReader {
     /// Creates a reader for the schedule in `file`.
-    pub fn new(file: &Path) -> ScheduleImageReader {
-        ScheduleImageReader {
+    pub fn new(file: &Path) -> ScheduledImageNameReader {
+        ScheduledImageNameReader {
             file: file.into(),
             modified_at: None,
             roles: BTreeMap::new(),
@@ -38,7 +38,7 @@ impl ScheduleImageReader {
     }
 
     /// Returns the roles that refer to images, indexed by node name.
-    pub fn roles(&mut self) -> &BTreeMap<String, Vec<RoleImageUsage>> {
+    pub fn roles(&mut self) -> &BTreeMap<String, Vec<RoleImagesAndHealth>> {
         let modified_at = modification_time(&self.file);
         if modified_at != self.modified_at {
             self.modified_at = modified_at;
@@ -84,12 +84,12 @@ fn read_schedule(path: &Path) -> io::Result<Value> {
     })
 }
 
-fn roles_by_node(data: &Value) -> BTreeMap<String, Vec<RoleImageUsage>> {
+fn roles_by_node(data: &Value) -> BTreeMap<String, Vec<RoleImagesAndHealth>> {
     let node_roles = |node: &Value| {
         let roles = node["roles"].as_object().into_iter().flatten();
         let roles = roles.map(|(name, node_variables)| {
             let sources = [node_variables, &node["vars"], &data["roles"][name], &data["vars"]];
-            RoleImageUsage::from_variables(sources.into_iter().filter_map(Value::as_object))
+            RoleImagesAndHealth::from_variables(sources.into_iter().filter_map(Value::as_object))
         });
         roles.filter(|role| !role.images.is_empty()).collect()
     };

@@ -12,12 +12,12 @@ use super::super::packet_filter::ElectionPacketFilter;
 use super::super::role::ElectionRole;
 use super::super::timing::random_duration;
 use super::super::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
-    LeaderElectionStateMachine,
+    ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
+    LeaderElectionStateMachine, PersistedElectionVote,
 };
 use crate::cluster::{MachineId, SeededRng};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::exchange::{self, ScheduleExchangeStateMachine};
+use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
 use crate::verwalter::schedule::ClusterSchedule;
 
 /// Interval at which each node receives its peer list.
@@ -41,7 +41,7 @@ pub struct SimulatedNetworkConditions {
 pub struct SimulatedElectionNode {
     pub id: MachineId,
     pub election: LeaderElectionStateMachine,
-    pub exchange: ScheduleExchangeStateMachine,
+    pub exchange: ScheduleReplicationStateMachine,
     pub up: bool,
     pub can_receive: bool,
     pub can_send: bool,
@@ -55,7 +55,7 @@ pub struct SimulatedElectionNode {
     pub clock_offset: Duration,
     /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
-    durable: DurableElectionState,
+    durable: PersistedElectionVote,
     disk: Option<Rc<ClusterSchedule>>,
     settings: ElectionSettings,
     filter: ElectionPacketFilter,
@@ -113,7 +113,7 @@ impl SimulatedElectionNode {
         random: &mut SeededRng,
     ) -> SimulatedElectionNode {
         let clock_offset = Duration::from_millis(random.between(1, 1_000_000));
-        let durable = DurableElectionState::default();
+        let durable = PersistedElectionVote::default();
         SimulatedElectionNode {
             id: settings.id,
             election: LeaderElectionStateMachine::new(
@@ -122,7 +122,7 @@ impl SimulatedElectionNode {
                 SeededRng::new(random.next_u64()),
                 MonotonicTime::ZERO + clock_offset,
             ),
-            exchange: ScheduleExchangeStateMachine::new(None, SeededRng::new(random.next_u64())),
+            exchange: ScheduleReplicationStateMachine::new(None, SeededRng::new(random.next_u64())),
             up: true,
             can_receive: true,
             can_send: true,
@@ -230,11 +230,11 @@ impl SimulatedElectionCluster {
                 let view = self.nodes[n].peer_list.clone();
                 self.step_election(n, ElectionEvent::Peers(&view));
                 let others: Vec<_> = self.nodes[n].election.members().iter().map(|m| m.id).collect();
-                self.step_exchange(n, exchange::ScheduleExchangeEvent::Peers(&others));
+                self.step_exchange(n, exchange::ScheduleReplicationEvent::Peers(&others));
             }
         }
         self.step_election(n, ElectionEvent::Timer);
-        self.step_exchange(n, exchange::ScheduleExchangeEvent::Timer);
+        self.step_exchange(n, exchange::ScheduleReplicationEvent::Timer);
     }
 
     fn reaches(&self, from: usize, to: usize) -> bool {
@@ -256,7 +256,10 @@ impl SimulatedElectionCluster {
             }
             ElectionSimulationEvent::Response(from, to, schedule) if self.nodes[from].up => {
                 let server = self.nodes[to].id;
-                self.step_exchange(from, exchange::ScheduleExchangeEvent::Fetched(server, schedule));
+                self.step_exchange(
+                    from,
+                    exchange::ScheduleReplicationEvent::Fetched(server, schedule),
+                );
             }
             ElectionSimulationEvent::Response(..) => {}
             ElectionSimulationEvent::Computed(n, epoch, schedule) => {
@@ -264,7 +267,7 @@ impl SimulatedElectionCluster {
                 if self.nodes[n].up && status.is_leader && status.epoch == epoch {
                     self.nodes[n].disk = Some(schedule.clone());
                     self.note(n, &format!("decides {}", schedule_keys(&schedule)));
-                    self.step_exchange(n, exchange::ScheduleExchangeEvent::Computed(schedule));
+                    self.step_exchange(n, exchange::ScheduleReplicationEvent::Computed(schedule));
                     self.step_election(n, ElectionEvent::Announce);
                 }
             }
@@ -285,7 +288,7 @@ impl SimulatedElectionCluster {
             .election
             .is_fresh_message(packet.id, &packet.message)
         {
-            self.step_exchange(to, exchange::ScheduleExchangeEvent::Packet(packet));
+            self.step_exchange(to, exchange::ScheduleReplicationEvent::Packet(packet));
         }
     }
 
@@ -299,7 +302,7 @@ impl SimulatedElectionCluster {
             self.changed = true;
             self.note_state(n);
             let status = self.nodes[n].election.status();
-            self.step_exchange(n, exchange::ScheduleExchangeEvent::Election(&status));
+            self.step_exchange(n, exchange::ScheduleReplicationEvent::Election(&status));
         }
         for action in actions {
             match action {
@@ -315,7 +318,7 @@ impl SimulatedElectionCluster {
         self.reschedule(n);
     }
 
-    fn step_exchange(&mut self, n: usize, event: exchange::ScheduleExchangeEvent<'_>) {
+    fn step_exchange(&mut self, n: usize, event: exchange::ScheduleReplicationEvent<'_>) {
         let mut actions = Vec::new();
         let node = &mut self.nodes[n];
         let now = node.clock(self.now);
@@ -323,15 +326,15 @@ impl SimulatedElectionCluster {
         for action in actions {
             self.changed = true;
             match action {
-                exchange::ScheduleExchangeAction::Fetch(from) => {
+                exchange::ScheduleReplicationAction::Fetch(from) => {
                     if let Some(server) = self.nodes.iter().position(|node| node.id == from) {
                         let after = self.delay();
                         self.enqueue(after, ElectionSimulationEvent::Request(n, server));
                     }
                 }
-                exchange::ScheduleExchangeAction::ParentsCollected
-                | exchange::ScheduleExchangeAction::ParentAdded => self.run_scheduler(n),
-                exchange::ScheduleExchangeAction::Confirmed(schedule) => {
+                exchange::ScheduleReplicationAction::ParentsCollected
+                | exchange::ScheduleReplicationAction::ParentAdded => self.run_scheduler(n),
+                exchange::ScheduleReplicationAction::Confirmed(schedule) => {
                     self.note(n, &format!("has {}", schedule_keys(&schedule)));
                     self.nodes[n].disk = Some(schedule);
                 }
@@ -434,7 +437,7 @@ impl SimulatedElectionCluster {
         let random = SeededRng::new(self.random.next_u64());
         let node = &mut self.nodes[n];
         (node.up, node.next_peer_list_at) = (true, self.now);
-        node.exchange = ScheduleExchangeStateMachine::new(node.disk.clone(), random.clone());
+        node.exchange = ScheduleReplicationStateMachine::new(node.disk.clone(), random.clone());
         node.election =
             LeaderElectionStateMachine::new(node.settings, node.durable, random, node.clock(self.now));
         self.note(n, "starts");

@@ -5,9 +5,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use super::super::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket,
-    ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine,
-    MAX_PACKET_BYTES,
+    ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionPacketCodec,
+    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine,
+    PersistedElectionVote, MAX_PACKET_BYTES,
 };
 use super::cluster::id;
 use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
@@ -62,7 +62,7 @@ impl LoopbackElectionNode {
         let seed = u64::from(self.id.as_bytes()[7]);
         let mut election = LeaderElectionStateMachine::new(
             settings,
-            DurableElectionState::default(),
+            PersistedElectionVote::default(),
             SeededRng::new(seed),
             clock(),
         );

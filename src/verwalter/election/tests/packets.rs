@@ -12,7 +12,7 @@ use super::super::{
 };
 use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::facts::{NodeZoneAndResources, MAX_ZONE_BYTES};
+use crate::verwalter::facts::{NodeZoneAndCapacity, MAX_ZONE_BYTES};
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 const fn at(millis: u64) -> MonotonicTime {
@@ -68,7 +68,7 @@ fn packets() -> Vec<ElectionPacket> {
         errors: if n == 6 { u32::MAX } else { 0 },
         services_revision: if n == 6 { u64::MAX } else { 0 },
         hostname: "h".repeat([0, MAX_NAME_BYTES][n % 2]),
-        facts: NodeZoneAndResources {
+        facts: NodeZoneAndCapacity {
             zone: "z".repeat([0, MAX_ZONE_BYTES][n % 2]),
             memory: [0, u32::MAX][n % 2],
             cpus: [0, u32::MAX][n % 2],

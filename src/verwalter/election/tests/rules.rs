@@ -7,8 +7,8 @@ use super::super::timing::{
     ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, PEER_TIMEOUT, RESIGN_BACKOFF, VOTE_LOCK,
 };
 use super::super::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
-    ElectionSettings, LeaderElectionStateMachine,
+    ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody, ElectionSettings,
+    LeaderElectionStateMachine, PersistedElectionVote,
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
@@ -31,7 +31,7 @@ fn settings() -> ElectionSettings {
 }
 
 /// Returns node 0 of a three-node cluster, started at time 1 with the persisted state `durable`.
-fn started_node(durable: DurableElectionState) -> LeaderElectionStateMachine {
+fn started_node(durable: PersistedElectionVote) -> LeaderElectionStateMachine {
     let mut election = LeaderElectionStateMachine::new(settings(), durable, SeededRng::new(1), at(1));
     election.step(ElectionEvent::Peers(&[id(1), id(2)]), at(1), &mut Vec::new());
     election
@@ -62,11 +62,11 @@ fn candidate(n: usize) -> ElectionMessageBody {
 
 #[test]
 fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
-    let mut voter = started_node(DurableElectionState::default());
+    let mut voter = started_node(PersistedElectionVote::default());
     let now = at(1) + VOTE_LOCK;
     assert_eq!(step(&mut voter, 1, 1, at(7), candidate(1), now - ms(1)), []);
     let actions = step(&mut voter, 1, 1, at(7), candidate(1), now);
-    let durable = DurableElectionState {
+    let durable = PersistedElectionVote {
         epoch: 1,
         vote: Some(id(1)),
         known: 3,
@@ -94,7 +94,7 @@ fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
 
 #[test]
 fn repeated_pings_do_not_keep_a_dead_leader_alive() {
-    let mut follower = started_node(DurableElectionState::default());
+    let mut follower = started_node(PersistedElectionVote::default());
     let mut now = at(10);
     assert_eq!(step(&mut follower, 1, 5, at(77), PING, now).len(), 1);
     assert_eq!(step(&mut follower, 1, 5, at(78), PING, now).len(), 1);
@@ -113,7 +113,7 @@ fn repeated_pings_do_not_keep_a_dead_leader_alive() {
 
 #[test]
 fn follower_replies_only_to_valid_messages() {
-    let mut follower = started_node(DurableElectionState::default());
+    let mut follower = started_node(PersistedElectionVote::default());
     step(&mut follower, 1, 5, at(100), PING, at(10));
     let pong = |epoch, sent| {
         let body = ElectionMessageBody::Pong;
@@ -171,7 +171,7 @@ fn follower_replies_only_to_valid_messages() {
 
 #[test]
 fn leader_detects_unreachable_peer_within_seconds() {
-    let mut leader = started_node(DurableElectionState::default());
+    let mut leader = started_node(PersistedElectionVote::default());
     let mut now = leader.deadline();
     leader.step(ElectionEvent::Timer, now, &mut Vec::new());
     let yes = ElectionMessageBody::PreVoteReply {
@@ -214,7 +214,7 @@ fn leader_detects_unreachable_peer_within_seconds() {
 
 #[test]
 fn ineligible_node_lets_other_nodes_stand_first() {
-    let mut node = started_node(DurableElectionState::default());
+    let mut node = started_node(PersistedElectionVote::default());
     node.set_eligible(false);
     step(&mut node, 1, 1, at(7), PING, at(100));
     let mut actions = Vec::new();

@@ -21,8 +21,8 @@ use std::time::Duration;
 use super::super::role::ElectionRole;
 use super::super::timing::MINORITY_LEADER_DELAY;
 use super::super::{
-    DurableElectionState, ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody,
-    ElectionSettings, LeaderElectionStateMachine,
+    ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody, ElectionSettings,
+    LeaderElectionStateMachine, PersistedElectionVote,
 };
 use super::cluster::id;
 use crate::cluster::SeededRng;
@@ -65,7 +65,7 @@ enum InjectedPersistenceFault {
 #[derive(Clone, Debug)]
 struct ElectionModelNode {
     election: LeaderElectionStateMachine,
-    disk: DurableElectionState,
+    disk: PersistedElectionVote,
     now: MonotonicTime,
     timers: u8,
 }
@@ -124,7 +124,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
         restarts: 0,
     };
     for (n, vote) in votes.into_iter().enumerate().take(bounds.nodes) {
-        let disk = DurableElectionState {
+        let disk = PersistedElectionVote {
             epoch: u64::from(vote.is_some()),
             vote: vote.map(id),
             known: bounds.nodes as u32,
@@ -165,7 +165,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
 }
 
 impl ElectionModelChecker {
-    fn start(&self, n: usize, disk: DurableElectionState, now: MonotonicTime) -> ElectionModelNode {
+    fn start(&self, n: usize, disk: PersistedElectionVote, now: MonotonicTime) -> ElectionModelNode {
         let settings = ElectionSettings {
             id: id(n),
             allow_minority: self.bounds.minority,

@@ -11,7 +11,7 @@ fn rejects_module_without_wasm_support() {
     let refused = |scheduler: &SchedulerRunner, _: Option<&SchedulerEvent>| {
         let mut errors = scheduler.errors();
         errors.any(|(name, text)| {
-            name == DaemonErrorSubject::SchedulerLoad
+            name == FailingDaemonComponent::SchedulerLoad
                 && text.contains("built without WebAssembly support; rebuild it with")
         })
     };
@@ -60,7 +60,7 @@ mod built_in {
             // On a busy host, the timeout may expire before the instruction limit is reached.
             let was_stopped =
                 |text: &str| text.contains("check for an infinite loop") || text.contains("timed out after");
-            errors.any(|(name, text)| name == DaemonErrorSubject::Scheduler && was_stopped(text))
+            errors.any(|(name, text)| name == FailingDaemonComponent::Scheduler && was_stopped(text))
         });
         fs::remove_file(&path).unwrap();
         daemon.run_until(scheduled_by("lua"));

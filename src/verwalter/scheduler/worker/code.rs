@@ -52,7 +52,7 @@ const LEGACY_TOOLBOX_PREFIX: &str = "toolbox/modules/";
 
 /// The source code of a Lua module.
 #[derive(Debug, PartialEq, Eq)]
-pub struct LuaModuleSource<'a> {
+pub struct LuaModuleSourceCode<'a> {
     /// The Lua source text.
     pub text: &'a [u8],
     /// The file name to show in error messages.
@@ -125,7 +125,7 @@ impl SchedulerSourceFiles {
     /// take precedence over built-in modules.
     ///
     /// If there is no such module, the error lists the built-in modules.
-    pub fn find(&self, name: &str) -> Result<LuaModuleSource<'_>, String> {
+    pub fn find(&self, name: &str) -> Result<LuaModuleSourceCode<'_>, String> {
         // As in standard Lua, a dot can act as a directory separator.
         let nested = name.strip_suffix(".lua").unwrap_or(name).replace('.', "/");
         let key = if self.files.contains_key(&nested) {
@@ -136,7 +136,7 @@ impl SchedulerSourceFiles {
         if let Some(text) = self.files.get(&key) {
             let file = format!("{SCHEDULER_DIR}/{key}.lua");
             let is_builtin = false;
-            return Ok(LuaModuleSource {
+            return Ok(LuaModuleSourceCode {
                 text,
                 file,
                 is_builtin,
@@ -147,7 +147,7 @@ impl SchedulerSourceFiles {
             .iter()
             .find(|(builtin_name, _)| *builtin_name == toolbox_name)
         {
-            return Ok(LuaModuleSource {
+            return Ok(LuaModuleSourceCode {
                 text: text.as_bytes(),
                 file: format!("{toolbox_name}.lua"),
                 is_builtin: true,

@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 use super::code::{self, SchedulerSourceFiles};
 use super::lua_json::JsonObjectMetatables;
 use super::outcome::{
-    validate_responses, validate_schedule, OperatorActionResponses, SchedulerOutputBuffer,
-    SchedulerResourceLimits, SchedulerRunOutcome,
+    validate_responses, validate_schedule, OperatorActionResponses, SchedulerLogTailBuffer,
+    SchedulerResourceLimits, SchedulerResultAndOutput,
 };
 use super::unhandled_actions::LuaSourceWords;
 use crate::sys::monotonic::thread_cpu_millis;
@@ -31,7 +31,7 @@ pub struct LuaScheduler {
     lua: Lua,
     scheduler: Function,
     metatables: JsonObjectMetatables,
-    log: Rc<RefCell<SchedulerOutputBuffer>>,
+    log: Rc<RefCell<SchedulerLogTailBuffer>>,
     cpu_deadline: Rc<Cell<Duration>>,
     limits: SchedulerResourceLimits,
     source_words: LuaSourceWords,
@@ -51,7 +51,7 @@ impl LuaScheduler {
         let source_words = LuaSourceWords::from_code(&code);
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::UTF8 | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(|e| describe_lua_error(&e, limits))?;
-        let log = Rc::new(RefCell::new(SchedulerOutputBuffer::default()));
+        let log = Rc::new(RefCell::new(SchedulerLogTailBuffer::default()));
         let cpu_deadline = Rc::new(Cell::new(cpu_deadline_from_now(limits)));
         let load = || {
             lua.set_memory_limit(limits.memory)?;
@@ -93,13 +93,13 @@ impl LuaScheduler {
     }
 
     /// Runs the scheduler with the JSON input `state`.
-    pub fn run(&self, state: &str) -> SchedulerRunOutcome {
+    pub fn run(&self, state: &str) -> SchedulerResultAndOutput {
         self.cpu_deadline.set(cpu_deadline_from_now(self.limits));
         let (schedule, responses) = match self.call(state) {
             Ok((schedule, responses)) => (Ok(schedule), responses),
             Err(reason) => (Err(reason), OperatorActionResponses::new()),
         };
-        SchedulerRunOutcome {
+        SchedulerResultAndOutput {
             schedule,
             responses,
             log: self.log.borrow_mut().take(),
@@ -218,7 +218,7 @@ fn create_host_table(
     lua: &Lua,
     code: SchedulerSourceFiles,
     metatables: &JsonObjectMetatables,
-    log: &Rc<RefCell<SchedulerOutputBuffer>>,
+    log: &Rc<RefCell<SchedulerLogTailBuffer>>,
 ) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     let log = log.clone();
@@ -298,7 +298,7 @@ fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table
 }
 
 /// Takes the scheduler's output and formats it as a suffix for an error message.
-fn format_captured_output(log: &Rc<RefCell<SchedulerOutputBuffer>>) -> String {
+fn format_captured_output(log: &Rc<RefCell<SchedulerLogTailBuffer>>) -> String {
     match log.borrow_mut().take() {
         text if text.is_empty() => text,
         text => format!("\noutput before the error:\n{text}"),

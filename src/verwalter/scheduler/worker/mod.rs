@@ -27,7 +27,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
 use self::code::SchedulerSourceFiles;
-use self::outcome::SchedulerRunOutcome;
+use self::outcome::SchedulerResultAndOutput;
 #[cfg(feature = "wasm")]
 use self::wasm::LoadedWasmModule;
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
@@ -35,10 +35,10 @@ use crate::sys::calendar;
 use crate::sys::descriptors::take_inherited;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::time::UnixTime;
 use crate::verwalter::runtime::cache::RuntimeMetadataCache;
-use crate::verwalter::runtime::{self, files, RuntimeMetadataScan};
+use crate::verwalter::runtime::{self, files, LoadedRuntimeMetadata};
 use crate::verwalter::schedule::canonical;
 
 pub use self::outcome::SchedulerResourceLimits;
@@ -68,8 +68,8 @@ pub struct SchedulerRunReport {
     pub log: String,
 }
 
-impl From<SchedulerRunOutcome> for SchedulerRunReport {
-    fn from(outcome: SchedulerRunOutcome) -> SchedulerRunReport {
+impl From<SchedulerResultAndOutput> for SchedulerRunReport {
+    fn from(outcome: SchedulerResultAndOutput) -> SchedulerRunReport {
         let (schedule, error) = match outcome.schedule {
             Ok(schedule) => (Some(schedule), None),
             Err(error) => (None, Some(error)),
@@ -107,7 +107,7 @@ impl LoadedScheduler {
     }
 
     /// Runs the scheduler with the JSON input `state`.
-    pub fn run(&mut self, state: &str) -> SchedulerRunOutcome {
+    pub fn run(&mut self, state: &str) -> SchedulerResultAndOutput {
         match self {
             LoadedScheduler::Lua(loaded_scheduler) => loaded_scheduler.run(state),
             #[cfg(feature = "wasm")]
@@ -240,7 +240,7 @@ fn read_files(
 }
 
 /// Reads the runtime metadata. Unreadable files keep their cached values, even across restarts.
-fn read_metadata(config: &Path) -> RuntimeMetadataScan {
+fn read_metadata(config: &Path) -> LoadedRuntimeMetadata {
     let file = std::env::var_os(METADATA_CACHE_ENV_VAR).map(PathBuf::from);
     let loaded = file
         .as_deref()
@@ -299,11 +299,11 @@ fn run_in_child(
     channel: &mut WorkerDaemonChannel,
 ) -> io::Result<ChildWaitStatus> {
     match process::fork(NamespaceFlags::empty())? {
-        ForkOutcome::Parent(child) => {
+        ForkParentOrChild::Parent(child) => {
             let exited = process::wait(Some(child.pid), ChildWaitOptions::default())?;
             Ok(exited.map_or(ChildWaitStatus::Exited(1), |(_, status)| status))
         }
-        ForkOutcome::Child => {
+        ForkParentOrChild::Child => {
             let _ = process::set_parent_death_signal(libc::SIGKILL);
             let mut outcome = loaded_scheduler.run(&request.text);
             if let Ok(schedule) = &mut outcome.schedule {

@@ -40,7 +40,7 @@ pub type OperatorActionResponses = BTreeMap<String, Value>;
 
 /// The result of one scheduler run, with its captured output.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SchedulerRunOutcome {
+pub struct SchedulerResultAndOutput {
     /// The schedule that the scheduler returned, or an error message with source locations.
     pub schedule: Result<Map<String, Value>, String>,
     /// The responses for the senders of actions.
@@ -99,12 +99,12 @@ pub fn validate_responses(value: Value) -> Result<OperatorActionResponses, Strin
 
 /// A bounded buffer that retains the end of a scheduler's output.
 #[derive(Debug, Default)]
-pub struct SchedulerOutputBuffer {
+pub struct SchedulerLogTailBuffer {
     text: String,
     is_truncated: bool,
 }
 
-impl SchedulerOutputBuffer {
+impl SchedulerLogTailBuffer {
     /// Appends a line of output.
     pub fn push_line(&mut self, push_line: &str) {
         self.text.push_str(push_line);
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn retains_end_of_long_output() {
-        let mut log = SchedulerOutputBuffer::default();
+        let mut log = SchedulerLogTailBuffer::default();
         log.push_line("a");
         assert_eq!(log.take(), "a\n");
         for _ in 0..100_000 {

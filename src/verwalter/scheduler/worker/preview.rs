@@ -6,12 +6,12 @@
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::outcome::SchedulerRunOutcome;
+use super::outcome::SchedulerResultAndOutput;
 use crate::verwalter::schedule::diff::{diff_schedules, ScheduledRoleChange};
 
 /// The part of the scheduler input that a preview needs. The first parent is the active schedule.
 #[derive(Deserialize)]
-struct ActionPreviewInput {
+struct ActionPreviewParams {
     parents: Vec<Map<String, Value>>,
 }
 
@@ -29,9 +29,9 @@ struct ActionPreviewResult<'a> {
 
 /// Returns the differences between the active schedule in `state` and the new schedule, as JSON. If the run
 /// failed, returns the scheduler's error.
-pub fn build_preview(state: &str, outcome: SchedulerRunOutcome) -> Result<String, String> {
+pub fn build_preview(state: &str, outcome: SchedulerResultAndOutput) -> Result<String, String> {
     let after = outcome.schedule?;
-    let state: ActionPreviewInput = serde_json::from_str(state).map_err(|e| e.to_string())?;
+    let state: ActionPreviewParams = serde_json::from_str(state).map_err(|e| e.to_string())?;
     let before = state.parents.into_iter().next().unwrap_or_default();
     let notes = after.get("changes").and_then(Value::as_array);
     let preview = ActionPreviewResult {

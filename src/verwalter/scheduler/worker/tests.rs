@@ -397,7 +397,7 @@ fn the_toolbox_passes_its_tests() {
 
 #[test]
 fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
-    use crate::verwalter::schedule::rollout::RoleRolloutState;
+    use crate::verwalter::schedule::rollout::RoleRolloutProgress;
     let body = r#"
         local upgrade, states, rollout = require "toolbox/upgrade", {}, nil
         local healthy = { errors = 0, applied = true, instances = { total = 1, ready = 1, crashing = 0 } }
@@ -414,7 +414,7 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
         return { upgrades = states }"#;
     let schedule = call(body, &json!({})).unwrap();
     let mut fields = std::collections::BTreeSet::new();
-    for (step, state) in RoleRolloutState::all(schedule.as_object().unwrap()) {
+    for (step, state) in RoleRolloutProgress::all(schedule.as_object().unwrap()) {
         let state = state.unwrap();
         assert_eq!(json!(state.unknown_fields), json!({}), "{step}");
         fields.extend(json!(state).as_object().unwrap().keys().cloned());

@@ -11,7 +11,7 @@ use serde_json::{json, Map, Value};
 use super::code::SchedulerSourceFiles;
 use super::outcome::OperatorActionResponses;
 use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RoleRolloutState;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// The only key in the response to an ignored action. Its value is the error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
@@ -92,7 +92,7 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let parent = state["parents"][0].as_object();
     // If the role's rollout state cannot be decoded, assume that there is no rolled-back version to retry.
     // `/v1/status` reports the invalid state.
-    let rollout = parent.and_then(|parent| RoleRolloutState::for_role(parent, role).ok()?);
+    let rollout = parent.and_then(|parent| RoleRolloutProgress::for_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
     if failed_version.is_some_and(|version| button["version"] == version) {

@@ -12,7 +12,7 @@ use crate::verwalter::runtime::is_version;
 pub const UNREAD_FIELD: &str = "unread";
 
 #[derive(Deserialize)]
-struct UnreadMetadataInput {
+struct SkippedMetadataAndParents {
     #[serde(default)]
     unread: Vec<Vec<String>>,
     parents: Vec<Map<String, Value>>,
@@ -29,7 +29,7 @@ pub fn preserve_affected_roles(schedule: &mut Map<String, Value>, state: &str) {
     if !state.contains("\"unread\":[[") {
         return;
     }
-    let Ok(UnreadMetadataInput { unread, parents }) = serde_json::from_str(state) else {
+    let Ok(SkippedMetadataAndParents { unread, parents }) = serde_json::from_str(state) else {
         return;
     };
     let Some(parent) = parents.first() else { return };

@@ -46,12 +46,12 @@ pub struct SysfsDevice {
     /// Minimum number of scans between two requests.
     pub min_interval: u64,
     pub sleep_detector: Option<DeviceSleepDetector>,
-    pub schedule: DevicePollSchedule,
+    pub schedule: SysfsDevicePollSchedule,
 }
 
 /// The polling state of a device. All times are scan numbers.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct DevicePollSchedule {
+pub struct SysfsDevicePollSchedule {
     /// Earliest scan for the next request, or 0 if the device has never been read.
     pub next_scan: u64,
     /// The scan in which the outstanding request was sent, if there is one.

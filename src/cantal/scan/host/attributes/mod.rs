@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use files::{list_entries, read_trimmed};
 use inventory::SysfsValueConversion::{self, IsUp, MultiplyBy, Unscaled};
-use inventory::{DevicePollSchedule, SysfsInventory};
+use inventory::{SysfsDevicePollSchedule, SysfsInventory};
 
 use crate::cantal::history::MetricHistory;
 use crate::cantal::scan::helper::{
@@ -96,7 +96,7 @@ impl SysfsCollector {
             self.discover();
         }
         for (index, (device_id, device)) in self.inventory.devices.iter_mut().enumerate() {
-            let DevicePollSchedule {
+            let SysfsDevicePollSchedule {
                 next_scan: next,
                 pending_since,
                 backoff,

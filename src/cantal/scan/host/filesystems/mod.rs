@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use remote::RemoteFilesystemPollStates;
+use remote::RemoteFilesystemPollTable;
 
 use crate::cantal::history::MetricHistory;
 use crate::cantal::scan::processes::has_hidepid;
@@ -55,7 +55,7 @@ const MAY_HANG_TYPE_PREFIXES: [&str; 17] = [
 
 /// A mounted file system whose usage is measured.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct MeasuredMount {
+struct DiskSpaceMonitoredMount {
     /// Device number, such as `8:1`, which identifies the file system.
     device_number: String,
     device: String,
@@ -69,7 +69,7 @@ struct MeasuredMount {
 
 /// Usage of a file system in the last scan.
 #[derive(Debug, Clone, Default)]
-pub struct FilesystemUsage {
+pub struct FilesystemSpaceSample {
     pub mount_point: String,
     /// Used space in bytes.
     pub used: u64,
@@ -86,32 +86,32 @@ pub struct FilesystemUsage {
 
 /// Collects the usage of all mounted local file systems.
 #[derive(Debug)]
-pub struct FilesystemCollector {
+pub struct FilesystemSpaceCollector {
     own_mountinfo: Option<OpenProcFile>,
     /// The mount table of PID 1. The agent's own mount table is not enough, because a service manager may
     /// present all file systems to the agent as read-only.
     init_mountinfo: Option<OpenProcFile>,
-    mounted: Vec<MeasuredMount>,
+    mounted: Vec<DiskSpaceMonitoredMount>,
     /// Whether each file system was read-only when it was first seen, by device number and mount point.
     initially_readonly: BTreeMap<(String, PathBuf), bool>,
-    pub remote: RemoteFilesystemPollStates,
-    pub disks: Vec<FilesystemUsage>,
+    pub remote: RemoteFilesystemPollTable,
+    pub disks: Vec<FilesystemSpaceSample>,
     /// Whether `/proc` is mounted with `hidepid`, so that users see only their own processes.
     pub hides_processes: bool,
 }
 
-impl FilesystemCollector {
+impl FilesystemSpaceCollector {
     /// Creates a collector from the open files `/proc/self/mountinfo` and `/proc/1/mountinfo`.
     pub fn new(
         own_mountinfo: Option<OpenProcFile>,
         init_mountinfo: Option<OpenProcFile>,
-    ) -> FilesystemCollector {
-        FilesystemCollector {
+    ) -> FilesystemSpaceCollector {
+        FilesystemSpaceCollector {
             own_mountinfo,
             init_mountinfo,
             mounted: Vec::new(),
             initially_readonly: BTreeMap::new(),
-            remote: RemoteFilesystemPollStates::default(),
+            remote: RemoteFilesystemPollTable::default(),
             disks: Vec::new(),
             hides_processes: false,
         }
@@ -158,7 +158,7 @@ impl FilesystemCollector {
             record("filesystem.files", space.files);
             record("filesystem.files_free", space.files_free);
             record("filesystem.readonly", u64::from(disk.is_readonly));
-            self.disks.push(FilesystemUsage {
+            self.disks.push(FilesystemSpaceSample {
                 mount_point: mount_point.into_owned(),
                 used: space.size.saturating_sub(space.free),
                 available: space.available,
@@ -190,7 +190,7 @@ impl FilesystemCollector {
         let remote = self.mounted.iter().filter(|disk| disk.may_hang);
         self.remote
             .set_mount_points(remote.map(|disk| &*disk.mount_point));
-        let initially_readonly = |disk: &MeasuredMount| {
+        let initially_readonly = |disk: &DiskSpaceMonitoredMount| {
             self.initially_readonly
                 .get(&disk.id())
                 .copied()
@@ -204,7 +204,7 @@ impl FilesystemCollector {
     }
 }
 
-impl MeasuredMount {
+impl DiskSpaceMonitoredMount {
     fn id(&self) -> (String, PathBuf) {
         (self.device_number.clone(), self.mount_point.clone())
     }
@@ -298,7 +298,7 @@ impl<'a> MountHierarchy<'a> {
 
 /// Returns the local file systems in `mountinfo`, each once, at its shortest mount point. `init_mountinfo` is
 /// the mount table of PID 1.
-fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<MeasuredMount> {
+fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<DiskSpaceMonitoredMount> {
     // A file system counts as read-only only if all its mounts are. A single writable mount, even a hidden
     // one, can fill the disk. Nix and ostree expose read-only mounts and write through other mounts.
     let (mut all_mounts_readonly, mut mount_points) = (BTreeMap::new(), BTreeMap::new());
@@ -332,7 +332,7 @@ fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<MeasuredMou
         if !is_local || is_credentials || has_type(&IMAGE_TYPES) || is_hidden() {
             return None;
         }
-        Some(MeasuredMount {
+        Some(DiskSpaceMonitoredMount {
             may_hang: type_may_hang(line) || tree.ancestors(line).any(type_may_hang),
             device_number: text(line.device_number),
             is_readonly: line.is_superblock_readonly
@@ -343,7 +343,7 @@ fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<MeasuredMou
             fs_type: text(line.fs_type),
         })
     });
-    let mut found: Vec<MeasuredMount> = Vec::new();
+    let mut found: Vec<DiskSpaceMonitoredMount> = Vec::new();
     for disk in candidates {
         let length = |mount_point: &Path| mount_point.as_os_str().len();
         match found

@@ -9,10 +9,10 @@ use crate::sys::fs::FileSystemSpace;
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]
-pub struct RemoteFilesystemPollStates(BTreeMap<PathBuf, RemoteFilesystemState>);
+pub struct RemoteFilesystemPollTable(BTreeMap<PathBuf, RemoteFilesystemPollStatus>);
 
 #[derive(Debug, Default)]
-struct RemoteFilesystemState {
+struct RemoteFilesystemPollStatus {
     /// The usage received since the last scan.
     space: Option<FileSystemSpace>,
     has_failed: bool,
@@ -21,7 +21,7 @@ struct RemoteFilesystemState {
     backoff: u64,
 }
 
-impl RemoteFilesystemPollStates {
+impl RemoteFilesystemPollTable {
     /// Takes the usage received since the last scan. Returns `None` if there is no response yet, and
     /// `Some(None)` if the last request failed.
     pub fn take(&mut self, mount_point: &Path) -> Option<Option<FileSystemSpace>> {

@@ -13,7 +13,7 @@ use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::cantal::history::MetricHistory;
 use crate::cantal::scan::MetricScanner;
-use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkOutcome, NamespaceFlags};
+use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use crate::sys::time::MonotonicTime;
 
 /// The opcode of the FUSE request that closing a file sends.
@@ -87,7 +87,7 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     let (file, mut server) = open_file_on_hung_fuse_mount(Path::new("/tmp/dead"));
     // Fork directly, because `Command::spawn` waits for execve(2) to finish. It would hang together with the
     // child on kernels that close a process's files before replacing its memory.
-    let ForkOutcome::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
+    let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         let _ = nix::unistd::execv(c"/bin/sleep", &[c"sleep", c"600"]);
         exit_now(127)
     };

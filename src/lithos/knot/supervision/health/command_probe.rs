@@ -10,7 +10,7 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
 use super::probe::ProbeOutcome;
 use crate::lithos::knot::message::describe_status;
-use crate::lithos::knot::planning::spec::{ContainerCredentials, ContainerProcessSpec};
+use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 
@@ -35,7 +35,7 @@ pub struct RunningProbeCommand {
 impl RunningProbeCommand {
     pub fn start(
         process: &ContainerProcessSpec,
-        ids: &ContainerCredentials,
+        ids: &ContainerUidGidSettings,
         deadline: Instant,
     ) -> io::Result<RunningProbeCommand> {
         let (empty_input, _) = process::pipe()?;

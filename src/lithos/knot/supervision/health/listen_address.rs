@@ -5,44 +5,44 @@ use std::net::SocketAddr;
 
 use crate::daemon::ready_notification;
 use crate::sys::capability;
-use crate::sys::listeners::ListenSocketOwnership;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkOutcome, NamespaceFlags};
+use crate::sys::listeners::ListenerOwnerCheckResult;
+use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// The results that the inspecting child can report. Its exit code is an index into this list.
-const OWNERSHIP_BY_EXIT_CODE: [ListenSocketOwnership; 4] = [
-    ListenSocketOwnership::Unknown,
-    ListenSocketOwnership::NoListener,
-    ListenSocketOwnership::Candidate,
-    ListenSocketOwnership::Other,
+const OWNERSHIP_BY_EXIT_CODE: [ListenerOwnerCheckResult; 4] = [
+    ListenerOwnerCheckResult::Unknown,
+    ListenerOwnerCheckResult::NoListener,
+    ListenerOwnerCheckResult::Candidate,
+    ListenerOwnerCheckResult::Other,
 ];
 
 /// Determines who owns the socket at `address`. The check runs as the container's user, because only that
 /// user may inspect the service's descriptors.
-pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenSocketOwnership {
+pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwnerCheckResult {
     let inspect = || {
         // Inspecting the descriptors of a process requires every capability that the process has, such as
         // `CAP_NET_BIND_SERVICE`. Raise the capabilities again after switching the user.
         let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
-        switched.map_or(ListenSocketOwnership::Unknown, |()| {
+        switched.map_or(ListenerOwnerCheckResult::Unknown, |()| {
             ready_notification::listener_owner(&address)
         })
     };
     let status = match process::fork(NamespaceFlags::empty()) {
-        Ok(ForkOutcome::Child) => {
+        Ok(ForkParentOrChild::Child) => {
             let ownership = inspect();
             let code = OWNERSHIP_BY_EXIT_CODE
                 .iter()
                 .position(|known| *known == ownership);
             process::exit_now(code.unwrap_or(0) as i32)
         }
-        Ok(ForkOutcome::Parent(child)) => process::wait(Some(child.pid), ChildWaitOptions::default()),
+        Ok(ForkParentOrChild::Parent(child)) => process::wait(Some(child.pid), ChildWaitOptions::default()),
         Err(e) => Err(e),
     };
     let reported = match status {
         Ok(Some((_, ChildWaitStatus::Exited(code)))) => OWNERSHIP_BY_EXIT_CODE.get(code as usize),
         _ => None,
     };
-    reported.copied().unwrap_or(ListenSocketOwnership::Unknown)
+    reported.copied().unwrap_or(ListenerOwnerCheckResult::Unknown)
 }
 
 /// Returns the address at which to probe the service. This is normally `default_address`. If that is a

@@ -22,7 +22,7 @@ use crate::lithos::knot::supervision::health::listen_address;
 use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 use crate::sys::connect;
 use crate::sys::fs::FileTimestamp;
-use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::listeners::ListenerOwnerCheckResult;
 use crate::sys::path::ConfinedRootDir;
 
 /// If `lithos_knot` wakes up this much later than scheduled, it is assumed to have been suspended or starved.
@@ -210,7 +210,7 @@ impl LivenessChecker {
 fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(
         listen_address::socket_owner(address, ids),
-        ListenSocketOwnership::Candidate | ListenSocketOwnership::Unknown
+        ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::Unknown
     )
 }
 

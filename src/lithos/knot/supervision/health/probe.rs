@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use super::command_probe::RunningProbeCommand;
 use super::listen_address;
 use crate::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};
-use crate::lithos::knot::planning::spec::{ContainerCredentials, ContainerProcessSpec};
-use crate::sys::listeners::ListenSocketOwnership;
+use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
+use crate::sys::listeners::ListenerOwnerCheckResult;
 use crate::sys::poll::FdPollCondition;
 use crate::sys::process::ChildWaitStatus;
 
@@ -25,7 +25,7 @@ pub enum ServiceProbe {
         ids: (u32, u32),
     },
     /// A command that has the environment, user and confinement of the service.
-    Command(Box<ContainerProcessSpec>, ContainerCredentials),
+    Command(Box<ContainerProcessSpec>, ContainerUidGidSettings),
 }
 
 impl fmt::Display for ServiceProbe {
@@ -146,7 +146,7 @@ fn service_address(address: SocketAddr, ids: (u32, u32)) -> Result<SocketAddr, P
     if !address.ip().is_loopback() {
         return Ok(address);
     }
-    let is_foreign = |address| listen_address::socket_owner(address, ids) == ListenSocketOwnership::Other;
+    let is_foreign = |address| listen_address::socket_owner(address, ids) == ListenerOwnerCheckResult::Other;
     let address = listen_address::find(address, |other| !is_foreign(other));
     if is_foreign(address) {
         Err(ProbeOutcome::Failed(

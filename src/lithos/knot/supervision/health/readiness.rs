@@ -7,7 +7,7 @@ use crate::daemon::ready_notification;
 use crate::lithos::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
 use crate::lithos::knot::supervision::health::listen_address;
 use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
-use crate::sys::listeners::ListenSocketOwnership;
+use crate::sys::listeners::ListenerOwnerCheckResult;
 
 /// Interval between readiness probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -142,15 +142,15 @@ impl ReadinessChecker {
 /// `preexisting_sockets`.
 fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_sockets: &[u64]) -> bool {
     let address = listen_address::find(address, |other| {
-        listen_address::socket_owner(other, ids) == ListenSocketOwnership::Candidate
+        listen_address::socket_owner(other, ids) == ListenerOwnerCheckResult::Candidate
     });
-    if ready_notification::listener_owner(&address) == ListenSocketOwnership::NoListener {
+    if ready_notification::listener_owner(&address) == ListenerOwnerCheckResult::NoListener {
         return false;
     }
     match listen_address::socket_owner(address, ids) {
-        ListenSocketOwnership::Candidate => true,
-        ListenSocketOwnership::NoListener | ListenSocketOwnership::Other => false,
-        ListenSocketOwnership::Unknown => {
+        ListenerOwnerCheckResult::Candidate => true,
+        ListenerOwnerCheckResult::NoListener | ListenerOwnerCheckResult::Other => false,
+        ListenerOwnerCheckResult::Unknown => {
             let sockets = ready_notification::listening_sockets(&address);
             sockets.iter().any(|socket| !preexisting_sockets.contains(socket))
                 && ready_notification::accepts_connection(&[address], CONNECT_TIMEOUT)

@@ -12,7 +12,7 @@ use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 use crate::vagga::selection::CompiledFileFilter;
-use crate::vagga::version::tree::{HashedFileAttributes, HashedFileTree};
+use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
 
 keys! {
     /// Copies or mounts files from another container, which is built first (a multi-stage build).
@@ -83,7 +83,7 @@ impl CopyFromContainerStep {
         let hashed_path = Path::new("/vagga/base/.roots").join(version).join("root");
         let relative_source = self.source.strip_prefix("/").unwrap_or(&self.source);
         let selection = CompiledFileFilter::from_rules(&self.rules).map_err(VersionHashError::failed)?;
-        let tree = HashedFileTree {
+        let tree = FileTreeToHash {
             root: &root,
             source: &self.source,
             hashed_path: if relative_source.as_os_str().is_empty() {
@@ -91,7 +91,7 @@ impl CopyFromContainerStep {
             } else {
                 hashed_path.join(relative_source)
             },
-            attributes: HashedFileAttributes::ModeAndOwner {
+            attributes: FileAttributesToHash::ModeAndOwner {
                 umask: None,
                 uid: None,
                 gid: None,

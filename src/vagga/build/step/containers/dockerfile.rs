@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::config::schema::RELATIVE;
 use crate::vagga::build::dockerfile::{self, without_project_mounts};
-use crate::vagga::build::state::DockerfileBuildState;
+use crate::vagga::build::state::DockerfileBuildTimeSettings;
 use crate::vagga::build::step::containers::from_image::FromImageStep;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
@@ -151,7 +151,7 @@ impl DockerfileInstructionStep {
                 if image != SCRATCH {
                     from_image(image, platform).build(b)?;
                 }
-                b.state.docker = Some(DockerfileBuildState::default());
+                b.state.docker = Some(DockerfileBuildTimeSettings::default());
             }
             DockerfileOperation::Stage => {
                 let docker = b.state.docker.get_or_insert_default();

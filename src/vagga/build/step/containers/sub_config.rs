@@ -17,7 +17,7 @@ keys! {
     /// Runs the build steps of a container defined in another configuration file.
     pub struct SubConfigStep {
         /// Location of the configuration file: the project, a container or a Git repository.
-        source: SubConfigSource = ConfigKeyDefault::Tag("Directory"),
+        source: SubConfigFileLocation = ConfigKeyDefault::Tag("Directory"),
         /// Path of the configuration file that defines the container.
         path: PathBuf as RELATIVE = "vagga.yaml",
         /// Name of the container in that file.
@@ -29,7 +29,7 @@ keys! {
 
 keys! {
     /// Location of the configuration file for `!SubConfig`.
-    pub enum SubConfigSource {
+    pub enum SubConfigFileLocation {
         /// The file is in the project.
         Directory,
         /// The file is in the image of this container.
@@ -58,9 +58,9 @@ keys! {
 impl BuildStep for SubConfigStep {
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let root = match &self.source {
-            SubConfigSource::Directory => None,
-            SubConfigSource::Container(name) => Some(e.image(name)?.1),
-            SubConfigSource::Git(git) => {
+            SubConfigFileLocation::Directory => None,
+            SubConfigFileLocation::Container(name) => Some(e.image(name)?.1),
+            SubConfigFileLocation::Git(git) => {
                 let opened = ConfinedRootDir::open(e.storage.checkout(git));
                 Some(opened.map_err(|error| VersionHashError::missing_or_failed(&git.url, &error))?)
             }
@@ -87,7 +87,7 @@ impl BuildStep for SubConfigStep {
     }
 
     fn project_files(&self) -> Vec<PathBuf> {
-        (self.source == SubConfigSource::Directory)
+        (self.source == SubConfigFileLocation::Directory)
             .then(|| self.path.clone())
             .into_iter()
             .collect()
@@ -97,9 +97,9 @@ impl BuildStep for SubConfigStep {
 impl SubConfigStep {
     fn included_steps(&self, b: &ImageBuilder) -> Result<Vec<SetupStep>, VaggaError> {
         let root = match &self.source {
-            SubConfigSource::Directory => b.project.root.clone(),
-            SubConfigSource::Container(name) => b.image_root(name)?,
-            SubConfigSource::Git(git) => b.storage.checkout(git),
+            SubConfigFileLocation::Directory => b.project.root.clone(),
+            SubConfigFileLocation::Container(name) => b.image_root(name)?,
+            SubConfigFileLocation::Git(git) => b.storage.checkout(git),
         };
         let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         self.steps(&root).map_err(|e| match e {

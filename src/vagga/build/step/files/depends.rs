@@ -6,7 +6,7 @@ use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 use crate::vagga::selection::{BuildStepFileFilter, CompiledFileFilter};
-use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
+use crate::vagga::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
 
 keys! {
     /// Rebuilds the container when these files change. Nothing is copied.
@@ -23,18 +23,18 @@ impl BuildStep for DependsStep {
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
         let root = e.project_root()?;
-        let tree = HashedFileTree {
+        let tree = FileTreeToHash {
             root: &root,
             source: &self.path,
             hashed_path: Path::new("/work").join(&self.path),
-            attributes: HashedFileAttributes::Executable,
+            attributes: FileAttributesToHash::Executable,
         };
         tree.hash(e, &selection)?;
         // For a symlink, the version hash covers only the target path. Track the target's contents
         // separately.
         if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
-            e.extra_inputs(|e| HashedFileTree { source, ..tree }.hash(e, &selection));
+            e.extra_inputs(|e| FileTreeToHash { source, ..tree }.hash(e, &selection));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use super::npm_config::NpmConfigStep;
 use super::{host_config, manifest, modules};
 use crate::vagga::build::alpine::{repository, system};
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 use crate::vagga::version;
 
@@ -115,13 +115,13 @@ pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<DetectedNpmTool
         // Install Node.js first, so that a distribution release that is too old is rejected before anything
         // is downloaded.
         b.install_features(&[
-            BaseDistroFeature::Node,
-            BaseDistroFeature::BuildTools,
-            BaseDistroFeature::NodeDev,
+            RequiredDistroTool::Node,
+            RequiredDistroTool::BuildTools,
+            RequiredDistroTool::NodeDev,
         ])?;
     }
     if b.state.distribution.is_some() && specs.iter().any(|spec| manifest::is_git_spec(spec)) {
-        b.install_features(&[BaseDistroFeature::Git])?;
+        b.install_features(&[RequiredDistroTool::Git])?;
     }
     b.mount_cache(Path::new(CACHE_DIR), Path::new("npm-cache"))?;
     write_user_config(b)?;
@@ -138,9 +138,9 @@ pub fn prepare_for_yarn(b: &mut ImageBuilder, specs: &[String]) -> Result<Detect
     if !lacks_npm || !config(b)?.install_node {
         return prepare(b, specs);
     }
-    b.install_features(&[BaseDistroFeature::BuildTools])?;
+    b.install_features(&[RequiredDistroTool::BuildTools])?;
     if specs.iter().any(|spec| manifest::is_git_spec(spec)) {
-        b.install_features(&[BaseDistroFeature::Git])?;
+        b.install_features(&[RequiredDistroTool::Git])?;
     }
     let packages = ["nodejs", "yarn"].map(String::from);
     b.with_distribution(|d, b| d.install(b, &packages))?;

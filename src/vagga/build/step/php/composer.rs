@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::composer_config::ComposerConfigStep;
 use crate::sys::fs::FileKind;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::build::guest;
 use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
@@ -81,15 +81,15 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<DetectedComposerTool, VaggaError>
     let config = config(b)?;
     let provide_feature = |b: &mut ImageBuilder, feature| b.install_features(&[feature]);
     if config.install_runtime {
-        provide_feature(b, BaseDistroFeature::Php)?;
+        provide_feature(b, RequiredDistroTool::Php)?;
         write_settings(b, &config)?;
     }
     if config.install_dev {
-        provide_feature(b, BaseDistroFeature::BuildTools)?;
-        provide_feature(b, BaseDistroFeature::PhpDev)?;
+        provide_feature(b, RequiredDistroTool::BuildTools)?;
+        provide_feature(b, RequiredDistroTool::PhpDev)?;
     }
     if b.state.distribution.is_some() {
-        provide_feature(b, BaseDistroFeature::Git)?;
+        provide_feature(b, RequiredDistroTool::Git)?;
     }
     link_runtime(b, &config)?;
     set_environment(b, &config);
@@ -102,10 +102,10 @@ fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result
     let existing = find_composer(b).map(|composer| composer.script);
     let feature = match (config.keep_composer, &existing) {
         // The distribution's package may have been installed as a build dependency only.
-        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => BaseDistroFeature::ComposerToKeep,
+        (true, Ok(script)) if script == Path::new("/usr/bin/composer") => RequiredDistroTool::ComposerToKeep,
         (_, Ok(_)) => return Ok(()),
-        (true, Err(_)) => BaseDistroFeature::ComposerToKeep,
-        (false, Err(_)) => BaseDistroFeature::Composer,
+        (true, Err(_)) => RequiredDistroTool::ComposerToKeep,
+        (false, Err(_)) => RequiredDistroTool::Composer,
     };
     match (b.state.distribution.is_some(), existing) {
         (true, _) => b.with_distribution(|d, b| d.ensure_feature(b, feature)),

@@ -15,7 +15,7 @@ use super::pip_config::PipConfigStep;
 use super::requirements::PipRequirementsFile;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// The major version of Python.
@@ -159,8 +159,8 @@ fn prepare(
     let config = config(b)?;
     b.install_features(required_features(&config, family))?;
     for (scheme, feature) in [
-        ("git+", BaseDistroFeature::Git),
-        ("hg+", BaseDistroFeature::Mercurial),
+        ("git+", RequiredDistroTool::Git),
+        ("hg+", RequiredDistroTool::Mercurial),
     ] {
         // Matches `git+https://…`, `-e git+…` and `name@git+…`.
         if requirements.iter().any(|r| r.contains(scheme)) {
@@ -191,22 +191,25 @@ fn prepare(
 }
 
 /// Returns the distribution features that pip always needs.
-fn required_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [BaseDistroFeature] {
+fn required_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [RequiredDistroTool] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, Some(_), _) => &[],
         // Few wheels are still available for Python 2, so the development files are always needed.
-        (.., PythonMajorVersion::Python2) => &[BaseDistroFeature::Python2, BaseDistroFeature::Python2Dev],
-        (.., PythonMajorVersion::Python3) => &[BaseDistroFeature::Python3, BaseDistroFeature::Pip3],
+        (.., PythonMajorVersion::Python2) => &[RequiredDistroTool::Python2, RequiredDistroTool::Python2Dev],
+        (.., PythonMajorVersion::Python3) => &[RequiredDistroTool::Python3, RequiredDistroTool::Pip3],
     }
 }
 
 /// Returns the additional distribution features that pip needs to build packages from source.
-fn source_build_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [BaseDistroFeature] {
+fn source_build_features(
+    config: &PipConfigStep,
+    family: PythonMajorVersion,
+) -> &'static [RequiredDistroTool] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, None, PythonMajorVersion::Python2) => &[],
-        (_, Some(_), _) => &[BaseDistroFeature::BuildTools],
+        (_, Some(_), _) => &[RequiredDistroTool::BuildTools],
         (_, None, PythonMajorVersion::Python3) => {
-            &[BaseDistroFeature::BuildTools, BaseDistroFeature::Python3Dev]
+            &[RequiredDistroTool::BuildTools, RequiredDistroTool::Python3Dev]
         }
     }
 }

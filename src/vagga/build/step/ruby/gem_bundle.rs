@@ -7,7 +7,7 @@ use super::gemfile::{lock_file, read_gemfiles, significant_lines};
 use super::gems::{prepare, provide_bundler, provide_feature, BIN_DIR};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -74,9 +74,9 @@ impl BuildStep for GemBundleStep {
         let files = read_gemfiles(&project, &self.gemfile).map_err(VaggaError::new)?;
         let gem = prepare(b)?;
         if b.state.distribution.is_some() {
-            provide_feature(b, BaseDistroFeature::Https)?;
+            provide_feature(b, RequiredDistroTool::Https)?;
             if files.iter().any(|(_, text)| uses_git(text)) {
-                provide_feature(b, BaseDistroFeature::Git)?;
+                provide_feature(b, RequiredDistroTool::Git)?;
             }
         }
         provide_bundler(b, &gem)?;

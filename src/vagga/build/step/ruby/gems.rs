@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::gem_config::GemConfigStep;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::BaseDistroFeature;
+use crate::vagga::build::distro::RequiredDistroTool;
 use crate::vagga::build::guest;
 use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
@@ -32,7 +32,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     }
 }
 
-pub fn provide_feature(b: &mut ImageBuilder, feature: BaseDistroFeature) -> Result<(), VaggaError> {
+pub fn provide_feature(b: &mut ImageBuilder, feature: RequiredDistroTool) -> Result<(), VaggaError> {
     b.install_features(&[feature])
 }
 
@@ -47,9 +47,9 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
     let config = config(b)?;
     if config.install_ruby {
         b.install_features(&[
-            BaseDistroFeature::BuildTools,
-            BaseDistroFeature::Ruby,
-            BaseDistroFeature::RubyDev,
+            RequiredDistroTool::BuildTools,
+            RequiredDistroTool::Ruby,
+            RequiredDistroTool::RubyDev,
         ])?;
     }
     let gem = config.gem_exe.clone().unwrap_or_else(|| "/usr/bin/gem".into());
@@ -112,7 +112,7 @@ pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError
         return Ok(());
     }
     if config(b)?.install_ruby {
-        provide_feature(b, BaseDistroFeature::Bundler)
+        provide_feature(b, RequiredDistroTool::Bundler)
     } else {
         b.run(&InContainerBuildCommand::new([
             gem,

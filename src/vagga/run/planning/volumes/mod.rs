@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::container::dev::GENERATED_FILES_DIR;
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{dev, MountOpSource, MountOperation};
+use crate::container::{dev, BindMountSource, MountOperation};
 use crate::sys::mount::MountFlags;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
@@ -22,7 +22,7 @@ pub const PROJECT_MOUNT_POINT: &str = "/work";
 
 /// The source of a container's `/etc/hosts` or `/etc/resolv.conf`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NameResolutionFileSource<'a> {
+pub enum DnsConfigFileOrigin<'a> {
     /// The host's file at this path.
     Host(&'a Path),
     /// A generated file with these contents.
@@ -30,7 +30,7 @@ pub enum NameResolutionFileSource<'a> {
 }
 
 /// The host paths and settings needed to build a container's mount operations.
-pub struct ContainerMountInputs<'a> {
+pub struct ContainerMountPlanParams<'a> {
     /// The project directory, which is mounted at `/work`.
     pub project: &'a Path,
     /// The cache directory, for `!CacheDir`.
@@ -40,17 +40,17 @@ pub struct ContainerMountInputs<'a> {
     /// Directory of the vagga binary.
     pub binary_dir: &'a Path,
     /// The source of `/etc/resolv.conf`, or `None` if the host has no such file.
-    pub resolv_conf: Option<NameResolutionFileSource<'a>>,
+    pub resolv_conf: Option<DnsConfigFileOrigin<'a>>,
     /// The source of `/etc/hosts`, or `None` if the host has no such file.
-    pub hosts: Option<NameResolutionFileSource<'a>>,
+    pub hosts: Option<DnsConfigFileOrigin<'a>>,
     /// Returns the root of the current image of the named container.
-    pub image: &'a dyn Fn(&str) -> Result<MountOpSource, VaggaError>,
+    pub image: &'a dyn Fn(&str) -> Result<BindMountSource, VaggaError>,
     /// Returns the directory to mount for a persistent volume, given its mount point.
-    pub persistent: &'a dyn Fn(&Path, &PersistentVolumeOptions) -> Result<MountOpSource, VaggaError>,
+    pub persistent: &'a dyn Fn(&Path, &PersistentVolumeOptions) -> Result<BindMountSource, VaggaError>,
     /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
     pub image_volumes: &'a BTreeMap<PathBuf, PersistentVolumeOptions>,
     /// The directory to mount at `~/.cache` when the command uses the fallback home directory.
-    pub home_cache: Option<MountOpSource>,
+    pub home_cache: Option<BindMountSource>,
     /// The storage directories that are hidden or protected inside the project mount.
     pub cover: &'a MaskedProjectDirs,
     /// Whether the command gets read access to the hidden storage directories.
@@ -82,7 +82,7 @@ pub enum DefaultMountConvention {
 pub fn mount_operations(
     container: &VaggaContainerConfig,
     command_volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
-    sources: &ContainerMountInputs<'_>,
+    sources: &ContainerMountPlanParams<'_>,
 ) -> Result<Vec<MountOperation>, VaggaError> {
     let mut volumes = match sources.convention {
         DefaultMountConvention::Vagga => default_volumes(),
@@ -127,7 +127,7 @@ pub fn mount_operations(
     ];
     if files
         .iter()
-        .any(|(_, file)| matches!(file, Some(NameResolutionFileSource::Generated(_))))
+        .any(|(_, file)| matches!(file, Some(DnsConfigFileOrigin::Generated(_))))
     {
         ops.push(MountOperation::Dir {
             path: GENERATED_FILES_DIR.into(),
@@ -151,7 +151,7 @@ pub fn mount_operations(
 fn home_cache(
     path: &Path,
     volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
-    sources: &ContainerMountInputs<'_>,
+    sources: &ContainerMountPlanParams<'_>,
 ) -> Vec<MountOperation> {
     let cache = Path::new(home::HOME_CACHE_DIR);
     let (Some(source), Some(VaggaVolumeConfig::Tmpfs(home_tmpfs))) = (&sources.home_cache, volumes.get(path))
@@ -202,18 +202,18 @@ pub fn has_private_shm(
 }
 
 /// Returns the operations that bind-mount a host file or a generated file read-only.
-fn host_file(target: &Path, file: NameResolutionFileSource<'_>) -> Vec<MountOperation> {
+fn host_file(target: &Path, file: DnsConfigFileOrigin<'_>) -> Vec<MountOperation> {
     let mut ops = Vec::new();
     let source = match file {
-        NameResolutionFileSource::Host(path) => MountOpSource::Host(path.into()),
-        NameResolutionFileSource::Generated(content) => {
+        DnsConfigFileOrigin::Host(path) => BindMountSource::Host(path.into()),
+        DnsConfigFileOrigin::Generated(content) => {
             let path = Path::new(GENERATED_FILES_DIR).join(target.file_name().unwrap_or_default());
             ops.push(MountOperation::File {
                 path: path.clone(),
                 mode: 0o644,
                 content: content.into(),
             });
-            MountOpSource::Root(path)
+            BindMountSource::Root(path)
         }
     };
     ops.push(MountOperation::Bind {
@@ -225,7 +225,7 @@ fn host_file(target: &Path, file: NameResolutionFileSource<'_>) -> Vec<MountOper
 }
 
 /// Returns the operations that mount `/dev`, `/proc`, `/sys` and `/work`.
-fn standard_mounts(sources: &ContainerMountInputs<'_>) -> Vec<MountOperation> {
+fn standard_mounts(sources: &ContainerMountPlanParams<'_>) -> Vec<MountOperation> {
     let mut ops = dev::minimal();
     ops.extend([
         MountOperation::Proc {
@@ -257,11 +257,11 @@ fn tmpfs_if_source_missing(op: MountOperation) -> MountOperation {
 }
 
 /// Returns whether `path` is missing from `image`.
-fn is_missing(image: &MountOpSource, path: &Path) -> bool {
+fn is_missing(image: &BindMountSource, path: &Path) -> bool {
     let root = match image {
-        MountOpSource::Host(root) => root.clone(),
-        MountOpSource::Beneath { dir, path } => dir.join(path.strip_prefix("/").unwrap_or(path)),
-        MountOpSource::Root(_) | MountOpSource::Detached(_) => return false,
+        BindMountSource::Host(root) => root.clone(),
+        BindMountSource::Beneath { dir, path } => dir.join(path.strip_prefix("/").unwrap_or(path)),
+        BindMountSource::Root(_) | BindMountSource::Detached(_) => return false,
     };
     let missing = ConfinedRootDir::open(root).and_then(|root| root.stat(path));
     missing.is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
@@ -314,7 +314,7 @@ fn check_target(path: &Path) -> Result<(), VaggaError> {
 fn mount(
     target: &Path,
     volume: &VaggaVolumeConfig,
-    sources: &ContainerMountInputs<'_>,
+    sources: &ContainerMountPlanParams<'_>,
 ) -> Result<Vec<MountOperation>, VaggaError> {
     let bind = |source, write| {
         vec![MountOperation::Bind {
@@ -330,7 +330,7 @@ fn mount(
         VaggaVolumeConfig::CacheDir(path) => {
             bind(cache_dir(path, sources)?, !masking::is_trusted_cache(path))
         }
-        VaggaVolumeConfig::VaggaBin => bind(MountOpSource::Host(sources.binary_dir.into()), false),
+        VaggaVolumeConfig::VaggaBin => bind(BindMountSource::Host(sources.binary_dir.into()), false),
         VaggaVolumeConfig::Empty => vec![MountOperation::Empty {
             target: target.into(),
             mode: 0,
@@ -353,13 +353,13 @@ fn mount(
 /// directories in it.
 fn writable_bind(
     target: &Path,
-    source: MountOpSource,
-    sources: &ContainerMountInputs<'_>,
+    source: BindMountSource,
+    sources: &ContainerMountPlanParams<'_>,
 ) -> Vec<MountOperation> {
     let host = match &source {
-        MountOpSource::Beneath { dir, path } => Some(dir.join(path)),
-        MountOpSource::Host(path) => Some(path.clone()),
-        MountOpSource::Root(_) | MountOpSource::Detached(_) => None,
+        BindMountSource::Beneath { dir, path } => Some(dir.join(path)),
+        BindMountSource::Host(path) => Some(path.clone()),
+        BindMountSource::Root(_) | BindMountSource::Detached(_) => None,
     };
     // Resolve symlinks, because they can also lead into a protected directory.
     let host = host.map(|path| std::fs::canonicalize(&path).unwrap_or(path));
@@ -394,8 +394,8 @@ fn tmpfs(target: &Path, options: &TmpfsVolumeOptions) -> Vec<MountOperation> {
 
 /// Resolves a bind mount source under `/work`, `/volumes/NAME` or `/vagga/root`. Symlinks cannot escape from
 /// these directories.
-fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountOpSource, VaggaError> {
-    let beneath = |dir: &Path, path: &Path| MountOpSource::Beneath {
+fn bind_source(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<BindMountSource, VaggaError> {
+    let beneath = |dir: &Path, path: &Path| BindMountSource::Beneath {
         dir: dir.into(),
         path: path.into(),
     };
@@ -406,7 +406,7 @@ fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountO
         return Ok(beneath(sources.project, rest));
     }
     if let Ok(rest) = path.strip_prefix("/vagga/root") {
-        return Ok(MountOpSource::Root(Path::new("/").join(rest)));
+        return Ok(BindMountSource::Root(Path::new("/").join(rest)));
     }
     let Ok(name) = path.strip_prefix("/volumes") else {
         return Err(setup_error(format!(
@@ -415,7 +415,7 @@ fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountO
     };
     for (volume, host) in sources.external {
         match name.strip_prefix(volume) {
-            Ok(rest) if rest.as_os_str().is_empty() => return Ok(MountOpSource::Host(host.clone())),
+            Ok(rest) if rest.as_os_str().is_empty() => return Ok(BindMountSource::Host(host.clone())),
             Ok(rest) => return Ok(beneath(host, rest)),
             Err(_) => {}
         }
@@ -432,7 +432,7 @@ fn bind_source(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountO
     )
 }
 
-fn cache_dir(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountOpSource, VaggaError> {
+fn cache_dir(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<BindMountSource, VaggaError> {
     if path.as_os_str().is_empty() {
         return Err(setup_error("cannot mount !CacheDir: the path must not be empty"));
     }
@@ -446,7 +446,7 @@ fn cache_dir(path: &Path, sources: &ContainerMountInputs<'_>) -> Result<MountOpS
             "cannot mount !CacheDir {path:?}: the path must not contain `..` or start with `./`"
         )));
     }
-    Ok(MountOpSource::Beneath {
+    Ok(BindMountSource::Beneath {
         dir: sources.cache.into(),
         path: path.into(),
     })

@@ -31,16 +31,16 @@ fn plan(
     let ops = mount_operations(
         container,
         &command_volumes,
-        &ContainerMountInputs {
-            home_cache: Some(MountOpSource::Host("/cache-of-home".into())),
+        &ContainerMountPlanParams {
+            home_cache: Some(BindMountSource::Host("/cache-of-home".into())),
             project: "/p".as_ref(),
             cache: "/c".as_ref(),
             external: &external,
             binary_dir: "/b".as_ref(),
-            resolv_conf: Some(NameResolutionFileSource::Host("/etc/resolv.conf".as_ref())),
-            hosts: Some(NameResolutionFileSource::Host("/etc/hosts".as_ref())),
-            image: &|name| Ok(MountOpSource::Host(PathBuf::from("/i").join(name))),
-            persistent: &|_, p| Ok(MountOpSource::Host(PathBuf::from("/v").join(&p.name))),
+            resolv_conf: Some(DnsConfigFileOrigin::Host("/etc/resolv.conf".as_ref())),
+            hosts: Some(DnsConfigFileOrigin::Host("/etc/hosts".as_ref())),
+            image: &|name| Ok(BindMountSource::Host(PathBuf::from("/i").join(name))),
+            persistent: &|_, p| Ok(BindMountSource::Host(PathBuf::from("/v").join(&p.name))),
             image_volumes: &BTreeMap::new(),
             cover: &MaskedProjectDirs::default(),
             reads_storage: false,

@@ -15,7 +15,7 @@
 
 use std::time::Instant;
 
-use super::member::{ServiceGroupMember, ServiceLifecycleState, ServiceSupervisionRules};
+use super::member::{ServiceGroupMember, ServiceLifecyclePhase, ServiceSupervisionRules};
 use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
 use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
 use crate::cli::units::duration;
@@ -39,7 +39,7 @@ impl ServiceGroupStateMachine {
     pub fn may_start(&self, child: usize) -> bool {
         self.members
             .get(child)
-            .is_some_and(|m| m.state == ServiceLifecycleState::Starting)
+            .is_some_and(|m| m.state == ServiceLifecyclePhase::Starting)
     }
 
     /// Returns whether the shutdown has begun.
@@ -76,11 +76,11 @@ impl ServiceGroupStateMachine {
                 continue;
             };
             match (member.state, blocked_by) {
-                (ServiceLifecycleState::Waiting, None) => {
-                    member.state = ServiceLifecycleState::Starting;
+                (ServiceLifecyclePhase::Waiting, None) => {
+                    member.state = ServiceLifecyclePhase::Starting;
                     actions.push(ServiceGroupAction::Start(index));
                 }
-                (ServiceLifecycleState::Waiting, Some(names)) if announce => {
+                (ServiceLifecyclePhase::Waiting, Some(names)) if announce => {
                     actions.push(interactive_note(index, format!("waiting for {names}")));
                 }
                 _ => {}
@@ -118,11 +118,11 @@ impl ServiceGroupStateMachine {
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
-        let ServiceLifecycleState::Running { since, ready: false } = member.state else {
+        let ServiceLifecyclePhase::Running { since, ready: false } = member.state else {
             return Vec::new();
         };
         member.timeout_at = None;
-        member.state = ServiceLifecycleState::Running { since, ready: true };
+        member.state = ServiceLifecyclePhase::Running { since, ready: true };
         if stopping {
             return Vec::new();
         }
@@ -134,7 +134,7 @@ impl ServiceGroupStateMachine {
 
     pub(super) fn on_port_in_use(&self, child: usize) -> Vec<ServiceGroupAction> {
         let awaits_readiness = |m: &&ServiceGroupMember| {
-            matches!(m.state, ServiceLifecycleState::Running { ready: false, .. }) && !self.is_stopping()
+            matches!(m.state, ServiceLifecyclePhase::Running { ready: false, .. }) && !self.is_stopping()
         };
         let member = self.members.get(child).filter(awaits_readiness);
         let port = member.and_then(|m| m.rules.port.as_deref());
@@ -157,7 +157,7 @@ impl ServiceGroupStateMachine {
             return Vec::new();
         };
         let should_restart =
-            member.should_restart(status, member.state == ServiceLifecycleState::Terminating);
+            member.should_restart(status, member.state == ServiceLifecyclePhase::Terminating);
         if let Some(member) = self.members.get_mut(child) {
             member.last_exit = Some(describe_exit(status));
         }
@@ -297,23 +297,23 @@ impl ServiceGroupStateMachine {
         };
         member.timeout_at = None;
         match member.state {
-            ServiceLifecycleState::Backoff { .. } => {
-                member.state = ServiceLifecycleState::Starting;
+            ServiceLifecyclePhase::Backoff { .. } => {
+                member.state = ServiceLifecyclePhase::Starting;
                 vec![ServiceGroupAction::Start(child)]
             }
-            ServiceLifecycleState::Terminating => {
+            ServiceLifecyclePhase::Terminating => {
                 // Keep sending SIGKILL, because the first one only targets the command and not its whole
                 // container.
                 member.timeout_at = Some(now + grace + KILL_MARGIN);
                 vec![ServiceGroupAction::Signal(child, libc::SIGKILL)]
             }
-            ServiceLifecycleState::Running { .. } => {
+            ServiceLifecyclePhase::Running { .. } => {
                 let timeout = duration(member.rules.readiness_timeout.unwrap_or_default());
                 let reason = format!("is not ready after {timeout}");
                 if member.rules.restart == ServiceRestartPolicy::never {
                     return self.shut_down(child, &reason, exit::LAUNCHER, now);
                 }
-                member.state = ServiceLifecycleState::Terminating;
+                member.state = ServiceLifecyclePhase::Terminating;
                 member.timeout_at = Some(now + grace);
                 vec![
                     note(child, reason),

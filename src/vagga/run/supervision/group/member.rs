@@ -31,7 +31,7 @@ pub struct ServiceSupervisionRules {
 
 /// The lifecycle state of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ServiceLifecycleState {
+pub enum ServiceLifecyclePhase {
     /// The service is waiting for its dependencies to become ready.
     Waiting,
     /// The launcher has been asked to start the service.
@@ -63,7 +63,7 @@ pub struct ServiceGroupMember {
     pub name: String,
     /// PID of the most recent process, or 0 before the first start.
     pub pid: i32,
-    pub state: ServiceLifecycleState,
+    pub state: ServiceLifecyclePhase,
     pub rules: ServiceSupervisionRules,
     /// Whether the service is suspended until another service releases the terminal.
     pub waits_for_terminal: bool,
@@ -86,7 +86,7 @@ impl ServiceGroupMember {
         ServiceGroupMember {
             name: name.to_string(),
             pid: 0,
-            state: ServiceLifecycleState::Waiting,
+            state: ServiceLifecyclePhase::Waiting,
             rules,
             waits_for_terminal: false,
             timeout_at: None,
@@ -102,21 +102,21 @@ impl ServiceGroupMember {
     pub fn is_running(&self) -> bool {
         matches!(
             self.state,
-            ServiceLifecycleState::Running { .. } | ServiceLifecycleState::Terminating
+            ServiceLifecyclePhase::Running { .. } | ServiceLifecyclePhase::Terminating
         )
     }
 
     /// Returns whether the service has exited and no restart is scheduled.
     pub fn has_exited(&self) -> bool {
-        matches!(self.state, ServiceLifecycleState::Exited { .. })
+        matches!(self.state, ServiceLifecyclePhase::Exited { .. })
     }
 
     /// Returns whether the services that depend on this service can start.
     pub fn satisfies_dependents(&self) -> bool {
         matches!(
             self.state,
-            ServiceLifecycleState::Running { ready: true, .. }
-                | ServiceLifecycleState::Exited { success: true }
+            ServiceLifecyclePhase::Running { ready: true, .. }
+                | ServiceLifecyclePhase::Exited { success: true }
         )
     }
 
@@ -130,7 +130,7 @@ impl ServiceGroupMember {
             .rules
             .readiness_timeout
             .and_then(|time| now.checked_add(time));
-        self.state = ServiceLifecycleState::Running {
+        self.state = ServiceLifecyclePhase::Running {
             since: now,
             ready: self.rules.readiness_timeout.is_none() && !self.rules.job,
         };
@@ -160,20 +160,20 @@ impl ServiceGroupMember {
             .min(MAX_RESTART_DELAY);
         self.consecutive_restarts = (self.consecutive_restarts + 1).min(16);
         self.timeout_at = None;
-        self.state = ServiceLifecycleState::Backoff { until: now + delay };
+        self.state = ServiceLifecyclePhase::Backoff { until: now + delay };
         delay
     }
 
     /// Marks the service as exited and cancels its timer.
     pub fn mark_exited(&mut self, success: bool) {
         self.timeout_at = None;
-        self.state = ServiceLifecycleState::Exited { success };
+        self.state = ServiceLifecyclePhase::Exited { success };
     }
 
     /// Returns the time of the service's next restart or timeout.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            ServiceLifecycleState::Backoff { until } => Some(until),
+            ServiceLifecyclePhase::Backoff { until } => Some(until),
             _ => self.timeout_at,
         }
     }
@@ -183,8 +183,8 @@ impl ServiceGroupMember {
         self.timeout_at = self.timeout_at.map(|at| at + duration);
         self.started_at = self.started_at.map(|at| at + duration);
         match &mut self.state {
-            ServiceLifecycleState::Backoff { until: at }
-            | ServiceLifecycleState::Running { since: at, .. } => *at += duration,
+            ServiceLifecyclePhase::Backoff { until: at }
+            | ServiceLifecyclePhase::Running { since: at, .. } => *at += duration,
             _ => {}
         }
     }

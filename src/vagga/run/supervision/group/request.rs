@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use super::lifecycle::interactive_note;
-use super::member::{ServiceGroupMember, ServiceLifecycleState};
+use super::member::{ServiceGroupMember, ServiceLifecyclePhase};
 use super::{ServiceGroupAction, ServiceGroupStateMachine};
 
 /// A request to stop or restart one service.
@@ -28,7 +28,7 @@ impl ServiceGroupStateMachine {
         let is_waiting = |m: &ServiceGroupMember| {
             matches!(
                 m.state,
-                ServiceLifecycleState::Waiting | ServiceLifecycleState::Backoff { .. }
+                ServiceLifecyclePhase::Waiting | ServiceLifecyclePhase::Backoff { .. }
             )
         };
         let settled = |m: &ServiceGroupMember| m.satisfies_dependents() || m.has_exited() || is_waiting(m);
@@ -49,13 +49,13 @@ impl ServiceGroupStateMachine {
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
-        if (member.state, request) == (ServiceLifecycleState::Waiting, ServiceControlRequest::Restart) {
+        if (member.state, request) == (ServiceLifecyclePhase::Waiting, ServiceControlRequest::Restart) {
             // The service has not started yet. It will start when its dependencies are ready.
             return Vec::new();
         }
         member.pending_request = Some(request);
         if member.is_running() {
-            member.state = ServiceLifecycleState::Terminating;
+            member.state = ServiceLifecyclePhase::Terminating;
             member.timeout_at = Some(now + grace);
             return vec![ServiceGroupAction::Signal(child, libc::SIGTERM)];
         }
@@ -75,12 +75,12 @@ impl ServiceGroupStateMachine {
                 vec![interactive_note(child, "stopped".into())]
             }
             ServiceControlRequest::Restart if member.start_count == 0 && is_blocked => {
-                member.state = ServiceLifecycleState::Waiting;
+                member.state = ServiceLifecyclePhase::Waiting;
                 Vec::new()
             }
             ServiceControlRequest::Restart => {
                 member.timeout_at = None;
-                member.state = ServiceLifecycleState::Starting;
+                member.state = ServiceLifecyclePhase::Starting;
                 vec![ServiceGroupAction::Start(child)]
             }
         })
@@ -89,7 +89,7 @@ impl ServiceGroupStateMachine {
     /// If all remaining services are waiting for dependencies, marks them as exited. Their dependencies can
     /// never become ready.
     pub(super) fn cancel_blocked_services(&mut self) {
-        let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecycleState::Waiting;
+        let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecyclePhase::Waiting;
         if self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {
             self.members.iter_mut().for_each(|m| {
                 if is_waiting(m) {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::member::{ServiceGroupMember, ServiceLifecycleState};
+use super::member::{ServiceGroupMember, ServiceLifecyclePhase};
 use super::ServiceGroupStateMachine;
 
 /// A snapshot of one service's status, for display.
@@ -37,7 +37,7 @@ impl ServiceGroupStateMachine {
                 since: running_since(member),
                 is_down: matches!(
                     member.state,
-                    ServiceLifecycleState::Exited { success: false } | ServiceLifecycleState::Backoff { .. }
+                    ServiceLifecyclePhase::Exited { success: false } | ServiceLifecyclePhase::Backoff { .. }
                 ),
                 pid: member.is_running().then_some(member.pid),
                 restarts: member.start_count.saturating_sub(1),
@@ -48,31 +48,31 @@ impl ServiceGroupStateMachine {
     fn describe_state(&self, index: usize, member: &ServiceGroupMember) -> String {
         let last_exit = || member.last_exit.as_deref();
         match member.state {
-            ServiceLifecycleState::Waiting => match self.pending_dependencies(index) {
+            ServiceLifecyclePhase::Waiting => match self.pending_dependencies(index) {
                 Some(names) => format!("waiting for {names}"),
                 None => "waiting".into(),
             },
-            ServiceLifecycleState::Starting => "starting".into(),
-            ServiceLifecycleState::Running { .. } if self.is_stopping() => "stopping".into(),
-            ServiceLifecycleState::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
-            ServiceLifecycleState::Running { .. } if member.rules.readiness_timeout.is_some() => {
+            ServiceLifecyclePhase::Starting => "starting".into(),
+            ServiceLifecyclePhase::Running { .. } if self.is_stopping() => "stopping".into(),
+            ServiceLifecyclePhase::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
+            ServiceLifecyclePhase::Running { .. } if member.rules.readiness_timeout.is_some() => {
                 "ready".into()
             }
-            ServiceLifecycleState::Running { .. } => "running".into(),
-            ServiceLifecycleState::Terminating if member.pending_request.is_some() => "stopping".into(),
-            ServiceLifecycleState::Terminating => "readiness timeout, stopping".into(),
-            ServiceLifecycleState::Backoff { .. } => {
+            ServiceLifecyclePhase::Running { .. } => "running".into(),
+            ServiceLifecyclePhase::Terminating if member.pending_request.is_some() => "stopping".into(),
+            ServiceLifecyclePhase::Terminating => "readiness timeout, stopping".into(),
+            ServiceLifecyclePhase::Backoff { .. } => {
                 format!("{}, restarting", last_exit().unwrap_or("exited"))
             }
-            ServiceLifecycleState::Exited { success: true } => "finished".into(),
-            ServiceLifecycleState::Exited { success: false } => last_exit().unwrap_or("not started").into(),
+            ServiceLifecyclePhase::Exited { success: true } => "finished".into(),
+            ServiceLifecyclePhase::Exited { success: false } => last_exit().unwrap_or("not started").into(),
         }
     }
 }
 
 fn running_since(member: &ServiceGroupMember) -> Option<Instant> {
     match member.state {
-        ServiceLifecycleState::Running { since, .. } => Some(since),
+        ServiceLifecyclePhase::Running { since, .. } => Some(since),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::verwalter::distribution::ipc::RolloutSummary;
 use crate::verwalter::distribution::manifest::tests::sample_manifest;
-use crate::verwalter::distribution::messages::ActiveVersionStatus;
+use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 
 const fn at(millis: u64) -> MonotonicTime {
     MonotonicTime::from_millis(millis)
@@ -17,7 +17,7 @@ fn status_with(versions: [&str; 2]) -> ReleaseRolloutStatus {
         image_fraction: 1.0,
         error: None,
         scheduled: Some(version.into()),
-        active_version: Some(ActiveVersionStatus {
+        active_version: Some(ActiveAppVersionHealth {
             version: version.into(),
             state: RoleHealthLevel::Running,
             is_observed: false,

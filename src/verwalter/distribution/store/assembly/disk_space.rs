@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
 use crate::cli::units::size;
-use crate::image::description::ImageEntryAttributes;
-use crate::image::layout::{ImageBlockLayout, ImageEntryKind, ImageLayoutEntry};
+use crate::image::description::ImageFileExtraAttributes;
+use crate::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 use crate::sys::fs::space;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
@@ -63,12 +63,12 @@ pub fn check_free_space(
 }
 
 /// The size, content digest and attributes of a file. Files that are equal in all three can be hard-linked.
-pub type FileDedupKey = (u64, [u8; 32], ImageEntryAttributes);
+pub type FileDedupKey = (u64, [u8; 32], ImageFileExtraAttributes);
 
 /// Returns the deduplication key of `entry`, or `None` if it is not a regular file.
-pub fn dedup_key(entry: &ImageLayoutEntry) -> Option<FileDedupKey> {
+pub fn dedup_key(entry: &ImageLayoutFileNode) -> Option<FileDedupKey> {
     match entry.kind {
-        ImageEntryKind::File { size, content, .. } => Some((size, content, entry.attributes.clone())),
+        ImageFileKind::File { size, content, .. } => Some((size, content, entry.attributes.clone())),
         _ => None,
     }
 }

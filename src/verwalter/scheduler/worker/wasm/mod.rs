@@ -12,8 +12,8 @@ use wasmi::{
 };
 
 use super::outcome::{
-    validate_responses, validate_schedule, OperatorActionResponses, SchedulerOutputBuffer,
-    SchedulerResourceLimits, SchedulerRunOutcome,
+    validate_responses, validate_schedule, OperatorActionResponses, SchedulerLogTailBuffer,
+    SchedulerResourceLimits, SchedulerResultAndOutput,
 };
 
 /// The number of WebAssembly instructions that a module may execute per millisecond of its time limit. A
@@ -23,7 +23,7 @@ const FUEL_PER_MS: u64 = 200_000;
 const MAX_TABLE_ELEMENTS: usize = 1 << 20;
 
 /// The per-module state that host functions can access.
-struct WasmHostState {
+struct WasmLimitsAndPanic {
     limits: StoreLimits,
     /// The message that the module passed to `log_panic` before it aborted.
     panic_message: Option<String>,
@@ -31,7 +31,7 @@ struct WasmHostState {
 
 /// An instantiated WebAssembly module that is ready to be called.
 pub struct LoadedWasmModule {
-    store: Store<WasmHostState>,
+    store: Store<WasmLimitsAndPanic>,
     instance: Instance,
     memory: Memory,
     limits: SchedulerResourceLimits,
@@ -48,7 +48,7 @@ impl LoadedWasmModule {
         }
         let engine = Engine::new(Config::default().consume_fuel(true));
         let module = wasmi::Module::new(&engine, module).map_err(|e| e.to_string())?;
-        let host = WasmHostState {
+        let host = WasmLimitsAndPanic {
             limits: StoreLimitsBuilder::new()
                 .memory_size(limits.memory)
                 .table_elements(MAX_TABLE_ELEMENTS)
@@ -81,8 +81,8 @@ impl LoadedWasmModule {
     }
 
     /// Runs the module's `scheduler` function with the JSON input `state`.
-    pub fn run(&mut self, state: &str) -> SchedulerRunOutcome {
-        let (mut log, mut responses) = (SchedulerOutputBuffer::default(), OperatorActionResponses::new());
+    pub fn run(&mut self, state: &str) -> SchedulerResultAndOutput {
+        let (mut log, mut responses) = (SchedulerLogTailBuffer::default(), OperatorActionResponses::new());
         let schedule = self.call("scheduler", state).and_then(|result| {
             let Value::Object(mut result) = result else {
                 return Err(
@@ -101,7 +101,7 @@ impl LoadedWasmModule {
                  {\"schedule\": {…}}",
             )?)
         });
-        SchedulerRunOutcome {
+        SchedulerResultAndOutput {
             schedule,
             responses,
             log: log.take(),
@@ -133,7 +133,7 @@ impl LoadedWasmModule {
                  configuration directory"
         })?;
         let describe =
-            |e: Error, store: &mut Store<WasmHostState>| describe_wasm_error(&e, store, self.limits);
+            |e: Error, store: &mut Store<WasmLimitsAndPanic>| describe_wasm_error(&e, store, self.limits);
         let input_ptr = alloc.call(&mut *store, length).map_err(|e| describe(e, store))?;
         let written = self
             .memory
@@ -165,14 +165,14 @@ impl LoadedWasmModule {
     }
 }
 
-fn refuel(store: &mut Store<WasmHostState>, limits: SchedulerResourceLimits) -> Result<(), String> {
+fn refuel(store: &mut Store<WasmLimitsAndPanic>, limits: SchedulerResourceLimits) -> Result<(), String> {
     let fuel = (limits.time.as_millis() as u64).saturating_mul(FUEL_PER_MS);
     store.set_fuel(fuel).map_err(|e| e.to_string())
 }
 
 fn describe_wasm_error(
     error: &Error,
-    store: &mut Store<WasmHostState>,
+    store: &mut Store<WasmLimitsAndPanic>,
     limits: SchedulerResourceLimits,
 ) -> String {
     let panic_message = store.data_mut().panic_message.take();
@@ -197,7 +197,7 @@ fn describe_wasm_error(
 
 /// Creates a linker with the functions that a module may import from `env`: `log_panic`, and the math
 /// functions that compilers expect the host to provide.
-fn linker(engine: &Engine) -> Result<Linker<WasmHostState>, Error> {
+fn linker(engine: &Engine) -> Result<Linker<WasmLimitsAndPanic>, Error> {
     let mut linker = Linker::new(engine);
     linker.func_wrap("env", "log_panic", log_panic)?;
     linker.func_wrap("env", "pow", f64::powf)?;
@@ -214,7 +214,7 @@ fn linker(engine: &Engine) -> Result<Linker<WasmHostState>, Error> {
 }
 
 fn log_panic(
-    mut caller: Caller<'_, WasmHostState>,
+    mut caller: Caller<'_, WasmLimitsAndPanic>,
     message: i32,
     length: i32,
     file: i32,

@@ -119,7 +119,7 @@ pub fn conditional_scheduler(offset: usize, byte: u8, text: &str, other: &str) -
     assemble_module(&["scheduler"], &code.concat(), &format!("{text}{other}"))
 }
 
-fn run(module: &[u8], state: &Value) -> SchedulerRunOutcome {
+fn run(module: &[u8], state: &Value) -> SchedulerResultAndOutput {
     let mut module = LoadedWasmModule::load(module, LIMITS).unwrap();
     module.check_exports("scheduler").unwrap();
     module.run(&state.to_string())

@@ -16,7 +16,7 @@ use crate::vagga::selection::{
     is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError,
 };
 use crate::vagga::version::strip_work_prefix;
-use crate::vagga::version::tree::{link_target, HashedFileAttributes, HashedFileTree};
+use crate::vagga::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
 
 /// Access and modification time given to copied files, so that images do not depend on when the project was
 /// checked out.
@@ -151,11 +151,11 @@ impl CopyStep {
         let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
         let project = e.project_root()?;
         let target = project_symlink_target(&project, relative);
-        let tree = HashedFileTree {
+        let tree = FileTreeToHash {
             root: &project,
             source: target.as_deref().unwrap_or(relative),
             hashed_path: self.source.clone(),
-            attributes: HashedFileAttributes::ModeAndOwner {
+            attributes: FileAttributesToHash::ModeAndOwner {
                 umask: (!self.preserve_permissions).then_some(self.umask),
                 uid: self.owner_uid,
                 gid: self.owner_gid,
