@@ -12,7 +12,7 @@ pub struct ProcStatUnitConstants {
 
 impl ProcStatUnitConstants {
     /// Converts milliseconds since boot to milliseconds since the Unix epoch.
-    pub fn to_unix_millis(&self, since_boot: u64) -> u64 {
+    pub fn to_unix_millis(self, since_boot: u64) -> u64 {
         self.boot_time.saturating_mul(1000).saturating_add(since_boot)
     }
 }

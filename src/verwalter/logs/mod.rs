@@ -33,7 +33,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use self::marker::{DeploymentLogMarker, DeploymentLogPosition};
-use crate::sys::calendar::{self, UtcDateTime};
+use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{try_lock_file, FileLock};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;

@@ -31,7 +31,6 @@ use self::outcome::SchedulerResultAndOutput;
 #[cfg(feature = "wasm")]
 use self::wasm::LoadedWasmModule;
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
-use crate::sys::calendar;
 use crate::sys::descriptors::take_inherited;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRootDir;

@@ -17,7 +17,7 @@ pub mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use files::{list_entries, read_trimmed};
+use files::list_entries;
 use inventory::SysfsValueConversion::{self, IsUp, MultiplyBy, Unscaled};
 use inventory::{SysfsDevicePollSchedule, SysfsInventory};
 

@@ -121,11 +121,11 @@ impl<'a> GitCommandRunner<'a> {
         }
         if self.proxies {
             // Git reads some proxy variables only in lower case.
-            drop(command.envs(proxies::all(&|name| std::env::var(name).ok())))
+            command.envs(proxies::all(&|name| std::env::var(name).ok()));
         } else {
             proxies::PROXY_VARIABLES.iter().for_each(|name| {
                 command.env_remove(name).env_remove(name.to_ascii_uppercase());
-            })
+            });
         }
         if arguments.first() != Some(&"clone") {
             // Use the bare clone itself, even if a `.git` entry has been planted in it.
