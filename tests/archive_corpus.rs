@@ -88,7 +88,8 @@ fn replays_deb_corpus() {
     });
 }
 
-/// Parses each file as both a package and an index, like the fuzz target.
+/// Parses each file in the fuzz corpus both as an Alpine package (APK) and as a package index, as the fuzz
+/// target does.
 #[test]
 fn replays_apk_corpus() {
     for_each_corpus_file("apk", |path| {

@@ -100,7 +100,7 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
     for n in 0..1000 {
         let mut client = TcpStream::connect(harness.address).unwrap();
         // A third of the clients send nothing, a third send a partial request, and a third send a complete
-        // one.
+        // request.
         if n % 3 > 0 {
             client.write_all(b"GET /a HTTP/1.1\r\n").unwrap();
         }
@@ -122,15 +122,15 @@ fn serves_thousand_clients_and_survives_fd_exhaustion() {
         assert_eq!(&head, b"HTTP/1.1 200 OK");
     }
 
-    // At its connection limit, the server closes an idle connection to serve one more client. Afterwards the
-    // server is idle, so its event loop must not wake up before the timeout.
+    // The server has reached its connection limit, so it closes an idle connection to serve one more client.
+    // Afterwards the server has no work, so its event loop must not wake up before the timeout.
     harness.round_trip();
     assert_eq!(harness.server.connection_count(), 1000);
     let before = MonotonicTime::now();
     harness.run_once(Duration::from_millis(100));
     assert!(harness.events.is_empty() && MonotonicTime::now() >= before + Duration::from_millis(100));
 
-    // Lower the limit so that the next descriptor allocation fails.
+    // Lower the process's file descriptor limit, so that the next attempt to open a descriptor fails.
     let late = unconnected_socket();
     let next = unconnected_socket().as_raw_fd() as u64;
     setrlimit(Resource::RLIMIT_NOFILE, next, hard).unwrap();
@@ -188,6 +188,6 @@ fn request_costs_three_syscalls_on_each_side() {
     let count = |name: &str| between.lines().filter(|line| line.contains(name)).count();
     let calls = ["epoll_wait(", "recvfrom(", "sendto("].map(count);
     assert_eq!(calls, [200; 3], "{between}");
-    // Allow a few extra calls, because the allocator may request memory once.
+    // Allow a few extra system calls, because the allocator may request memory once.
     assert!(count("(") < 605, "{between}");
 }

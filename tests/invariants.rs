@@ -1,7 +1,8 @@
-//! Source-level checks for invariants that must hold at many call sites. Each check has an allowlist of
+//! Checks the source code for rules that must hold at many call sites. Each check has an allowlist of
 //! exceptions, so a new call site that bypasses a safeguard fails the test.
 //!
-//! Invariants whose entry points are listed in a table in the code are tested elsewhere:
+//! For some rules, a table in the code lists all the places where the rule applies. Those rules are tested
+//! elsewhere:
 //!
 //! * Configuration keys that name files: `vagga/config/paths_tests.rs`.
 //! * API requests: `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`.
@@ -84,9 +85,9 @@ fn terminal_output_goes_through_sanitizer() {
     });
 }
 
-/// Source files that may build a host path by appending to the path of the project directory. This is unsafe
-/// in general, because a symlink in the project could point anywhere. Build steps must instead read files
-/// with `VaggaProject::read` or through a `ConfinedRootDir`.
+/// The source files that may build a path on the host by appending to the path of the project directory.
+/// Building a path this way is unsafe in general, because a symlink in the project could point anywhere.
+/// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
         "vagga/build/alpine/system.rs",
@@ -128,8 +129,8 @@ fn project_file_access_is_confined_to_project() {
     );
 }
 
-/// Files that may write a file in place, which leaves it half-written if the process is killed. Other code
-/// must use the atomic `sys::fs::replace`.
+/// The source files that may overwrite a file in place, which leaves the file half-written if the process is
+/// killed. All other code must use the atomic `sys::fs::replace`.
 const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     (
         "cantal/history/persistence.rs",

@@ -8,11 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Module pairs that may import each other, because keeping related code in one file is worth the cycle.
+/// The pairs of modules that may import each other. For these pairs, keeping related code in one file matters
+/// more than avoiding an import cycle.
 const ALLOWED_CYCLES: [&str; 3] = [
-    // The API's index page lists the routes and is itself a route.
+    // In cantal, `api` and `page` import each other, because the API's index page lists the routes and is
+    // itself a route.
     "cantal: api and page",
-    // Each build step keeps its configuration keys, version hashing and build logic in one file.
+    // In vagga, the `build` module has import cycles, because each build step keeps its configuration keys,
+    // version hashing and build logic in one file.
     "vagga: build and storage",
     "vagga: build and version",
 ];
@@ -21,8 +24,8 @@ const ALLOWED_CYCLES: [&str; 3] = [
 /// its imports do not count as a cycle. See `vagga_config_does_not_call_build_code`.
 const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/config/steps.rs";
 
-/// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
-/// Test code is exempt.
+/// The library modules that the tools (vagga, lithos, cantal and verwalter) share, from the lowest level to
+/// the highest. Each module may import only the modules listed before it. Test code is exempt.
 const SHARED_LAYERS: [&str; 12] = [
     "sys",
     "config",
@@ -41,12 +44,14 @@ const SHARED_LAYERS: [&str; 12] = [
 /// Maps each `(importer, imported)` module pair to the source location of the first such import.
 type ModuleImportMap = BTreeMap<(String, String), String>;
 
-/// Returns the identifier after each occurrence of `prefix` in `line`, expanding `{…}` groups.
+/// Returns the identifier after each occurrence of `prefix` in `line`. If a `{…}` import list follows the
+/// prefix, returns every name in that list.
 fn imported_names<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut found = Vec::new();
     for (at, _) in line.match_indices(prefix) {
         let (before, rest) = (&line[..at], &line[at + prefix.len()..]);
-        // A path with a different number of `super::` segments refers to another module.
+        // Skip this match if the path has more `super::` segments than the searched prefix, because it then
+        // refers to another module.
         if before.ends_with("super::") || rest.starts_with("super::") {
             continue;
         }
@@ -209,7 +214,8 @@ fn assert_quoted_paths_exist(document: &str) -> usize {
     };
     let mut paths = 0;
     for path in quoted.filter(is_path) {
-        // `NAME` and `KIND` are placeholders for the files that the reader adds.
+        // In the paths that `CONTRIBUTING.md` mentions, `NAME` and `KIND` are placeholders for the names of
+        // files that a contributor adds.
         let fixed_parts = path
             .split('/')
             .take_while(|part| !part.contains("NAME") && *part != "KIND");

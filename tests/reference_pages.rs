@@ -18,16 +18,17 @@ use orchestration::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
-/// The configuration keys of one table in the reference manual, preceded by a prefix that is printed before
-/// each key name.
+/// The contents of one table in the reference manual: a prefix that is printed before each key name, and the
+/// configuration keys to list.
 type KeyTable = (&'static str, &'static [ConfigKeySchema]);
 
 struct ReferencePage {
     name: &'static str,
-    /// The schemas of the configuration values that are selected by a YAML tag, such as `!Tar`, and that this
-    /// manual page documents.
+    /// The schemas of the YAML-tagged configuration values, such as `!Tar`, that this page of the manual
+    /// documents.
     tagged: &'static [ConfigValueSchema],
-    /// Looks up a table by the name that is used in a `<!-- keys: … -->` marker.
+    /// Looks up the configuration keys of a table in the manual. The argument is the table name from a `<!--
+    /// keys: … -->` comment in the page.
     keys: fn(&str) -> Option<KeyTable>,
 }
 
@@ -132,7 +133,8 @@ fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> {
 /// `<!-- keys: … -->` comment in the manual page, for example `!Tar` or `container`.
 fn rows(name: &str, page: &ReferencePage) -> String {
     if let Some((prefix, keys)) = (page.keys)(name) {
-        // An upper bound of `i64::MAX` means no limit, so it is omitted.
+        // The schema uses an upper bound of `i64::MAX` to mean no limit, so remove that number from the
+        // table.
         return key_rows(prefix, keys.iter()).replace(&i64::MAX.to_string(), "");
     }
     let tag = tags(page).find(|v| name.strip_prefix('!') == Some(v.tag));

@@ -1,5 +1,5 @@
-//! Replays the template fuzz corpus, including every prefix of each template. Parsing and rendering must
-//! return either output or errors with a source location.
+//! Replays the template fuzz corpus. Each template is also tested truncated at every position. Parsing and
+//! rendering must return either output or errors with a source location.
 
 #![cfg(feature = "verwalter")]
 
@@ -25,8 +25,8 @@ fn every_template_prefix_renders_or_reports_location() {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).expect("text");
         let cut_offsets = text.char_indices().map(|(offset, _)| offset).chain([text.len()]);
-        // Test only the complete text of `loops.trm`, and not its prefixes. That template is slow in a debug
-        // build, and its prefixes add no coverage.
+        // Test `loops.trm` only as a whole, and not truncated. That template is slow in a debug build, and
+        // its truncated forms add no coverage.
         for offset in cut_offsets.filter(|offset| *offset == text.len() || name != "loops.trm") {
             match render(&name, &text[..offset], &variables) {
                 Ok(_) => rendered += 1,

@@ -1,7 +1,8 @@
 //! The `verwalter` executable, a thin wrapper around the library.
 #![cfg_attr(target_env = "gnu", no_main)]
 
-/// Entry point called by the C runtime. With glibc, the standard library obtains the arguments on its own.
+/// Entry point called by the C runtime. It takes no `argc` or `argv`, because with glibc the Rust standard
+/// library obtains the command-line arguments on its own.
 #[cfg(target_env = "gnu")]
 #[no_mangle]
 extern "C" fn main() -> i32 {

@@ -1,4 +1,4 @@
-//! Decides which clients may read command lines, which often contain passwords.
+//! Decides which HTTP clients may read the command lines of processes. Command lines often contain passwords.
 
 use std::borrow::Cow;
 
@@ -7,12 +7,12 @@ use super::state::MonitoringAgentState;
 use crate::cluster::{auth, ClockReading};
 use crate::http::HttpRequest;
 
-/// The view of the process list that a client gets.
+/// The level of detail in which an HTTP client may see the process list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProcessListAccessLevel {
-    /// Complete command lines.
+    /// The client sees the complete command line of each process.
     Full,
-    /// Program names only.
+    /// The client sees only the program name of each process, without arguments.
     Restricted,
 }
 
@@ -33,8 +33,8 @@ impl ProcessListAccessLevel {
         }
     }
 
-    /// Returns `process` as the client may see it. The restricted view replaces the command line with the
-    /// kernel's name for the process. The first argument is not safe to show, because many servers overwrite
+    /// Returns `process` as the client may see it. With restricted access, the command line is replaced by
+    /// the kernel's process name (`comm`). Even `argv[0]` is not safe to show, because many servers overwrite
     /// it with their whole command line.
     pub fn view(self, process: &ProcessSnapshot) -> Cow<'_, ProcessSnapshot> {
         if self == ProcessListAccessLevel::Full || process.cmdline.is_empty() {

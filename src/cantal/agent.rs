@@ -39,10 +39,10 @@ const GOSSIP_TOKEN: u64 = 1;
 const SIGNAL_TOKEN: u64 = 2;
 /// Poller token of the child process that writes the history to disk.
 const STORAGE_TOKEN: u64 = 3;
-/// Start of the poller token range for carbon connections.
+/// The first of the poller tokens that are reserved for connections to carbon (Graphite) servers.
 const FIRST_CARBON_TOKEN: u64 = 100;
-/// The purpose string that is included in the MAC of gossip packets. Other daemons use the same cluster key
-/// with different purpose strings, so their messages are not valid as gossip.
+/// The domain separation string that is included in the MAC of gossip packets. Other daemons use the same
+/// cluster key with different strings, so their messages are not valid as gossip packets.
 const MAC_PURPOSE: &str = "cantal";
 /// Maximum number of packets to read per loop iteration, so that other work is not starved.
 const MAX_PACKETS_PER_ITERATION: usize = 100;
@@ -55,8 +55,8 @@ const MAX_DAY_HISTORY_BYTES: usize = 24 << 20;
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(5);
 /// Interval between checks for changes to this node's IP addresses and cluster keys.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of scans after which the agent has finished starting up. The agent then returns the code pages and
-/// memory that only startup needed to the kernel.
+/// Number of metric scans after which the agent has finished starting up. At that point, the agent releases
+/// the code pages and memory that were only needed during startup.
 const WARMUP_SCANS: u64 = 5;
 
 /// The monitoring daemon, which owns the sockets, the poller and the agent's state.
@@ -66,8 +66,8 @@ pub struct MonitoringAgent {
     poller: EpollPoller,
     server: HttpServer,
     fan_out: QueryFanOut,
-    /// GraphQL subscriptions, grouped by the process list access level that each client had when it
-    /// connected.
+    /// GraphQL subscriptions, in two sets: clients that may read the command lines of processes, and clients
+    /// that may not. A client's access level is determined when it connects.
     subscriptions: [(ProcessListAccessLevel, GraphqlSubscriptions); 2],
     /// POST requests that are waiting to be handled, one per loop iteration.
     queued_requests: VecDeque<(http::HttpConnectionId, http::HttpRequest)>,
@@ -166,7 +166,8 @@ impl MonitoringAgent {
         Ok(agent)
     }
 
-    /// Restores the history, alerts and peer addresses that the previous run saved to the storage directory.
+    /// Restores the metric history, alerts and peer addresses that the agent saved to the storage directory
+    /// before its restart.
     fn restore(&mut self, now: ClockReading) {
         let Some(dir) = &self.options.storage else {
             return;
@@ -317,8 +318,9 @@ impl MonitoringAgent {
 
     /// Handles pending HTTP events.
     ///
-    /// History queries are slow, so each call handles at most one POST request. The next scan and requests
-    /// for the list of live nodes are therefore delayed by at most one query.
+    /// Queries of the metric history arrive as POST requests and are slow, so each call handles at most one
+    /// POST request. At most one query can therefore delay the next metric scan or a request for the list of
+    /// live nodes.
     fn serve(&mut self, now: ClockReading) {
         while let Some((id, event)) = self.server.next_event() {
             match event {
@@ -360,8 +362,8 @@ impl MonitoringAgent {
         self.refresh_addresses_and_keys();
     }
 
-    /// Announces this node's departure and saves the history. The departure is announced again afterwards, in
-    /// case the first packet was lost.
+    /// Tells the peers that this node is leaving the cluster, and saves the metric history. The announcement
+    /// is repeated after saving, in case the first packet was lost.
     fn shut_down(&mut self) {
         let now = self.clock.read();
         self.announce_departure(now);
@@ -434,8 +436,8 @@ impl MonitoringAgent {
         }
     }
 
-    /// Collects all metrics and schedules the next scan. If a scan overruns its interval, the missed scans
-    /// are skipped.
+    /// Runs a scan, which collects all metrics once, and schedules the next scan. If a scan takes longer than
+    /// the scan interval, the missed scans are skipped.
     fn scan(&mut self) {
         let now = self.clock.read();
         let expected = self.last_scan.to_wall_time(now.monotonic);
@@ -480,7 +482,7 @@ impl MonitoringAgent {
         }
         self.next_scan = after.next_multiple(self.options.interval);
         if self.state.scan.scan_count() == WARMUP_SCANS {
-            // A failure is harmless: the process only keeps using more memory.
+            // A failure to release memory is harmless: the agent just keeps using more memory.
             let _ = memory::release_unused();
         }
     }

@@ -27,15 +27,15 @@ use crate::cluster::{ClockReading, MachineId};
 use crate::http::{protect, HttpRequest, HttpResponse};
 use crate::sys::time::{millis, UnixTime};
 
-/// Maximum number of query rules in one request.
+/// Maximum number of metric queries (entries of the `rules` object) in one request.
 const MAX_RULES: usize = 100;
 
 /// The result of handling an API request.
 pub enum AgentApiReply {
     /// The response can be sent immediately.
     Immediate(HttpResponse),
-    /// The query must be forwarded to all nodes. The variant holds the output format and this node's own
-    /// response.
+    /// The metric query must be forwarded to all other nodes. Holds the format of the merged response, and
+    /// the local node's response to the query.
     FanOut(FanOutResponseFormat, HttpResponse),
 }
 
@@ -60,7 +60,8 @@ struct AgentStatusResponse<'a> {
     id: Option<MachineId>,
     kernel: &'a str,
     name: &'a str,
-    /// The subnets given with `--network`. `verwalter_ctl join` reads this field to use the same subnets.
+    /// The subnets given with `--network`. `verwalter_ctl join` reads this field to configure a joining node
+    /// with the same subnets.
     networks: Vec<String>,
     num_peers: usize,
     num_stale: usize,
@@ -137,7 +138,7 @@ impl MonitoringAgentState {
                 ExpositionFormat::from_accept_header(request.headers.get("accept")),
                 now,
             ),
-            // `handle_request` handles these routes itself.
+            // Unreachable: `handle_request` handles these routes before it calls this function.
             CantalEndpoint::ClusterQuery(_) | CantalEndpoint::AddHost | CantalEndpoint::RemoveHost => {
                 HttpResponse::error(
                     500,
@@ -362,8 +363,8 @@ impl MonitoringAgentState {
             peers: Vec<GossipPeerJson<'a>>,
             pending: Vec<PendingPeerJson>,
             startup_time: UnixTime,
-            /// True if the agent has a cluster key. `None` if the agent is not in a cluster, in which case no
-            /// node can be added.
+            /// True if the agent has a cluster key (the cluster's shared secret). `None` if the agent is not
+            /// in a cluster, in which case it is not possible to add nodes.
             has_cluster_key: Option<bool>,
         }
         let gossip = self.gossip.iter();
@@ -467,7 +468,7 @@ mod tests {
             }
             let (status, body) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.gron"), "");
             assert!(status == 200 && body.starts_with(b"json = "), "{path}");
-            // Only series data is available as CBOR.
+            // Only endpoints that return time series support the CBOR format.
             let (status, _) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.cbor"), "");
             assert_eq!(status, if path == "/all_metrics.*" { 200 } else { 406 }, "{path}");
         }

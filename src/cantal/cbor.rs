@@ -1,7 +1,7 @@
 //! Encodes responses in the CBOR format of cantal 0.6.
 //!
-//! Each item is an array that starts with a numeric type tag. Series keys are byte strings in their canonical
-//! encoding.
+//! Each value, query result and chunk (list of samples) is a CBOR array that starts with a numeric type tag.
+//! A series key is a byte string that contains the canonical CBOR encoding of the series' labels.
 //!
 //! | item | encoding |
 //! |---|---|
@@ -31,7 +31,7 @@ fn encode_to_vec(write: impl FnOnce(&mut CborVecEncoder<'_>) -> CborEncodeResult
     bytes
 }
 
-/// Encodes the latest values and states as `{"metrics": [[key, ms, value]…]}`.
+/// Encodes the latest value of each numeric series and state metric as `{"metrics": [[key, ms, value]…]}`.
 pub fn encode_metrics(tips: &[LatestSeriesValue], states: &[LatestStateMetricValue]) -> Vec<u8> {
     encode_to_vec(|e| {
         e.map(1)?
@@ -199,7 +199,8 @@ mod tests {
         assert_eq!(encode_query_results(&values), expected);
     }
 
-    /// In CBOR, an empty sum is encoded as `[998]`, and any other empty query result as an empty list.
+    /// In a CBOR response, a sum over no series is encoded as the array `[998]`. Any other empty query result
+    /// is encoded as an empty list.
     #[test]
     fn empty_results_have_two_encodings() {
         let empty = |is_sum| MetricQueryResult::Series {

@@ -82,8 +82,9 @@ pub struct QueryFanOut {
 }
 
 impl QueryFanOut {
-    /// Creates a fan-out with no pending queries. `part` is the component ID of the HTTP client, which must
-    /// be unique among the servers and clients on `poller`.
+    /// Creates a `QueryFanOut` with no pending queries. `part` is the ID that distinguishes the I/O events of
+    /// its HTTP client from those of other HTTP servers and clients on `poller`, and must be unique among
+    /// them.
     pub fn new(poller: &EpollPoller, part: u8) -> QueryFanOut {
         QueryFanOut {
             client: HttpClient::new(poller, part),
@@ -247,8 +248,8 @@ fn extract_json_values(body: &[u8]) -> Result<Json, String> {
 /// The CBOR prefix `{"values":` that precedes the results in a `/query.cbor` response.
 const CBOR_VALUES_PREFIX: &[u8] = b"\xa1\x66values";
 
-/// Extracts the results from a node's CBOR response. Returns `None` unless they are exactly one well-formed
-/// item, because anything else would corrupt the merged response.
+/// Extracts the query results (the `values` field) from a node's CBOR response. Returns `None` unless the
+/// results are exactly one well-formed CBOR item, because anything else would corrupt the merged response.
 fn extract_cbor_values(result: &NodeQueryResult) -> Option<&[u8]> {
     let bytes = result.as_ref().ok()?.strip_prefix(CBOR_VALUES_PREFIX)?;
     let mut decoder = minicbor::Decoder::new(bytes);

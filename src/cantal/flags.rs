@@ -120,9 +120,11 @@ pub struct CantalAgentOptions {
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
     pub networks: Vec<IpSubnet>,
-    /// Host names under which browsers reach this node. The last name is displayed.
+    /// Host names under which web browsers can reach this node. The last name in the list is the node's
+    /// display name.
     pub names: Vec<String>,
-    /// The URL path prefix that a reverse proxy leaves in requests. May be empty.
+    /// The URL path prefix under which a reverse proxy serves the agent, if the proxy does not strip the
+    /// prefix from requests. May be empty.
     pub proxy_path: String,
     /// Interval between scans.
     pub interval: Duration,
@@ -226,7 +228,8 @@ impl CantalAgentOptions {
     }
 }
 
-/// Rejects options with which the agent could never reach a peer.
+/// Returns an error if the `--network` subnets conflict with the listen address or the `--join` addresses, so
+/// that the agent could never reach a peer.
 fn check_networks(networks: &[IpSubnet], host: IpAddr, join: &[SocketAddr]) -> Result<(), String> {
     let list = IpSubnet::list(networks);
     if let Some(address) = join

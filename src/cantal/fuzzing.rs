@@ -43,7 +43,8 @@ pub fn metric_files(bytes: &[u8]) {
     }
 }
 
-/// Runs a `/query` rule against a small history, and checks that the CBOR response is well-formed.
+/// Parses `bytes` as one metric query of a `/query` request and runs it against a small metric history.
+/// Checks that the CBOR response is well-formed.
 pub fn query(bytes: &[u8]) {
     let mut history = MetricHistory::new(LIMITS);
     for scan in 0..20 {
@@ -79,8 +80,8 @@ pub fn answers(bytes: &[u8]) {
     ])));
 }
 
-/// Decodes a history snapshot without its header line and digest. If the snapshot is accepted, checks that
-/// the history can still be written and read.
+/// Decodes `bytes` as the body of a saved metric history file, without the header line and the digest. If
+/// decoding succeeds, checks that the resulting history can still be written and read.
 pub fn snapshot(bytes: &[u8]) {
     let Some(mut history) = MetricHistory::decode(bytes, LIMITS, NOW) else {
         return;

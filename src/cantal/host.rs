@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::sys::interfaces;
 
-/// Desired file descriptor limit: three for each process on a large host.
+/// Desired limit on open file descriptors. It allows the agent to keep three files open for each monitored
+/// process on a large host.
 const DESIRED_FD_LIMIT: u64 = 524_288;
 
 /// Raises the file descriptor limit of this process as far as permitted, and returns the resulting limit.

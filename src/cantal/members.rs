@@ -20,8 +20,9 @@ struct RemoveHostRequest {
 }
 
 impl MonitoringAgentState {
-    /// Handles a request to add a peer address to the cluster. Without a cluster key any client may do this,
-    /// for compatibility with earlier versions, and requests from remote clients are logged.
+    /// Handles a request to add a peer address to the cluster. If no cluster key (shared secret) is
+    /// configured, any client may add an address, for compatibility with earlier versions. In that case,
+    /// requests from remote clients are logged.
     pub fn add_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
         if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {
@@ -46,8 +47,8 @@ impl MonitoringAgentState {
         }
     }
 
-    /// Handles a request to remove a node from the cluster. Without a cluster key, only local clients may do
-    /// this.
+    /// Handles a request to remove a node from the cluster. If no cluster key (shared secret) is configured,
+    /// only clients on this node may remove nodes.
     pub fn remove_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
         if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {

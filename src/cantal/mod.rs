@@ -62,8 +62,8 @@ const AGENT_SUBCOMMAND: MulticallSubcommand = MulticallSubcommand {
     main: run_agent,
 };
 
-/// Runs the command-line client, the scan helper or the agent, depending on the name of the executable.
-/// Returns the exit code.
+/// Runs one of the cantal programs, depending on the name of the executable: the command-line client, the
+/// agent, or the agent's helper process for blocking reads. Returns the exit code.
 pub fn main() -> i32 {
     let argv0 = std::env::args_os().next().unwrap_or_default();
     match Path::new(&argv0).file_name() {
@@ -106,7 +106,8 @@ fn run_agent() -> i32 {
     })
 }
 
-/// Returns the name and option tables of each cantal program, for the command-line reference.
+/// Returns the name of each cantal program with the tables of its options, for the command-line reference
+/// documentation.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference() -> Vec<(&'static str, String)> {
     use crate::cli::reference::tables;

@@ -1,4 +1,5 @@
-//! Limits log messages to one per minute and subject, so that a misbehaving client cannot fill the disk.
+//! Limits logging to one message per minute for each subject (kind of message), so that a misbehaving client
+//! cannot fill the disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use crate::sys::time::MonotonicTime;
 /// Minimum time between two log messages with the same subject.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Rate limiter for log messages. For each subject, it stores the time of the last message and the number of
-/// messages suppressed since.
+/// Rate limiter for log messages. For each subject (kind of message), it stores the time of the last logged
+/// message and the number of messages suppressed since then.
 #[derive(Debug, Default)]
 pub struct LogRateLimiter(BTreeMap<&'static str, (MonotonicTime, u64)>);
 

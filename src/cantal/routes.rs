@@ -1,5 +1,5 @@
-//! The routing table of the HTTP API. It is used to dispatch requests and to generate the API page and the
-//! OpenAPI document.
+//! The routing table of the HTTP API. It is used to dispatch requests, and to generate the HTML page that
+//! documents the API and the OpenAPI document.
 
 use super::fan_out::FanOutResponseFormat;
 use crate::http::{HttpRoute, HttpRouteTable};
@@ -31,7 +31,8 @@ pub enum CantalEndpoint {
     Prometheus,
     /// Queries the metric history of every node.
     ClusterQuery(FanOutResponseFormat),
-    /// Does nothing. cantal 0.5 required this request before a cluster-wide query.
+    /// Does nothing. Exists for compatibility, because cantal 0.5 required this request before a cluster-wide
+    /// query.
     StartRemote,
     /// The nodes that a cluster-wide query would be sent to.
     RemoteStats,
@@ -41,7 +42,7 @@ pub enum CantalEndpoint {
     Graphql,
     /// Firing and pending alerts.
     Alerts,
-    /// Recent node and alert events.
+    /// Recent changes in the status of nodes and alerts.
     Events,
 }
 
@@ -210,6 +211,6 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
 
 /// Format of the request body of a history query, as shown in the API documentation.
 const QUERY_BODY: &str = "{\"rules\": {NAME: RULE}}";
-/// Response formats that a client can select with the path extension.
+/// The JSON-based response formats. A client selects one by appending it to the URL path as a file extension.
 const JSON_FORMATS: &str = "json, pretty, gron";
 const CBOR_FORMATS: &str = "json, pretty, gron, cbor (as in 0.6)";

@@ -18,7 +18,8 @@ use crate::sys::time::MonotonicTime;
 
 /// The state of the cantal agent: metrics, history, alerts and cluster membership.
 pub struct MonitoringAgentState {
-    /// The kernel host name of this node, followed by the name that browsers use for it.
+    /// Two names of this node: the host name according to the kernel, and the name under which web browsers
+    /// reach the node.
     pub names: [String; 2],
     /// All host names under which browsers may access this agent.
     pub allowed_host_names: Vec<String>,
@@ -28,7 +29,7 @@ pub struct MonitoringAgentState {
     pub gossip: Option<GossipStateMachine>,
     /// Shared secret keys of the cluster.
     pub keys: ClusterKeyring,
-    /// Authentication challenges for requests that modify state.
+    /// Issues the single-use challenges with which clients authenticate state-changing requests.
     pub challenges: AuthChallengeIssuer,
     /// Exporter that sends metrics to Carbon (Graphite) servers.
     pub carbon: CarbonExporter,
@@ -92,8 +93,8 @@ impl MonitoringAgentState {
         events
     }
 
-    /// Records the number of firing alerts and the most severe alert as metrics, so that a single
-    /// cluster-wide query finds the unhealthy nodes.
+    /// Records the number of firing alerts and the most severe alert as metrics. A single cluster-wide metric
+    /// query can then find all unhealthy nodes.
     fn record_alerts(&mut self, now: ClockReading) {
         let firing = || self.alerts.local_alerts().filter(|alert| alert.is_firing);
         let count = MetricValue::Integer(firing().count() as i64);

@@ -28,8 +28,8 @@ const HISTORY_FILE: &str = "history";
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
 
-/// Statistics of the last successful history save, as shown by `/status`. The fields are in alphabetical
-/// order, as in the rest of that response.
+/// Statistics of the last successful save of the metric history, as shown in the `/status` response. The
+/// fields are in alphabetical order, like all other keys in that response.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct HistorySaveStats {
     #[serde(rename = "duration")]
@@ -82,7 +82,8 @@ pub struct MonitoringAgentStorage {
     token: u64,
     next_save_at: MonotonicTime,
     next_peer_check_at: MonotonicTime,
-    /// Peers loaded at startup. They are retained for a while, because unreachable peers may still come back.
+    /// The peer addresses that were loaded from disk at startup. They continue to be saved for a while even
+    /// if the peers do not respond, because unreachable peers may still come back.
     loaded_peers: SavedGossipPeers,
     /// Whether any peer has responded since startup.
     has_seen_peer: bool,
@@ -90,7 +91,8 @@ pub struct MonitoringAgentStorage {
     peers: SavedGossipPeers,
     /// The serialized alerts to save, or `None` if the alerts have not changed since startup.
     alerts: Option<Vec<u8>>,
-    /// Change counter of the alerts at the time they were serialized.
+    /// The alert manager's revision number when the alerts were last serialized. A different number means
+    /// that the alerts have changed.
     alerts_change: u64,
     /// Whether the next check must save even if the peers are unchanged, because the alerts have changed or
     /// the last save failed.
@@ -149,14 +151,14 @@ impl MonitoringAgentStorage {
         &self.loaded_peers
     }
 
-    /// Returns the serialized alerts that were firing before the agent started, or no bytes if there is no
-    /// such file.
+    /// Returns the saved JSON of the alerts that were firing before the agent restarted. Returns an empty
+    /// vector if no alerts file exists.
     pub fn load_alerts(&self) -> Vec<u8> {
         std::fs::read(self.file.with_file_name(ALERTS_FILE)).unwrap_or_default()
     }
 
-    /// Schedules the alerts to be saved at the next check if they have changed. `change` is the current
-    /// change counter of the alerts, and `text` serializes them.
+    /// Marks the alerts for saving if they have changed. `change` is the current revision number of the
+    /// alerts. `text` is called to serialize them.
     pub fn update_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         if change != self.alerts_change {
             (self.alerts, self.alerts_change, self.needs_save) = (Some(text()), change, true);
@@ -178,12 +180,14 @@ impl MonitoringAgentStorage {
         alerts.transpose().map(|_| size).map_err(alerts_error)
     }
 
-    /// Returns the peer list to save: the current peers in `saved`, merged with those loaded at startup.
+    /// Returns the peer list to write to disk. It combines the current peers, given in `saved`, with the
+    /// peers that were loaded at startup.
     fn merge_with_loaded_peers(&mut self, mut saved: SavedGossipPeers) -> SavedGossipPeers {
         let peers = &mut saved.ip_addresses;
         self.has_seen_peer |= !peers.is_empty();
         if self.has_seen_peer && peers.is_empty() {
-            // The last peer was removed from the cluster.
+            // All peers have been removed from the cluster, so also forget the addresses that were loaded at
+            // startup.
             self.loaded_peers.ip_addresses.clear();
         }
         peers.extend(&self.loaded_peers.ip_addresses);
@@ -192,8 +196,8 @@ impl MonitoringAgentStorage {
         saved
     }
 
-    /// Returns the peer list to write. Returns `None` if it is empty and no peer has been seen yet, so that
-    /// an existing file is preserved.
+    /// Returns the peer list to write to disk. Returns `None` if the list is empty and no peer has responded
+    /// since startup, so that an existing peers file is not overwritten.
     fn peers_to_save(&self) -> Option<&SavedGossipPeers> {
         (self.has_seen_peer || !self.peers.ip_addresses.is_empty()).then_some(&self.peers)
     }
@@ -343,7 +347,7 @@ mod tests {
         let (reopened, _) = MonitoringAgentStorage::open(&dir.0.join("new"), 7, &mut reloaded, now());
         assert_eq!(reopened.loaded_peers(), &peers());
         assert_eq!(reloaded.get(&[("metric", "x")]).unwrap().last(), (5, 0));
-        // Finishing without any peers must preserve the peers file.
+        // A shutdown without any known peers must not overwrite the existing peers file.
         assert_eq!(storage.finish(&history, SavedGossipPeers::default(), now()), None);
         assert_eq!(std::fs::read_dir(dir.0.join("new")).unwrap().count(), 2);
     }

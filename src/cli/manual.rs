@@ -30,8 +30,9 @@ pub fn page<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
 
 fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
-    // Add a `COMMAND` placeholder only if the program declares no positional arguments. A program that also
-    // accepts subcommands outside its table declares its own positional argument for them.
+    // Add a `COMMAND` placeholder to the synopsis only if the program declares no positional arguments. Some
+    // programs also accept subcommands that are not listed in `tool.commands`, and declare their own
+    // positional argument for the subcommand name.
     if !tool.commands.is_empty() && tool.positionals.is_empty() {
         text.push_str(" \\fICOMMAND\\fR [\\fIOPTIONS\\fR]");
     }

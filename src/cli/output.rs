@@ -1,8 +1,9 @@
 //! Safe output to stdout and stderr. These functions never panic and ignore a closed pipe.
 //!
-//! **All text output must go through this module**, which escapes control characters so that data from a
-//! project, a file or a network packet cannot control the terminal. `tests/invariants.rs` lists the exceptions and
-//! their reasons. Credentials in URLs are redacted on stderr, because it often ends up in logs.
+//! **All text output must go through this module.** It escapes control characters, so that data from a
+//! project, a file or a network packet cannot control the terminal. `tests/invariants.rs` lists the code that
+//! is exempt from this rule, with reasons. Credentials in URLs are redacted on stderr, because stderr often
+//! ends up in logs.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -88,8 +89,8 @@ fn needs_escaping(c: char) -> bool {
     c.is_control() && !matches!(c, '\n' | '\t')
 }
 
-/// Escapes all control characters except newlines and tabs in the form `\u001b`, which preserves the meaning
-/// of JSON output.
+/// Escapes all control characters except newlines and tabs. The escapes have the JSON form `\u001b`, so JSON
+/// output keeps its meaning.
 fn escape_controls(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escaping) {
         return text.into();
@@ -152,7 +153,8 @@ mod tests {
                 "\\u001b[1;31ma\\u001b[0m\n",
                 "\x1b[1;31ma\x1b[0m\n",
             ),
-            // A color that is never reset, and sequences that only start like a color sequence.
+            // The inputs are a color sequence that is never followed by a reset, and escape sequences that
+            // start like a color sequence but are not one.
             ("\x1b[8ma", "\\u001b[8ma", "\x1b[8ma\x1b[0m"),
             (
                 "\x1b[1\x1b[?1m\x1b]0;m",

@@ -1,7 +1,8 @@
 //! Parses a command line with `argparse` according to a table of options.
 //!
-//! Options are returned in the order given, and usage errors include a suggestion. `argparse` only receives
-//! valid UTF-8 and only writes to memory buffers.
+//! Options are returned in command-line order, and usage errors include a suggested correction. This module
+//! passes only valid UTF-8 to the `argparse` crate, and makes the crate write to memory buffers instead of
+//! stdout and stderr.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -99,8 +100,9 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
 
     /// Parses a simple command line without building the `argparse` parser, which is slow.
     ///
-    /// This function accepts only exact option names, and an option's value must be in the next argument. The
-    /// programs use this form when they invoke each other. Returns `None` if the full parser is needed.
+    /// This fast path accepts only exact option names, and an option's value must be in the next argument.
+    /// The project's programs use this form when they invoke each other. Returns `None` if the full parser is
+    /// needed.
     fn parse_fast_path(&self, args: &[String]) -> Option<ParsedArgs<K>> {
         if self
             .positionals
@@ -159,8 +161,9 @@ impl<K: Copy + PartialEq + 'static> CommandLineGrammar<'_, K> {
         })
     }
 
-    /// Rejects values of multi-value options that start with `-`. `argparse` accepts the argument after an
-    /// option as its value even if it is another option.
+    /// Returns a usage error if an option that takes several values was given a value that starts with `-`.
+    /// The check is needed because `argparse` always takes the argument after such an option as a value, even
+    /// if it is another option.
     fn reject_options_as_values(&self, parsed: ParsedArgs<K>) -> CliParseResult<K> {
         for flag in self
             .flags
@@ -428,8 +431,8 @@ mod tests {
         ];
         let mut fast_path_hits = 0;
         for n in 0..words.len().pow(4) {
-            // Each decimal digit of `n` selects one argument. Every prefix of the resulting command line is
-            // tested.
+            // Generate a command line by using each decimal digit of `n` as an index into `words`. Every
+            // prefix of that command line is tested.
             let digits = [n % 10, n / 10 % 10, n / 100 % 10, n / 1000];
             let line: Vec<String> = digits.iter().map(|d| words[*d].to_string()).collect();
             for length in 0..=line.len() {

@@ -45,8 +45,8 @@ pub fn tables<K>(tool: &CliProgramSpec<K>) -> String {
 
 /// Returns Markdown table rows for `command` and for each of its options that is not in `common`.
 ///
-/// Positional arguments that the program completes dynamically get no description, because their names are
-/// self-explanatory.
+/// A positional argument whose shell completions the program lists at run time gets no description, because
+/// the names of such arguments are self-explanatory.
 pub fn rows<K>(command: &CliSubcommandSpec<K>, common: &[CliOption<K>]) -> String {
     let words =
         std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(positional_usage));

@@ -17,7 +17,8 @@ pub(super) struct SubcommandInvocation {
     pub args: Vec<OsString>,
 }
 
-/// The command line of the running subcommand. Unset if the program was started under its own name.
+/// The command line of the program, if it runs as a subcommand (`lithos ps`). Unset if the program was
+/// started under its own name (`lithos_ps`).
 pub(super) static INVOCATION: OnceLock<SubcommandInvocation> = OnceLock::new();
 
 /// A program of a multi-call executable that is also available as a subcommand.
@@ -43,12 +44,14 @@ impl MulticallSubcommand {
     /// Replaces the current process with the program's own executable, which is installed in the same
     /// directory.
     ///
-    /// Daemons must be started this way. They re-execute `/proc/self/exe` with their original arguments, and
-    /// other programs, including older releases, recognize them by their process name and command line.
+    /// Daemons must be started with this method and not with `run`, for two reasons. A daemon re-executes
+    /// `/proc/self/exe` with its original arguments. Also, other programs, including older releases,
+    /// recognize a daemon by its process name and command line.
     pub fn exec(&self, parent: &str, args: &[OsString]) -> i32 {
         let tool = (self.tool)();
         set_invocation(&format!("{parent} {}", self.name), args);
-        // Print help and usage errors before `exec`, while the name that the user typed is still known.
+        // Handle `--help` and usage errors before `exec`. After `exec`, the messages could no longer show the
+        // command name as the user typed it.
         if let Err(exit) = tool.parse_process_args() {
             return exit;
         }
@@ -73,8 +76,8 @@ impl MulticallSubcommand {
 
     /// Returns the description of this subcommand for the parent command's help, man page and completions.
     ///
-    /// The subcommand may have its own commands, as in `lithos crypt encrypt`. These are described as one
-    /// positional argument, and their options are merged into one list.
+    /// The subcommand may have its own subcommands, such as `encrypt` in `lithos crypt encrypt`. The nested
+    /// subcommands are described as one positional argument, and their options are merged into one list.
     fn command(&self) -> CliSubcommandSpec<()> {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
@@ -107,8 +110,8 @@ impl MulticallSubcommand {
 /// Calls `main` as if `program` had been started with `args`. Usage lines show `typed_name`.
 pub fn run_as(program: &str, typed_name: &str, args: &[OsString], main: fn() -> i32) -> i32 {
     set_invocation(typed_name, args);
-    // Set the process name: `lithos_ps` uses it to recognize `lithos_cmd`, and `verwalter deploy` must not
-    // look like the daemon.
+    // Set the process name to that of the program being run. `lithos_ps` recognizes `lithos_cmd` processes by
+    // their name, and `verwalter deploy` must not be mistaken for the `verwalter` daemon.
     if let Ok(name) = CString::new(program) {
         let _ = nix::sys::prctl::set_name(&name);
     }
@@ -132,8 +135,8 @@ pub fn requests_documentation(args: &[OsString]) -> bool {
 // Command-line definitions hold `'static` slices, so combining definitions leaks a few kilobytes once per
 // process.
 impl<K: Copy + PartialEq> CliProgramSpec<K> {
-    /// Returns this definition with its option keys erased, so that definitions of different programs can be
-    /// combined.
+    /// Returns this command-line definition with the key type `K` of its options replaced by `()`, so that
+    /// the definitions of different programs can be combined.
     pub fn untyped(&self) -> CliProgramSpec<()> {
         let untyped_flags = |flags: &[_]| -> &'static [_] {
             let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
@@ -161,8 +164,8 @@ impl<K: Copy + PartialEq> CliProgramSpec<K> {
 }
 
 impl CliProgramSpec<()> {
-    /// Adds `subcommands` to the help, man page and completions. A subcommand replaces a command of the same
-    /// name and keeps that command's options.
+    /// Adds `subcommands` to the help, man page and shell completions. If a command with the same name is
+    /// already defined, the new subcommand replaces it and inherits its options.
     pub fn with_subcommands(self, subcommands: &[MulticallSubcommand]) -> CliProgramSpec<()> {
         let mut commands = self.commands.to_vec();
         let mut values = self.value_completions.to_vec();

@@ -28,8 +28,8 @@ pub struct CliOption<K> {
     pub repeat: bool,
     /// Description for the help text.
     pub help: &'static str,
-    /// Number of leading entries of `names` that shell completion suggests when the user has typed only `-`.
-    /// The other names are suggested once a letter is typed.
+    /// The number of names, from the start of `names`, that shell completion suggests when the user has typed
+    /// only `-`. The option's other names are suggested once a letter is typed.
     pub suggested_names: usize,
 }
 
@@ -100,8 +100,8 @@ pub enum ShellCompletionKind {
     /// The names of the files in a directory that end with a suffix, with the suffix removed. The first field
     /// is the directory, and the second is the suffix.
     NamesIn(&'static str, &'static str),
-    /// Names that only the program can list at run time. The field describes the kind of name. The program
-    /// provides its own shell completion for these names.
+    /// Names that only the program itself can list at run time, such as container names. The string describes
+    /// the kind of name. The program provides its own shell completion for these names.
     Dynamic(&'static str),
 }
 

@@ -1,7 +1,7 @@
 //! The command-line definition of a program.
 //!
-//! This module also handles the options that every program has: `--help`, `--version`, and `--man-page` and
-//! `--completion` for installation.
+//! This module also handles the options that every program has: `--help`, `--version`, `--man-page` and
+//! `--completion`. The last two print the man page and the shell completion scripts during installation.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -26,8 +26,8 @@ pub struct CliSubcommandSpec<K: 'static> {
     pub positionals: &'static [PositionalArg],
 }
 
-/// Content that appears only in a program's man page. It is plain text and needs no roff markup, provided
-/// that no line starts with a dot or a quote.
+/// Content that appears only in a program's man page. All strings are plain text without roff markup. No line
+/// may start with a dot or a quote, because roff would read it as a command.
 #[derive(Debug, Clone, Copy)]
 pub struct ManPageContent {
     /// Manual section: 1 for user commands, 8 for administration commands.
@@ -61,8 +61,8 @@ pub struct CliProgramSpec<K: 'static> {
     pub version_names: &'static [&'static str],
     /// Whether the version output starts with the program name.
     pub version_includes_name: bool,
-    /// Shell completions for option values, by placeholder name. Values that are not listed have no
-    /// completions.
+    /// Shell completions for option values. Each pair holds the value's placeholder name in the help text,
+    /// such as `FILE`, and its source of completions. Values that are not listed have no completions.
     pub value_completions: &'static [(&'static str, ShellCompletionKind)],
     /// Exit code for an invalid command line.
     pub usage_exit: i32,
@@ -104,8 +104,8 @@ const SUBCOMMAND_POSITIONALS: &[PositionalArg] = &[
 ];
 
 impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
-    /// Creates the definition of an administration command without options. Set the other fields with struct
-    /// update syntax.
+    /// Creates the command-line definition of an administration command (man page section 8) with no options.
+    /// Use struct update syntax to set the other fields.
     pub const fn new(name: &'static str, about: &'static str) -> CliProgramSpec<K> {
         CliProgramSpec {
             name,
@@ -191,7 +191,8 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         }
     }
 
-    /// Prints a usage error that the parser cannot detect, and returns the exit code.
+    /// Prints a usage error that the caller found after parsing the command line. Returns the exit code for
+    /// usage errors.
     pub fn usage_error(&self, message: &str) -> i32 {
         let flags = self.all_flags();
         print_stderr(&self.grammar(&flags).usage_error(message));

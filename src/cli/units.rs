@@ -1,7 +1,7 @@
 //! Formats sizes and durations for display in every tool.
 //!
-//! A value never contains a space, so it is one field for `awk` and `sort -h`. The web UI uses the same
-//! notation (`bytes` and `duration` in `http/page/live.js`).
+//! A formatted value never contains a space, so it is a single field for `awk` and `sort -h`. The web UI uses
+//! the same notation (see the functions `bytes` and `duration` in `http/page/live.js`).
 
 use std::time::Duration;
 

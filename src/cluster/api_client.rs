@@ -141,8 +141,8 @@ impl DaemonApiClient {
 
     /// Builds a signed GET request for `path`, which must not be percent-encoded.
     ///
-    /// The request is signed because the response may contain secrets. Replay is harmless, because an
-    /// eavesdropper has already seen the response.
+    /// The request is signed because the response may contain secrets. The signature can be replayed, but
+    /// that is harmless: an eavesdropper who captured the request has also seen the response.
     pub fn signed_get_request(&self, address: SocketAddr, path: &str) -> OutgoingHttpRequest {
         sign_get(get_request(address, path), self.key.as_ref(), path)
     }
@@ -165,7 +165,8 @@ impl DaemonApiClient {
                 .headers
                 .get("www-authenticate")
                 .and_then(auth::parse_challenge);
-            // A release 0.9 daemon sends no challenge, so sign an expiry time instead.
+            // A daemon of release 0.9 sends no authentication challenge. In that case, include an expiry time
+            // in the signature instead.
             let validity = challenge.map_or_else(signature_expiry, String::from);
             let method = "POST";
             let parts = SignedRequestParts {

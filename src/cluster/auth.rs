@@ -7,9 +7,9 @@
 //! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
-//! `SECONDS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
-//! every port of a host and therefore to every other site on that host. `/live.js` stores the token where
-//! only pages served from the same port can read it.
+//! `SECONDS` is the expiry as Unix time. The web UI's login token is not a cookie, because browsers send
+//! cookies to every port of a host, and therefore to every other site on that host. The web UI script
+//! `/live.js` stores the token in the browser so that only pages served from the same port can read it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,15 +20,16 @@ use super::{AuthChallengeIssuer, ClockReading, ClusterSecretKey, MAC_LEN};
 use crate::http::{HttpRequest, HttpResponse};
 use crate::sys::time::UnixTime;
 
-/// The purpose string that is included in the MAC of HTTP requests and logins. Packets and schedule fetches
-/// use different purpose strings, so a MAC for one use is not valid for another.
+/// The domain separation string that is included in the MAC of HTTP requests and web UI logins. UDP packets
+/// and requests for a schedule use different strings, so a MAC for one use is not valid for another.
 const HTTP_MAC_PURPOSE: &str = "verwalter-http";
 const SCHEDULE_MAC_PURPOSE: &str = "verwalter-fetch";
 /// The scheme prefix in the `Authorization` and `WWW-Authenticate` headers.
 const AUTH_SCHEME: &str = "Cluster ";
 /// The header in which the web UI sends its login token.
 const LOGIN_HEADER: &str = "Cluster-Login";
-/// The header that authenticates a daemon's request to fetch a schedule.
+/// The HTTP header with which one verwalter daemon authenticates its request to download the cluster's
+/// schedule from another.
 pub const SCHEDULE_HEADER: &str = "Cluster-Schedule";
 
 /// Lifetime of a web UI login token.
@@ -45,8 +46,8 @@ pub struct SignedRequestParts<'a> {
     pub body: &'a [u8],
 }
 
-/// Returns the `Authorization` header value for one request. `validity` is either a challenge or an expiry as
-/// Unix time in seconds.
+/// Returns the `Authorization` header value for one request. `validity` limits when the signature is
+/// accepted. It is either a single-use challenge from the server, or an expiry as Unix time in seconds.
 pub fn sign_request(key: &ClusterSecretKey, parts: SignedRequestParts<'_>, validity: &str) -> String {
     format!(
         "{AUTH_SCHEME}{validity}.{}",
@@ -57,8 +58,9 @@ pub fn sign_request(key: &ClusterSecretKey, parts: SignedRequestParts<'_>, valid
 
 /// Extracts the challenge from a `WWW-Authenticate` header value.
 ///
-/// Rejects any value that is not shaped like a challenge. Otherwise an untrusted server could send an expiry
-/// time and obtain a signature with a lifetime of its choice.
+/// Returns `None` if the value does not have the format of a challenge. Without this check, an untrusted
+/// server could send an expiry time in place of the challenge, and obtain a signature with a lifetime of its
+/// choice.
 pub fn parse_challenge(value: &str) -> Option<&str> {
     let is_plain = |text: &&str| {
         text.bytes()
@@ -70,10 +72,10 @@ pub fn parse_challenge(value: &str) -> Option<&str> {
         .filter(|text| text.contains('-'))
 }
 
-/// Returns the [`SCHEDULE_HEADER`] value for the schedule with the given hash.
+/// Returns the [`SCHEDULE_HEADER`] value that authorizes downloading the schedule with the given hash.
 ///
-/// The token has no expiry, so it does not depend on synchronized clocks. A replay only returns a schedule
-/// that was already sent.
+/// The token has no expiry, so it does not depend on synchronized clocks. An attacker who replays the token
+/// only obtains a schedule that was already sent over the network.
 pub fn schedule_token(key: &ClusterSecretKey, hash: &str) -> String {
     key.compute_mac(SCHEDULE_MAC_PURPOSE, hash.as_bytes()).to_hex()
 }
@@ -125,8 +127,8 @@ pub fn authenticate(
 
 /// Authenticates a request that changes state. Every request is allowed if the cluster has no key.
 ///
-/// Call this only once per request, because it consumes the request's challenge. The error is a 401 response
-/// with an explanation and a new challenge.
+/// Call this only once per request, because it marks the single-use challenge in the request's signature as
+/// used. The error is a 401 response with an explanation and a new challenge.
 pub fn authenticate_write(
     keys: &[ClusterSecretKey],
     challenges: &mut AuthChallengeIssuer,
@@ -149,8 +151,8 @@ pub fn authenticate_write(
     })
 }
 
-/// Verifies the signature of `request` against `keys` and returns the challenge or expiry that was signed.
-/// The error is a message for the user.
+/// Verifies the signature of `request` against `keys`. Returns the value that limits the signature's
+/// validity, which is either a single-use challenge or an expiry time. The error is a message for the user.
 fn verify_signature<'a>(
     keys: &[ClusterSecretKey],
     request: &'a HttpRequest,

@@ -1,7 +1,8 @@
 //! Single-use challenges that protect state-changing requests against replay.
 //!
-//! The daemon issues a challenge, and the client includes it in the request's MAC. The request is then valid
-//! only once, for one minute and for this daemon process, even if the clocks of client and daemon differ.
+//! The daemon issues a challenge, and the client includes it in the MAC of its request. The daemon accepts
+//! that request only once, only within one minute, and only in the process that issued the challenge. This
+//! works even if the clocks of client and daemon differ.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,10 +15,12 @@ use crate::sys::random;
 use crate::sys::time::MonotonicTime;
 
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
-/// Maximum number of used challenges to remember. Only clients that have the cluster key can add entries.
+/// Maximum number of used authentication challenges to remember for replay detection. Only clients that have
+/// the cluster key can add to this set.
 const MAX_USED_CHALLENGES: usize = 10_000;
 
-/// Issues and redeems the authentication challenges of this process. A challenge has the form `NUMBER-NONCE`.
+/// Issues single-use authentication challenges and checks that each is used only once. A challenge has the
+/// form `NUMBER-NONCE`, where `NONCE` identifies this process.
 #[derive(Debug)]
 pub struct AuthChallengeIssuer {
     /// A random value that distinguishes this process from other nodes and from earlier runs on this node.
@@ -25,7 +28,7 @@ pub struct AuthChallengeIssuer {
     /// Number of the most recently issued challenge. A challenge's number is its monotonic issue time in
     /// milliseconds, increased if necessary to exceed the previous number.
     last_issued: u64,
-    /// Numbers of the challenges that have already been redeemed.
+    /// The numbers of the challenges that a client has already used.
     used: BTreeSet<u64>,
     /// Challenges up to and including this number are rejected.
     expired_up_to: u64,

@@ -101,8 +101,8 @@ impl ClusterSecretKey {
         for (to, from) in personalization.iter_mut().zip(purpose.bytes()) {
             *to = from;
         }
-        // This cannot fail: a 64-byte key, an empty salt and a 16-byte personalization are all within
-        // BLAKE2b's limits.
+        // Creating the MAC cannot fail: a 64-byte key, an empty salt and a 16-byte personalization string are
+        // all within BLAKE2b's limits.
         let mut mac =
             match Blake2bMac::<U16>::new_with_salt_and_personal(Some(&self.0), &[], &personalization) {
                 Ok(mac) => mac,

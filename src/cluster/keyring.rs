@@ -1,7 +1,7 @@
 //! The set of cluster keys that a daemon accepts, with support for key rotation.
 //!
-//! The key file `FILE` may have the siblings `FILE.new` and `FILE.old`. Those keys verify packets but never
-//! sign them, which allows rotation without downtime:
+//! The directory of the key file `FILE` may also contain `FILE.new` and `FILE.old`. Those two keys are used
+//! to verify packets but never to sign them. This allows key rotation without downtime:
 //!
 //! 1. Write `FILE.new` on all nodes.
 //! 2. On each node, link `FILE` to `FILE.old` and rename `FILE.new` to `FILE`.
@@ -26,8 +26,8 @@ const ROTATION_SUFFIXES: [&str; 2] = [".new", ".old"];
 #[derive(Debug, Clone, Default)]
 pub struct ClusterKeyring {
     file: Option<PathBuf>,
-    /// True if a missing key file is not an error. This applies only until the file has been loaded for the
-    /// first time.
+    /// True if a missing key file is not an error. Once the key file has been loaded successfully, its
+    /// disappearance is an error.
     may_be_missing: bool,
     /// The accepted keys. The first key is the signing key.
     keys: Vec<ClusterSecretKey>,
@@ -82,8 +82,8 @@ impl ClusterKeyring {
 
     /// Reloads the key files if they have changed. Returns true if the keys were reloaded.
     ///
-    /// Fails if a key file is invalid, or is missing in the middle of a key rotation. The previous keys then
-    /// stay in use.
+    /// Fails if a key file is invalid, or if the main key file is briefly missing during a key rotation. The
+    /// previous keys then stay in use.
     pub fn reload(&mut self) -> Result<bool, String> {
         let Some(file) = &self.file else {
             return Ok(false);

@@ -1,5 +1,5 @@
-//! A seeded random number generator for delays and choices, which makes simulations reproducible. It is not
-//! suitable for secrets.
+//! A seeded random number generator, used for random delays and random choices. A fixed seed makes
+//! simulations reproducible. The generator is not suitable for secrets.
 
 /// A seeded SplitMix64 random number generator (Steele, Lea, Flood: Fast Splittable Pseudorandom Number
 /// Generators, 2014).

@@ -25,7 +25,7 @@ impl IpSubnet {
         texts.join(", ")
     }
 
-    /// Returns true if `ip` is in one of `subnets`. An empty list does not restrict anything.
+    /// Returns true if `ip` is in one of `subnets`, or if `subnets` is empty.
     pub fn allow(subnets: &[IpSubnet], ip: IpAddr) -> bool {
         subnets.is_empty() || subnets.iter().any(|subnet| subnet.contains(ip))
     }

@@ -20,8 +20,8 @@ use super::source::{ConfigSourceLocation, ConfigSourceMap};
 use super::suggest::closest;
 use super::value::ValidatedConfigValue;
 
-/// Maximum number of errors to collect from one document. More would not help the user, and locating each one
-/// scans the source text.
+/// Maximum number of errors to collect from one document. More errors would not help the user, and each error
+/// is expensive, because finding its location scans the source text.
 const MAX_PROBLEMS: usize = 100;
 
 /// Validates a YAML document against a schema and collects the errors.
@@ -536,7 +536,8 @@ impl<'a> SchemaValidator<'a> {
                 ConfigValueSchema::Text | ConfigValueSchema::Path(_)
             )
         ) {
-            // The parser locates an empty value at the next token, so point at the tag instead.
+            // The YAML parser reports the position of the next token for an empty value, so point the error
+            // at the tag instead.
             let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
             let text = format!("!{tag} needs a value; write it after the tag");
             return self.invalid_with_note(location, text, Some(format!("!{tag}: {}", variant.doc)));
@@ -551,8 +552,8 @@ impl<'a> SchemaValidator<'a> {
 
 /// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `NULL`.
 ///
-/// `Null` and `NULL` count as null only where the schema allows null. Elsewhere they remain strings, for
-/// compatibility with older configurations.
+/// The capitalized forms `Null` and `NULL` count as null only where the schema allows null. Elsewhere they
+/// remain strings, for compatibility with older configurations.
 fn is_null(ast: &Ast) -> bool {
     match ast {
         Ast::Null(..) => true,

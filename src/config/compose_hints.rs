@@ -2,8 +2,9 @@
 
 use super::schema::{ConfigStructSchema, YamlTagSchema};
 
-/// Hints for unknown keys. Each entry has three fields: the unknown key, a valid key of the mapping in which
-/// the hint applies, and the hint. The first matching entry is used.
+/// Hints for unknown keys in `vagga.yaml`. Each entry has three fields. The first is the unknown key. The
+/// second is a valid key that identifies the context: the hint applies only in mappings that allow this key.
+/// The third is the hint text. The first matching entry is used.
 #[rustfmt::skip]
 const KEY_HINTS: &[(&str, &str, &str)] = &[
     ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),
@@ -32,8 +33,9 @@ const HOST_NETWORK_HINT: &str =
     "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
      can map ports with `network`";
 
-/// Hints for unknown tags. Each entry has the unknown tag, a tag that is valid in the same position, and the
-/// hint.
+/// Hints for unknown YAML tags in `vagga.yaml`. Each entry has three fields. The first is the unknown tag.
+/// The second is a valid tag that identifies the context: the hint applies only where this tag is allowed.
+/// The third is the hint text.
 const TAG_HINTS: &[(&str, &str, &str)] = &[
     (
         "Run",

@@ -1,4 +1,5 @@
-//! Parses a YAML configuration file and its includes into a tree, using the quire parser.
+//! Parses a YAML configuration file and its included files into a tree, using the YAML parser of the `quire`
+//! crate.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -66,7 +67,8 @@ impl YamlDocument {
         reader.finish(tree)
     }
 
-    /// Returns the text and location of the top-level scalar `name`, which must be spelled with underscores.
+    /// Returns the text and location of the scalar value of the top-level key `name`. `name` must use
+    /// underscores instead of dashes.
     pub fn scalar(&self, name: &str) -> Option<(String, ConfigSourceLocation)> {
         let Some(Ast::Map(_, _, map)) = &self.tree else {
             return None;
@@ -85,8 +87,9 @@ impl YamlDocument {
         self.validated(map.get(name)?, kind)
     }
 
-    /// Validates one top-level key of a file whose full schema belongs to another tool. `name` must be
-    /// spelled with underscores.
+    /// Validates only the top-level key `name` and returns its value. Use this to read one setting from
+    /// another tool's configuration file without that tool's full schema. `name` must use underscores instead
+    /// of dashes.
     ///
     /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
     /// mapping.
@@ -106,8 +109,8 @@ impl YamlDocument {
             .transpose()
     }
 
-    /// Validates each entry of the top-level mapping `name` separately. Invalid entries have the value
-    /// `None`.
+    /// Validates each entry of the mapping under the top-level key `name` separately. Returns the key and
+    /// value of each entry, with `None` in place of an invalid value.
     pub fn top_level_entries(
         &self,
         name: &str,
@@ -152,8 +155,8 @@ impl YamlDocument {
             };
             let value_location = sources.location(&value.pos());
             location = match (current, value) {
-                // For a collection or an empty value, the key is a more useful location than the value's
-                // first line.
+                // If the value is a collection or is empty, return the location of its key. That is more
+                // useful in an error message than the value's first line.
                 (Ast::Map(..), Ast::Map(..) | Ast::Seq(..) | Ast::Null(..)) => {
                     sources.key_location(key, location, value_location)
                 }
@@ -170,8 +173,8 @@ impl YamlDocument {
         self.tree.as_ref().map_or(serde_json::Value::Null, json_view)
     }
 
-    /// Returns a fingerprint of the document's content, ignoring the top-level keys in `ignored_keys`
-    /// (spelled with dashes).
+    /// Returns a hash of the document's content that does not depend on comments or formatting. The top-level
+    /// keys in `ignored_keys` are left out. Those key names must use dashes instead of underscores.
     pub fn fingerprint(&self, ignored_keys: &[&str]) -> u64 {
         self.tree.as_ref().map_or(0, |ast| fingerprint(ast, ignored_keys))
     }
@@ -253,8 +256,8 @@ struct YamlDocumentLoader {
     /// If set, the directory that must contain all included files.
     include_root: Option<PathBuf>,
     sources: RefCell<ConfigSourceMap>,
-    /// The real values of the scalars that were replaced with placeholders before the text was passed to the
-    /// quire parser.
+    /// Scalars that the `quire` YAML parser cannot handle are replaced with placeholders before parsing. This
+    /// table holds their real values.
     scalars: RefCell<YamlPlaceholderTable>,
     problems: RefCell<Vec<ConfigDiagnostic>>,
     /// The chain of files currently being read, outermost first.
@@ -386,7 +389,8 @@ impl YamlDocumentLoader {
         }
     }
 
-    /// Records an error from quire, whose message has the form `INDEX:LINE:COLUMN: KIND Error: TEXT`.
+    /// Records an error from the `quire` YAML parser. The message has the form `INDEX:LINE:COLUMN: KIND
+    /// Error: TEXT`, where `INDEX` identifies the file in the source map.
     fn report_quire(&self, message: &str) {
         let mut parts = message.splitn(4, ':');
         let mut number = || parts.next().and_then(|p| p.trim().parse::<usize>().ok());
@@ -411,7 +415,8 @@ impl YamlDocumentLoader {
             .into_iter()
             .find_map(|(prefix, stage)| Some((stage, rest.strip_prefix(prefix)?)));
         let (stage, text) = known.unwrap_or((ConfigErrorStage::Parse, rest));
-        // quire reports a missing colon at the next token, so move the location back to the incomplete line.
+        // The `quire` parser reports a missing colon at the position of the next token. Move the location
+        // back to the line that lacks the colon.
         let location = if text.starts_with("Expected colon") {
             self.sources.borrow().missing_value_location(location)
         } else {
@@ -502,7 +507,7 @@ fn same_key(written: &str, expected: &str) -> bool {
 }
 
 /// Returns `path` without `.` components, or `None` if it is empty, is absolute or contains `..`. Used for
-/// both includes and mixins.
+/// the paths of YAML includes and of vagga's mixins (configuration files that are merged into `vagga.yaml`).
 pub fn normalize_relative(path: &Path) -> Option<PathBuf> {
     let mut plain = PathBuf::new();
     for component in path.components() {

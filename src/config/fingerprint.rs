@@ -28,7 +28,8 @@ impl Fnv1aHasher {
     }
 }
 
-/// Returns the fingerprint of `ast`, ignoring the top-level keys in `ignored_keys` (spelled with dashes).
+/// Returns a hash of the content of the YAML tree `ast`. The top-level keys in `ignored_keys` are left out.
+/// Those key names must use dashes instead of underscores.
 pub fn fingerprint(ast: &Ast, ignored_keys: &[&str]) -> u64 {
     let mut state = Fnv1aHasher(0xcbf2_9ce4_8422_2325);
     match ast {

@@ -1,9 +1,9 @@
 //! Generates a JSON Schema (draft 2020-12) from a configuration schema, for editors and external validators.
 //!
-//! The schema describes the *JSON view* of a document, in which tags are removed and scalars have the types
-//! of the YAML core schema. A tagged value is therefore valid if it matches any of the allowed tags. The JSON
-//! Schema accepts everything that our validator accepts, and slightly more, because it cannot see tags or
-//! included files.
+//! The schema describes a YAML document as it looks when converted to JSON: tags are removed, and scalars
+//! have the types of the YAML core schema. A tagged value is therefore valid if it matches the schema of any
+//! allowed tag. The JSON Schema accepts everything that the tools' own validator accepts. It also accepts
+//! slightly more, because it cannot see tags or included files.
 
 use serde_json::{json, Map, Value as Json};
 
@@ -14,8 +14,8 @@ use super::schema::{
 
 /// JSON types of all non-null scalars, for values that are read verbatim as strings.
 const SCALAR_TYPES: [&str; 3] = ["string", "number", "boolean"];
-/// Matches the name of a YAML file. An editor does not resolve `!*Include`, so it sees the file name in place
-/// of the included value.
+/// A regular expression that matches the name of a YAML file. A text editor that validates a configuration
+/// does not resolve the `!*Include` tag, so it sees a file name in place of the included value.
 const INCLUDED_FILE_PATTERN: &str = "\\.ya?ml$";
 
 /// Returns the JSON Schema for documents of type `kind`, with the URL `id` and the name `title`.
@@ -35,8 +35,8 @@ pub fn json_schema(id: &str, title: &str, kind: &ConfigValueSchema) -> Json {
     Json::Object(root)
 }
 
-/// Builds a JSON Schema. Each structure and tag set is identified by its memory address, defined once in
-/// `$defs` and referenced by name.
+/// Builds a JSON Schema. Each struct schema and each set of allowed YAML tags is defined once in `$defs` and
+/// referenced by name. Repeated uses of the same schema are recognized by its memory address.
 #[derive(Default)]
 struct JsonSchemaBuilder {
     definition_names: Vec<(*const (), String)>,
@@ -57,8 +57,9 @@ impl JsonSchemaBuilder {
                 let fraction = json!({ "type": "number", "minimum": 0, "maximum": max });
                 any_of(&[number(0, *max), fraction, string_matching(DURATION_PATTERN)])
             }
-            // An editor may read the octal mode `0755` as the decimal number 755. Use the octal digits of
-            // `max` as a decimal limit, so that the editor does not flag the mode as too large.
+            // A text editor that validates the file may read the octal mode `0755` as the decimal number 755.
+            // Use the octal digits of `max` as a decimal limit, so that the editor does not flag the mode as
+            // too large.
             ConfigValueSchema::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
             ConfigValueSchema::Digits => any_of(&[
                 json!({"type": "integer", "minimum": 0}),
@@ -92,8 +93,8 @@ impl JsonSchemaBuilder {
         }
     }
 
-    /// Returns the schema of a list. Items may be nested lists that `!*Unpack` flattens, and null counts as
-    /// an empty list.
+    /// Returns the JSON Schema of a list. An item may itself be a list, because the `!*Unpack` tag splices a
+    /// nested list into its parent. Null counts as an empty list.
     fn list(&mut self, element: &ConfigValueSchema, min_items: usize) -> Json {
         let element = self.kind(element);
         let items = any_of(&[element.clone(), json!({ "type": "array", "items": element })]);
@@ -183,7 +184,8 @@ impl JsonSchemaBuilder {
                         .collect::<Vec<_>>(),
                 ),
             };
-            // Required keys may come from a `<<` merge, which the JSON Schema cannot inspect.
+            // A YAML merge key (`<<`) may supply the required keys, and the JSON Schema cannot check that.
+            // Accept any mapping that has a merge key.
             let all_required = json!({ "allOf": required_keys.iter().map(either).collect::<Vec<_>>() });
             object["anyOf"] = json!([all_required, { "required": ["<<"] }]);
         }

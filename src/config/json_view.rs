@@ -1,4 +1,5 @@
-//! Converts a YAML document to the JSON that an editor validates against a JSON Schema.
+//! Converts a YAML document to JSON, in the way that a text editor does before it validates the document
+//! against a JSON Schema.
 //!
 //! Includes, merges and aliases are resolved, tags are removed, and scalars get the types of the YAML core
 //! schema.

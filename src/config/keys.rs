@@ -101,8 +101,8 @@ impl HasConfigSchema for BTreeMap<u16, u16> {
     const MISSING: ConfigKeyDefault = ConfigKeyDefault::Map;
 }
 
-/// Wraps the default value of a key in a `keys!` declaration, so that `value` can convert it to a
-/// `ConfigKeyDefault`. The wrapped value is either a literal or already a `ConfigKeyDefault`.
+/// Wraps the default value of a key in a `keys!` declaration. The wrapper's `value` method converts the
+/// default to a `ConfigKeyDefault`, whether it is a literal or already a `ConfigKeyDefault`.
 pub struct ConfigKeyDefaultConverter<T>(pub T);
 
 impl ConfigKeyDefaultConverter<bool> {
@@ -161,8 +161,8 @@ pub const fn split(
     keys.split_at(index)
 }
 
-/// Returns a copy of `keys` in which every key is optional and has no default. This suits configuration files
-/// that only extend other files.
+/// Returns a copy of `keys` in which every key is optional and has no default. Use this for a configuration
+/// file that only overrides some settings of another file.
 pub const fn without_defaults<const N: usize>(keys: &'static [ConfigKeySchema]) -> [ConfigKeySchema; N] {
     let mut all = [keys[0]; N];
     let mut index = 0;
@@ -218,7 +218,8 @@ macro_rules! keys {
         }
 
         impl $name {
-            /// The keys declared directly in this struct, without the keys of flattened structs.
+            /// The configuration keys that are declared directly in this struct. Keys that it includes from
+            /// other structs (with `..field`) are not listed.
             pub const KEYS: &'static [$crate::config::ConfigKeySchema] = &[
                 $($crate::config::ConfigKeySchema {
                     name: stringify!($key),

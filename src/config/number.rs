@@ -19,7 +19,8 @@ const UNITS: [(&str, i64); 13] = [
     ("T", 1_000_000_000_000),
 ];
 
-/// Common chmod(1) and umask(1) values, which are recognized as octal even without a leading zero.
+/// Common chmod(1) and umask(1) values. A configuration may write these modes without a leading zero, and
+/// they are still read as octal.
 const COMMON_FILE_MODES: [i64; 31] = [
     0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o666, 0o700, 0o710, 0o711,
     0o750, 0o751, 0o755, 0o770, 0o771, 0o775, 0o777, 0o1770, 0o1777, 0o2755, 0o2770, 0o2775, 0o4755, 0o22,
@@ -53,9 +54,9 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
 
 /// Parses file permission bits. `0o755`, `0755` and `755` are equivalent.
 ///
-/// A number without a leading zero is read as octal only if that gives one of the `COMMON_FILE_MODES`. Any
-/// other such number is decimal, because generated files contain `493` for `0o755`. No common mode is
-/// ambiguous between the two interpretations.
+/// A number without a leading zero is read as octal only if the result is one of the `COMMON_FILE_MODES`.
+/// Otherwise it is read as decimal, because generated configuration files contain decimal modes, such as
+/// `493` for `0o755`. No number gives a common mode in both interpretations.
 pub fn parse_mode(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());

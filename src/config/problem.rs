@@ -14,7 +14,7 @@ pub enum ConfigErrorStage {
     Tokenizer,
     /// The file has invalid YAML syntax.
     Parse,
-    /// An include, merge or unpack operation failed.
+    /// An include, a `<<` merge or a `!*Unpack` (list splicing) operation failed.
     Preprocess,
     /// The file requires a newer version of the tool.
     Version,
@@ -45,8 +45,8 @@ pub struct ConfigDiagnostic {
     pub note: Option<String>,
     /// Whether to show the source line and a caret below the message.
     pub excerpt: bool,
-    /// Name of the file, if the problem is that the file could not be read. An unreadable file is not in the
-    /// source map, so its name cannot be looked up there.
+    /// The name of the file, if the problem is that the file could not be read. Other diagnostics get their
+    /// file name from the list of loaded source texts, but an unreadable file is not in that list.
     pub unreadable_file: Option<String>,
 }
 
@@ -102,9 +102,9 @@ impl ConfigDiagnostic {
 
 /// All errors and warnings from loading a configuration, with the source texts that they refer to.
 ///
-/// Each diagnostic is displayed as `FILE:LINE:COLUMN: KIND: TEXT`, followed by the source line and a caret. A
-/// version error has no excerpt. A missing key has a second line with the path of its mapping instead of an
-/// excerpt.
+/// Each diagnostic is displayed as `FILE:LINE:COLUMN: KIND: TEXT`, followed by the offending source line and
+/// a caret. There are two exceptions. An error about a required newer version shows no source line. An error
+/// about a missing key shows the path of the enclosing mapping instead.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigDiagnosticList {
     /// The source texts that the diagnostics refer to.

@@ -7,8 +7,8 @@ const AUTHORITY_TERMINATORS: [char; 5] = ['/', '?', '#', '"', '\\'];
 
 /// Replaces the credentials of every URL in `text` with asterisks, as in `https://***@example.org`.
 ///
-/// User names that are not secret, as in `ssh://git@example.org`, are kept. The number of characters does not
-/// change.
+/// User names that are not secret, as in `ssh://git@example.org`, are kept. The result has the same number of
+/// characters as `text`.
 pub fn redact_url_credentials(text: &str) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
         return text.into();
@@ -29,8 +29,8 @@ pub fn redact_url_credentials(text: &str) -> Cow<'_, str> {
     redacted.into()
 }
 
-/// Masks the secret part of `userinfo`. For HTTP and HTTPS the user name is also masked, because it is often
-/// a token.
+/// Replaces the secret part of a URL's `user:password` component with asterisks. For HTTP and HTTPS, the user
+/// name is also replaced, because it is often an access token.
 fn mask_userinfo(scheme: &str, userinfo: &str) -> String {
     let stars = |text: &str| "*".repeat(text.chars().count());
     match userinfo.split_once(':') {

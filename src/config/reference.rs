@@ -115,8 +115,8 @@ pub fn tag_rows(variant: &YamlTagSchema) -> String {
     }
 }
 
-/// Returns a Markdown table row for each key and its nested keys. `prefix` is prepended to the names, as in
-/// `ready: `.
+/// Returns a Markdown table row for each configuration key and for its nested keys. `prefix` is prepended to
+/// each key name to show the parent key, for example `ready: `.
 #[cfg(any(test, feature = "internals"))]
 pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static ConfigKeySchema>) -> String {
     keys.map(|key| {

@@ -69,9 +69,10 @@ pub enum ConfigValueSchema {
     },
     /// A path that satisfies the constraint.
     Path(ConfigPathConstraint),
-    /// An unconstrained path. A null value is replaced with the given default path.
+    /// Any path. If the value is null, the given default path is used.
     PathDefault(&'static str),
-    /// An ID or an inclusive ID range, `N` or `N-M`. Decoded as a half-open range with `start` and `end`.
+    /// A single numeric user or group ID `N`, or an inclusive range `N-M`. Decoded as a half-open range with
+    /// the fields `start` and `end`.
     IdRange,
     /// One of the given keywords. Dashes and underscores are interchangeable.
     Choice(&'static [&'static str]),
@@ -83,7 +84,8 @@ pub enum ConfigValueSchema {
     Map(YamlMappingKeyConstraint, &'static ConfigValueSchema),
     /// A value of the given schema, or null.
     Nullable(&'static ConfigValueSchema),
-    /// A string (decoded as `Shell`) or a non-empty list of strings (decoded as `Command`).
+    /// A command, given either as a string for the shell (decoded as the variant `Shell`) or as a non-empty
+    /// list of arguments (decoded as the variant `Command`).
     ShellOrCommand,
     /// A value of the given schema, or a value with one of the given tags.
     Or(&'static ConfigValueSchema, &'static [YamlTagSchema]),
@@ -110,16 +112,18 @@ pub const MODE: ConfigValueSchema = ConfigValueSchema::Mode { max: 0o1777 };
 /// The schema of a mapping with a fixed set of keys.
 #[derive(Debug)]
 pub struct ConfigStructSchema {
-    /// The keys, in groups so that several schemas can share a group.
+    /// The allowed keys. They are split into several slices, so that different schemas can share a slice.
     pub keys: &'static [&'static [ConfigKeySchema]],
-    /// If set, a bare scalar is shorthand for a mapping that contains only this key.
+    /// The name of the key that a bare scalar sets. If this is `Some`, the user may write a scalar instead of
+    /// a mapping that contains only this key.
     pub scalar: Option<&'static str>,
 }
 
 /// The name, type, default and description of a configuration key.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigKeySchema {
-    /// The key name with underscores. Configuration files may also use dashes.
+    /// The key name, with underscores between words. Configuration files may use dashes instead of the
+    /// underscores.
     pub name: &'static str,
     /// An alternative name for the key, as used in older documentation.
     pub alias: Option<&'static str>,
@@ -149,7 +153,7 @@ pub enum ConfigKeyDefault {
     Words(&'static [&'static str]),
     /// An empty mapping.
     Map,
-    /// The ID range from 0 up to, but excluding, the given ID.
+    /// The range of user or group IDs from 0 up to, but excluding, the given ID.
     Ids(u32),
     /// The given keyword, or the given tag without a value.
     Tag(&'static str),

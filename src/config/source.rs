@@ -24,7 +24,7 @@ pub const FILE_START: ConfigSourceLocation = ConfigSourceLocation {
 };
 
 /// Maps a column in a YAML line that was rewritten for the parser to the column in the user's original text.
-/// The same offset applies to the following columns of that line.
+/// Later columns on the same line are shifted by the same amount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct YamlColumnShift {
     /// One-based line number.
@@ -35,7 +35,7 @@ pub struct YamlColumnShift {
     pub original: usize,
 }
 
-/// The text of one configuration source: a file, or a value from the environment.
+/// The text of one configuration source, which is a file or the value of an environment variable.
 #[derive(Debug, Clone)]
 pub struct ConfigSourceText {
     /// The name shown in error messages.
@@ -44,7 +44,8 @@ pub struct ConfigSourceText {
     pub base: Option<PathBuf>,
     /// The user's original text, with line endings normalized to `\n`.
     pub text: String,
-    /// Column corrections, sorted by line and column.
+    /// Corrections that map columns in the text rewritten for the YAML parser to columns in the original
+    /// text, sorted by line and column.
     pub shifts: Vec<YamlColumnShift>,
 }
 
@@ -54,7 +55,8 @@ impl ConfigSourceText {
         self.text.split('\n').nth(number.checked_sub(1)?)
     }
 
-    /// Converts a column of the rewritten line to the column in the original text.
+    /// Converts a column in the text that was rewritten for the YAML parser to the column in the user's
+    /// original text.
     fn original_column(&self, line: usize, column: usize) -> usize {
         let after = self
             .shifts
@@ -90,7 +92,8 @@ impl ConfigSourceText {
 
 /// The source texts of a configuration file and its includes.
 ///
-/// quire receives the index of a text instead of its file name, so that file names may contain any character.
+/// The `quire` YAML parser is given each text's index in this list in place of a file name, so that real file
+/// names may contain any character.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigSourceMap {
     list: Vec<ConfigSourceText>,
@@ -108,18 +111,19 @@ impl ConfigSourceMap {
         self.list.get(index)
     }
 
-    /// Returns the file name to pass to quire for the source at `index`.
+    /// Returns the stand-in file name that identifies the source text at `index` to the `quire` YAML parser.
     pub fn parser_file_name(index: usize) -> Rc<String> {
         Rc::new(index.to_string())
     }
 
-    /// Converts a position reported by quire to a location in the original text.
+    /// Converts a position reported by the `quire` YAML parser to a location in the user's original text.
     pub fn location(&self, pos: &quire::Pos) -> ConfigSourceLocation {
         let source = pos.filename.parse().unwrap_or(0);
         self.location_at(source, pos.line, pos.line_offset)
     }
 
-    /// Converts a line and column of the rewritten text to a location in the original text.
+    /// Converts a line and column in the text that was rewritten for the YAML parser to a location in the
+    /// user's original text.
     pub fn location_at(&self, source: usize, line: usize, column: usize) -> ConfigSourceLocation {
         let column = self
             .get(source)
@@ -127,8 +131,8 @@ impl ConfigSourceMap {
         ConfigSourceLocation { source, line, column }
     }
 
-    /// Advances `location` past whitespace and comments. quire locates a collection at the whitespace before
-    /// it.
+    /// Advances `location` past whitespace and comments. This is needed because the `quire` YAML parser
+    /// reports the position of a list or mapping as the whitespace before it.
     pub fn skip_whitespace(&self, location: ConfigSourceLocation) -> ConfigSourceLocation {
         let Some(source) = self.get(location.source) else {
             return location;
@@ -149,8 +153,8 @@ impl ConfigSourceMap {
 
     /// Returns the location of the start of the line on which a value is missing.
     ///
-    /// `reported` is the location that quire gave for the error. quire points either at the end of that line
-    /// or at the next token.
+    /// `reported` is the error location from the `quire` YAML parser. The parser points either at the end of
+    /// the incomplete line or at the next token.
     pub fn missing_value_location(&self, reported: ConfigSourceLocation) -> ConfigSourceLocation {
         let Some(source) = self.get(reported.source) else {
             return reported;
@@ -183,8 +187,8 @@ impl ConfigSourceMap {
     /// Finds a non-ASCII space, such as U+00A0 pasted from a web page, that may have caused the syntax error
     /// at `reported`.
     ///
-    /// YAML does not treat such a character as whitespace. Searches the indentation and the characters after
-    /// `:` and `-`, on the reported line and the previous non-empty line.
+    /// YAML does not treat such a character as whitespace. The search covers the reported line and the
+    /// previous non-empty line. On each, it checks the indentation and the characters after `:` and `-`.
     pub fn find_unicode_space(&self, reported: ConfigSourceLocation) -> Option<ConfigSourceLocation> {
         let source = self.get(reported.source)?;
         let is_unicode_space = |c: char| c.is_whitespace() && !c.is_ascii();
@@ -213,10 +217,11 @@ impl ConfigSourceMap {
         })
     }
 
-    /// Returns the location of `key` by searching the text before its `value`.
+    /// Returns the location of the mapping key `key`, by searching the source text before `value`, the
+    /// location of the key's value.
     ///
-    /// Falls back to `map`, the location of the mapping, if the value comes from an alias, an include or a
-    /// merge.
+    /// If the value comes from an alias, an include or a merge, returns `map`, the location of the mapping,
+    /// instead.
     pub fn key_location(
         &self,
         key: &str,

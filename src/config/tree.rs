@@ -1,4 +1,4 @@
-//! Deep copies of quire's YAML trees, which do not implement `Clone`.
+//! Deep copies of the YAML trees of the `quire` crate, which do not implement `Clone`.
 
 use std::collections::BTreeMap;
 

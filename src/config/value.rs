@@ -1,5 +1,5 @@
-//! A validated configuration value that serde can deserialize into a tool's own types. Names from the schema
-//! are borrowed, not copied.
+//! A validated configuration value that serde can deserialize into a tool's own types. Key and tag names are
+//! borrowed from the static schema instead of being copied.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
@@ -24,7 +24,8 @@ pub enum ValidatedConfigValue {
     Natural(u64),
     /// A string from the document.
     Text(String),
-    /// A string from the schema: a key name, a default or a tag without a value.
+    /// A static string from the schema: a key name, a default value, or the name of a YAML tag that has no
+    /// value.
     Word(&'static str),
     List(Vec<ValidatedConfigValue>),
     /// A mapping. The key names of a struct are stored as `Word` values.
@@ -63,7 +64,7 @@ impl ValidatedConfigValue {
         })
     }
 
-    /// Creates a half-open ID range as a mapping with the keys `start` and `end`.
+    /// Creates a half-open range of user or group IDs, as a mapping with the keys `start` and `end`.
     pub fn from_range(start: u32, end: u32) -> ValidatedConfigValue {
         let field = |name, number: u32| {
             (

@@ -13,8 +13,8 @@ pub const GENERATED_FILES_DIR: &str = "/dev/.vagga";
 const REQUIRED_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 /// Devices for virtual machines and FUSE, which development tools use and unprivileged host users may open.
 const OPTIONAL_DEVICES: [&str; 2] = ["kvm", "fuse"];
-/// Symlinks in `/dev` and their targets: procfs entries (see proc(5)) and the multiplexer of the container's
-/// own devpts.
+/// The symlinks in a container's `/dev`, with their targets. They point into `/proc` (see proc(5)), except
+/// for `ptmx`, which points into the container's own devpts instance.
 const DEV_SYMLINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
@@ -23,7 +23,8 @@ const DEV_SYMLINKS: [(&str, &str); 5] = [
     ("ptmx", "pts/ptmx"),
 ];
 
-/// Returns the operations that create a minimal `/dev`. The image must already contain the directory.
+/// Returns the mount operations that create a minimal `/dev`. The container image must already contain a
+/// `/dev` directory.
 pub fn minimal() -> Vec<MountOperation> {
     let dev = PathBuf::from("/dev");
     let dir = |path: &str, mode| MountOperation::Dir {

@@ -1,8 +1,9 @@
 //! Declarative container root file systems. A [`plan::MountPlan`] lists mounts, devices and files, and
 //! [`plan::MountPlan::enter`] applies it and makes the result the root of the process.
 //!
-//! This module does not depend on the tools that create plans. Every target is resolved through file
-//! descriptors beneath the new root, so that symlinks in an image cannot redirect a mount outside it.
+//! This module does not depend on the tools that create mount plans. Every mount point is resolved through
+//! file descriptors beneath the new root, so that symlinks in a container image cannot redirect a mount to a
+//! path outside that root.
 
 pub mod dev;
 pub mod enter;

@@ -52,15 +52,16 @@ pub enum BindMountSource {
     },
     /// A detached mount, identified by a file descriptor that the caller keeps open.
     ///
-    /// Only volumes of a prepared plan can use this source. The volume's flags are printed but not applied,
-    /// because the mount already has its own flags.
+    /// Only a `MountOperation::Volume` in a plan that is executed with `MountPlan::prepare` can use this
+    /// source. The volume's `flags` appear when the plan is printed but are not applied, because the detached
+    /// mount already has its own flags.
     Detached(RawFd),
     /// A path in the new root, resolved when the operation runs. Submounts are not included.
     Root(PathBuf),
 }
 
-/// The user and group to assign to a new file, or to all files in a copy. A field that is `None` keeps the
-/// kernel's default for a new file, or the original ID for a copied file.
+/// The owner to assign to a new file, or to all files in a copied directory. If a field is `None`, a new file
+/// gets the kernel's default ID, and a copied file keeps its original ID.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FileOwnerOverride {
     /// User ID inside the user namespace.
@@ -93,8 +94,8 @@ pub enum MountOperation {
     /// A read-only sysfs.
     Sysfs {
         target: PathBuf,
-        /// If true, sysfs shows the network namespace of the process that enters the root. Otherwise it shows
-        /// the namespace of the process that prepares the plan.
+        /// If true, sysfs shows the network interfaces of the container's network namespace. Otherwise it
+        /// shows those of the parent process that calls `MountPlan::prepare`.
         own_network: bool,
     },
     /// Hides the contents of a directory or file from all processes, including root. A missing target is
@@ -152,12 +153,12 @@ pub enum MountOperation {
         /// The mode of the directory. Mode 000 denies access to everyone except root.
         mode: u32,
     },
-    /// A tmpfs that contains a copy of a directory. The copy is made from the directory at `target`, either
-    /// in the new root or in the root given by `from`.
+    /// A tmpfs that contains a writable copy of a directory. The copied directory is the path `target` in the
+    /// root file system `from`, or in the container's own root if `from` is `None`.
     Snapshot {
         /// The mount point. It gets the mode and owner of the copied directory.
         target: PathBuf,
-        /// The root to copy from, or `None` for the new root itself.
+        /// The root file system that contains the directory to copy, or `None` for the container's own root.
         from: Option<BindMountSource>,
         /// The size limit in bytes, including the copied files.
         size: u64,

@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-/// Returns the path of this process's executable. If the file was replaced, the path refers to the newer
-/// version.
+/// Returns the path of this process's executable. If the file was replaced since the process started, the
+/// returned path refers to the new file.
 ///
 /// Fails if `/proc` is not mounted or if the path is not valid UTF-8.
 pub fn current_path() -> Result<PathBuf, String> {

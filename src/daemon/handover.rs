@@ -1,7 +1,8 @@
-//! Re-executes a daemon under the same PID and hands its state over to the new program.
+//! Re-executes a daemon under the same PID, and passes its state to the new program.
 //!
-//! The state is passed as JSON in a memfd, and open files are passed by descriptor number. A program that
-//! cannot read the state of another version starts without it, so no error in this module is fatal.
+//! The state is passed as JSON in a memfd, and open files are passed by descriptor number. If the new program
+//! cannot read the state, for example because another version wrote it, the program starts without the state.
+//! No error in this module is therefore fatal.
 
 use std::ffi::{CStr, OsString};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -14,8 +15,9 @@ use crate::sys::{handover, process};
 
 const MAX_STATE_BYTES: u64 = 256 << 20;
 
-/// Reads the handed-over state from the memfd whose descriptor number is in the environment variable
-/// `variable`. Returns `None` if no state was handed over, or an error message if the state cannot be read.
+/// Reads the state that the previous program passed to this process across `exec`. The environment variable
+/// named `variable` holds the descriptor number of a memfd that contains the state. Returns `None` if no
+/// state was passed, or an error message if the state cannot be read.
 pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String> {
     let Some(number) = std::env::var(variable).ok().and_then(|text| text.parse().ok()) else {
         return Ok(None);
@@ -53,7 +55,8 @@ pub fn reexec(
     process::exec(program, &argv, &env).to_string()
 }
 
-/// Takes ownership of an inherited file descriptor whose number was stored in the handed-over state.
+/// Takes ownership of a file descriptor that was inherited across `exec`. `number` comes from the state that
+/// the previous program passed to this process.
 pub fn claim(number: Option<i32>) -> Option<OwnedFd> {
     handover::claim(number?).ok()
 }

@@ -81,8 +81,9 @@ impl DaemonLogger {
         self.file = Some(file);
     }
 
-    /// Disables syslog unless it is already connected. Call this when the process leaves the host's root,
-    /// because the path of the syslog socket would then resolve inside a container.
+    /// Disables logging to syslog unless the syslog socket is already connected. Call this when the process
+    /// changes its root directory to a container, because the socket's path would then resolve inside the
+    /// container.
     pub fn leave_host_root(&mut self) {
         if let Some(lost) = self.syslog.take_if(|syslog| !syslog.is_connected()) {
             drop(lost);
@@ -107,8 +108,8 @@ impl DaemonLogger {
         }
     }
 
-    /// Sends `text` to syslog and returns whether that succeeded. The first of several consecutive failures
-    /// is logged to the file.
+    /// Sends `text` to syslog and returns whether that succeeded. A failure is reported in the log file,
+    /// unless the previous message failed too.
     fn send_to_syslog(&self, level: Level, text: &str) -> bool {
         let sent = self.syslog.as_ref().map(|syslog| syslog.send(level, text));
         match sent {

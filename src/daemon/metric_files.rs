@@ -1,5 +1,6 @@
-//! Makes a program's own metric files discoverable by cantal. cantal looks for `CANTAL_PATH` in
-//! `/proc/PID/environ`, which shows only the environment that the program was executed with.
+//! Lets the monitoring agent cantal find a program's own metric files. cantal looks for `CANTAL_PATH` in
+//! `/proc/PID/environ`. That file shows only the environment that the program was executed with, and not
+//! later changes.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -13,10 +14,10 @@ pub const CANTAL_PATH: &str = "CANTAL_PATH";
 
 /// Returns the base path of the metric files: `CANTAL_PATH` if it is an absolute path, otherwise `default`.
 ///
-/// cantal can see only the environment that a process was executed with. If `default` is used and
-/// `may_reexec` is true, `program` is therefore re-executed with `CANTAL_PATH` set to `default`. Call this
-/// function at startup, while there is no state to lose. Pass `may_reexec = false` after a
-/// [handover](super::handover).
+/// cantal can see only the environment that a process was executed with. So if `default` is used and
+/// `may_reexec` is true, this function re-executes `program` with `CANTAL_PATH` set to `default`. Call this
+/// function at startup, while the process has no state to lose. Pass `may_reexec = false` if the process has
+/// received state from a previous program (see [`handover`](super::handover)).
 pub fn resolve_base_path(program: &Path, default: &Path, may_reexec: bool) -> PathBuf {
     if let Some(path) = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute()) {
         return path.into();

@@ -27,6 +27,7 @@ pub mod syslog;
 pub mod usage;
 pub mod worker;
 
-/// The environment variable in which verwalter passes the names of a role's `once` daemons to
-/// `lithos_switch`. The names are separated by commas.
+/// The environment variable in which verwalter tells `lithos_switch` which daemons of a role (application)
+/// are marked `once`, meaning that they run to completion. The value is a comma-separated list of daemon
+/// names.
 pub const ONCE_VARIABLE: &str = "LITHOS_ONCE";

@@ -24,8 +24,8 @@ pub struct PidFile {
 }
 
 impl PidFile {
-    /// Locks the PID file and writes this process's PID to it. `program` is the daemon's process name, which
-    /// is used to detect older versions that hold no lock.
+    /// Locks the PID file and writes this process's PID to it. `program` is the daemon's process name. It is
+    /// used to detect a running instance of an older version, which does not lock the file.
     ///
     /// Fails if another instance is running or if the file cannot be created.
     pub fn acquire(path: &Path, program: &'static str) -> Result<PidFile, String> {
@@ -40,9 +40,9 @@ impl PidFile {
         }
     }
 
-    /// Ensures that this daemon holds the lock on the PID file at `path`, because another instance would
-    /// check that file. Since the lock was taken, the locked file may have been removed or the configured
-    /// path may have changed. The old lock is kept if no file can be created at `path`.
+    /// Ensures that this daemon holds the lock on the PID file at `path`, which is the file that a second
+    /// instance would check. The daemon may have locked a different file, because the original was deleted or
+    /// the configured path has changed. If no file can be created at `path`, the old lock is kept.
     ///
     /// Fails if another instance has started in the meantime.
     pub fn ensure_locked_at(self, path: &Path) -> Result<PidFile, String> {
@@ -79,8 +79,8 @@ fn already_running_message(program: &str, pid: i32, path: &Path) -> String {
     }
 }
 
-/// Locks the file and writes this process's PID to it. The inner error is the PID of an instance that is
-/// already running.
+/// Locks the PID file at `path` and writes this process's PID to it. If another instance of the daemon is
+/// already running, returns `Ok(Err(pid))` with the PID of that instance.
 fn claim(path: &Path, program: &str) -> io::Result<Result<FileLock, i32>> {
     let previous_pid = read(path).filter(|pid| *pid != std::process::id() as i32);
     let deadline = Instant::now() + STALE_LOCK_TIMEOUT;
@@ -147,7 +147,7 @@ mod tests {
             format!("{}\n", std::process::id())
         );
         let acquire_error = || PidFile::acquire(&path, "a_daemon").unwrap_err();
-        // The error omits the PID if it belongs to this process.
+        // The "already running" error omits the PID if the PID in the file is this process's own.
         assert!(acquire_error().starts_with("a_daemon is already running: it has locked "));
         let own_contents = std::fs::read(&path).unwrap();
         std::fs::write(&path, "1\n").unwrap();

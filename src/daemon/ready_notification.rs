@@ -15,8 +15,8 @@ pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {
     addresses.any(|address| TcpStream::connect_timeout(address, timeout).is_ok())
 }
 
-/// Determines whether the socket that listens on `address` belongs to a process in this container. Every
-/// process that is visible in the container's own `/proc` is assumed to belong to the container.
+/// Determines whether the socket that listens on `address` belongs to a process in the caller's container.
+/// Every process that is visible in the container's `/proc` is assumed to belong to the container.
 pub fn listener_owner(address: &SocketAddr) -> ListenerOwnerCheckResult {
     let find_owner = || -> io::Result<ListenerOwnerCheckResult> {
         let mut proc = ProcfsReader::open(Path::new("/proc"))?;
@@ -50,7 +50,8 @@ pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
 }
 
 /// Returns the inodes of the sockets that other processes use to listen on `address`. Sockets that this
-/// process has open are excluded, because it may pass them to the service.
+/// process has open are excluded, because this process may pass them to the service that it checks (socket
+/// activation).
 pub fn foreign_sockets(address: &SocketAddr) -> Vec<u64> {
     let mut sockets = listening_sockets(address);
     let proc = ProcfsReader::open(Path::new("/proc"));

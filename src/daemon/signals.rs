@@ -1,8 +1,8 @@
-//! Signal handling for the poll loop of a daemon that forks only to call `exec`. The handlers set a flag and
-//! make a descriptor readable.
+//! Signal handling for the poll loop of a daemon whose forked children always call `exec`. Each signal
+//! handler sets a flag and makes a file descriptor readable.
 //!
-//! Programs that keep running after a fork, such as vagga and lithos, use [`crate::sys::poll::SignalPipe`]
-//! instead.
+//! Programs whose forked children keep running without `exec`, such as vagga and lithos, use
+//! [`crate::sys::poll::SignalPipe`] instead.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};

@@ -79,7 +79,8 @@ impl SyslogSocket {
 #[derive(Debug)]
 pub struct SyslogClient {
     socket: SyslogSocket,
-    /// If true, the socket path is resolved for every message, so that a restarted daemon is found.
+    /// If true, each message is sent to the path of the syslog socket instead of over a connection, so that
+    /// logging still works after the syslog daemon restarts.
     sends_by_path: bool,
     facility: u8,
     tag: String,
@@ -89,7 +90,7 @@ impl SyslogClient {
     /// Creates a client that logs to the facility `name`. Each message starts with `tag`, conventionally
     /// `NAME[PID]`.
     ///
-    /// If the facility is unknown, the error message refers to the `syslog-facility` key.
+    /// If the facility is unknown, the error message names the `syslog-facility` configuration key.
     pub fn new(name: &str, tag: String) -> Result<SyslogClient, String> {
         let facility = facility(name).ok_or_else(|| {
             format!("unknown syslog-facility {name:?}, expected a facility such as daemon, user or local0 to local7; \
@@ -104,8 +105,9 @@ impl SyslogClient {
         })
     }
 
-    /// Connects to the syslog daemon and loads the time zone. A process must call this before it leaves the
-    /// host's root, because the syslog socket and the time zone file are unreachable afterwards.
+    /// Connects to the syslog daemon and loads the time zone. A process must call this before it changes its
+    /// root directory to a container, because the syslog socket and the time zone file are unreachable
+    /// afterwards.
     pub fn connected(mut self) -> SyslogClient {
         let found = SYSLOG_SOCKET_PATHS
             .iter()
@@ -142,7 +144,8 @@ impl SyslogClient {
             };
             match sent {
                 Ok(()) => return Ok(()),
-                // An error from an existing socket is more informative than `ENOENT` from another path.
+                // Several socket paths are tried. Report an error from a socket that exists rather than
+                // `ENOENT` from a path that does not.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => last_error = e,
             }

@@ -35,7 +35,7 @@ pub struct CpuMemoryIoReport {
     /// CPU usage of the process is a percentage of one CPU. The CPU usage of the system is a percentage of
     /// all CPUs.
     pub process: Value,
-    /// CPU usage per thread.
+    /// CPU usage of each thread of the process.
     pub threads: Value,
 }
 

@@ -1,5 +1,5 @@
-//! Runs work in a forked child process. Files of other programs may be on an unresponsive file system or may
-//! crash the process that reads them, and the daemon must survive both.
+//! Runs a task in a forked child process, to protect the daemon when it reads files of other programs. Such
+//! files may be on an unresponsive file system, or may crash the process that reads them.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -50,8 +50,8 @@ impl ForkedWorkerProcess {
         let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
             block_signals();
-            // It is especially important to close the daemon's lock file, because the worker may outlive the
-            // daemon.
+            // Close the descriptors inherited from the daemon. This is especially important for the daemon's
+            // lock file, because the worker process may outlive the daemon and would keep the lock held.
             let keep_open: Vec<_> = fd.into_iter().chain([write.as_fd()]).collect();
             let result = close_all_but(3, &keep_open).and_then(|()| work(&mut File::from(write)));
             process::exit_now(i32::from(result.is_err()));
@@ -90,10 +90,10 @@ impl ForkedWorkerProcess {
         fd.is_none_or(|fd| poll::wait(&[fd], Some(Instant::now())).is_ok_and(|ready| ready == [true]))
     }
 
-    /// Kills the worker. A worker that is stuck in the kernel is reaped later.
+    /// Kills the worker process. If it is stuck in the kernel and does not exit in time, it is reaped later.
     pub fn kill(self) {
-        // Without a pidfd, the worker may already have been reaped and its PID reused, so no signal is sent.
-        // The worker then exits on its next write to the closed pipe.
+        // Send SIGKILL only through a pidfd. Without one, the worker may already have been reaped and its PID
+        // reused by another process. An unsignalled worker exits on its next write to the closed pipe.
         if let Some(fd) = &self.child.pidfd {
             let _ = pidfd::send_signal(fd.as_fd(), libc::SIGKILL);
             let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT));
@@ -106,9 +106,9 @@ impl ForkedWorkerProcess {
     }
 }
 
-/// Blocks all signals in the worker, except for faults, which still terminate it. The signal handlers
-/// inherited from the daemon must not run, because they write to descriptors that the worker has closed or
-/// reused.
+/// Blocks all signals in the worker process, except for fault signals such as SIGSEGV, which still terminate
+/// it. The signal handlers inherited from the daemon must not run, because they write to descriptors that the
+/// worker has closed or reused.
 fn block_signals() {
     let mut blocked = SigSet::all();
     let faults = [

@@ -101,8 +101,8 @@ impl GraphqlResponseWriter<'_> {
         }
     }
 
-    /// Replaces a reference to a `__Type` with its full description. Types refer to each other cyclically, so
-    /// each type is looked up only when the query reaches it.
+    /// For introspection queries, replaces a reference to a `__Type` with the full description of that type.
+    /// Types refer to each other cyclically, so each type is expanded only when the query reaches it.
     fn expand_type_reference<'b>(&self, selected: &SelectedGraphqlField, value: &'b Json) -> &'b Json
     where
         Self: 'b,

@@ -95,15 +95,17 @@ impl GraphqlSchema {
         }
     }
 
-    /// Handles a POST request. An invalid query always gets status 400, even where the "GraphQL over HTTP"
-    /// specification asks for 200, because scripts rely on the status.
+    /// Handles a POST request with a GraphQL query. An invalid query always gets HTTP status 400, because
+    /// scripts rely on the status. This deviates from the "GraphQL over HTTP" specification, which asks for
+    /// 200 in some cases.
     pub fn respond(&self, request: &HttpRequest, source: &dyn GraphqlFieldResolver) -> HttpResponse {
         let query_request = serde_json::from_slice(&request.body).unwrap_or_default();
         let (status, text) = match self.execute(&query_request, source) {
             Ok(text) => (200, text),
             Err(text) => (400, text),
         };
-        // Clients read the errors in a 400 response only if it has this media type.
+        // GraphQL clients read the errors in the body of a 400 response only if the response has this media
+        // type.
         const GRAPHQL_MEDIA_TYPE: &str = "application/graphql-response+json";
         let is_accepted = request
             .headers

@@ -1,5 +1,5 @@
 //! The text format in which supervisors publish the status of a service instance as a `state` metric. All
-//! readers share this vocabulary.
+//! programs that read the metric use this module to parse it.
 //!
 //! ```text
 //! ready
@@ -7,16 +7,17 @@
 //! restarting, exit code 1, 27 restarts, every 3 s
 //! ```
 //!
-//! The timestamp of the state is the time of the last start or exit, whichever is later. A worker that exits
-//! normally after each batch stays `ready` between its runs. Its exits do not count as restarts and do not
-//! change the timestamp.
+//! The timestamp of the metric is the time of the instance's last start or exit, whichever is later.
+//!
+//! Some processes exit successfully after each batch of work and are restarted by design. Such a process
+//! stays `ready` between its runs. Its exits do not count as restarts and do not change the timestamp.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Two exits that are further apart than this do not count as a crash loop.
+/// Two exits of a service instance that are more than this many seconds apart do not count as a crash loop.
 const CRASH_LOOP_WINDOW_SECS: u32 = 300;
 /// The minimum time that an instance must stay up before its crash loop is considered over.
 const MIN_RECOVERY_SECS: u32 = 5;
@@ -29,7 +30,7 @@ pub const MAX_REPORTED_EXIT_INTERVAL_SECS: u32 = 999;
 /// The lifecycle phase of a service instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceInstancePhase {
-    /// The instance is waiting for its first start or for a new start.
+    /// The instance is not running and is waiting to be started.
     Waiting,
     /// The instance is being set up or has not reported readiness yet.
     Starting,
@@ -75,7 +76,8 @@ pub enum InstanceExitCause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstanceStateMetric {
     pub phase: ServiceInstancePhase,
-    /// Restarts after a failure since the instance got its current configuration.
+    /// The number of times that the instance was restarted after a failure since its configuration last
+    /// changed.
     pub restarts: u32,
     /// The cause of the most recent exit.
     pub cause: Option<InstanceExitCause>,
@@ -94,8 +96,8 @@ impl InstanceStateMetric {
         exits_repeatedly && !has_recovered
     }
 
-    /// Returns whether the instance has completed at least one run with its current configuration and has
-    /// never failed.
+    /// Returns whether the instance has exited successfully at least once with its current configuration and
+    /// has never failed.
     pub fn has_completed_run(&self) -> bool {
         self.phase == ServiceInstancePhase::Ready && self.restarts == 0 && self.cause.is_some()
     }
@@ -166,8 +168,8 @@ impl fmt::Display for InstanceStateMetric {
     }
 }
 
-/// Parses the text of a `state` metric. Returns `None` if the text is not an instance status. That includes a
-/// mix of old and new text, which a read during a write can produce.
+/// Parses the text of a `state` metric. Returns `None` if the text is not a valid instance status. This can
+/// happen if the metric is read while it is being written, which yields a mix of the old and new text.
 pub fn parse(text: &str) -> Option<InstanceStateMetric> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;

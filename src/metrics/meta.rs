@@ -1,5 +1,5 @@
-//! The format of `PREFIX.meta`. Each line describes one field, in the order in which the fields are stored in
-//! `PREFIX.values`.
+//! The format of the metrics metadata file `PREFIX.meta`. Each line describes one field of the binary file
+//! `PREFIX.values`, in storage order.
 //!
 //! ```text
 //! counter 8: {"group":"web","metric":"requests"}
@@ -18,12 +18,12 @@ use serde_json::Value as Json;
 pub const MAX_METADATA_BYTES: usize = 1 << 20;
 /// Maximum number of fields in a metrics file.
 pub const MAX_FIELDS: usize = 10_000;
-/// Maximum number of bucket bounds in a histogram. The size of a histogram's description is limited too,
-/// because every bucket gets a copy of it.
+/// Maximum number of bucket bounds in a histogram. The size of a histogram's JSON description (its labels) is
+/// limited too, because the description is copied for every bucket.
 const MAX_HISTOGRAM_BOUNDS: usize = 100;
 const MAX_HISTOGRAM_DESCRIPTION_BYTES: usize = 1000;
-/// The label that distinguishes the fields of a histogram. Its value is the upper bound of a bucket, as in
-/// Prometheus, or `SUM_LABEL_VALUE`.
+/// The name of the label that identifies a histogram bucket. Its value is the bucket's upper bound, as in
+/// Prometheus, or `SUM_LABEL_VALUE` for the sum of all observations.
 pub const BUCKET_LABEL: &str = "le";
 /// The value of `BUCKET_LABEL` for the field that holds the sum of all observations of a histogram.
 pub const SUM_LABEL_VALUE: &str = "sum";
@@ -53,7 +53,7 @@ pub struct MetricFileField {
     pub kind: MetricFieldKind,
     /// The size of the field in the values file, in bytes.
     pub length: usize,
-    /// The field's JSON description exactly as it appears in the file. Empty for padding.
+    /// The field's labels as JSON, exactly as they appear in the metadata file. Empty for padding.
     pub json: String,
 }
 
@@ -95,7 +95,7 @@ impl std::error::Error for MetricsMetadataError {}
 pub struct MetricLabels(pub Vec<(String, String)>);
 
 impl MetricLabels {
-    /// Creates the `group` and `metric` labels that nearly all metrics have.
+    /// Creates a label set with the two labels that nearly all metrics have: `group` and `metric`.
     pub fn new(group: &str, metric: &str) -> MetricLabels {
         let pair = |k: &str, v: &str| (k.to_string(), v.to_string());
         MetricLabels(vec![pair("group", group), pair("metric", metric)])
@@ -130,8 +130,8 @@ pub fn parse(text: &str) -> Result<Vec<MetricFileField>, MetricsMetadataError> {
 }
 
 /// Parses a metadata file like [`parse`], but truncates oversized input instead of failing. Returns at most
-/// `MAX_FIELDS` fields and whether any were dropped. Text longer than `MAX_METADATA_BYTES` is cut after the
-/// last complete line within the limit.
+/// `MAX_FIELDS` fields, and a flag that is true if any fields were dropped. Text longer than
+/// `MAX_METADATA_BYTES` is cut after the last complete line within the limit.
 pub fn parse_truncating(text: &str) -> Result<(Vec<MetricFileField>, bool), MetricsMetadataError> {
     // Search the bytes, because the limit may fall inside a multi-byte character.
     let head = text

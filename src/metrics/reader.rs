@@ -10,12 +10,12 @@ use super::append_extension;
 use super::meta::{self, MAX_FIELDS, MAX_METADATA_BYTES};
 use super::values::{decode, MetricValue};
 
-/// Maximum size of a values file: the maximum number of fields times the size of the largest common field
-/// type.
+/// Maximum size of a `.values` metrics file: the maximum number of fields times 128 bytes, the size of the
+/// largest common field type.
 const MAX_VALUES_BYTES: u64 = (MAX_FIELDS * 128) as u64;
 
-/// Reads `PREFIX.meta` and `PREFIX.values`, and returns the JSON description and current value of every
-/// readable metric.
+/// Reads the metric files `PREFIX.meta` and `PREFIX.values`. Returns the labels (as JSON) and the current
+/// value of every metric of a supported type.
 ///
 /// Fails if a file cannot be opened or read. Returns `InvalidData` if the files are malformed or do not match
 /// each other.
@@ -40,7 +40,7 @@ impl RawMetricFiles {
         })
     }
 
-    /// Decodes the files into the JSON description and value of every readable metric.
+    /// Decodes the files. Returns the labels (as JSON) and the value of every metric of a supported type.
     pub fn metrics(&self) -> io::Result<Vec<(String, MetricValue)>> {
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
         let text = String::from_utf8_lossy(&self.meta);
@@ -70,8 +70,8 @@ fn read_regular_file(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the path prefixes of the `.values` files that a process has memory-mapped. `maps` is the content
-/// of `/proc/PID/maps`.
+/// Returns the path, without the extension, of each `.values` metrics file that a process has memory-mapped.
+/// `maps` is the content of `/proc/PID/maps`.
 pub fn mapped_prefixes(maps: &[u8]) -> impl Iterator<Item = &[u8]> {
     maps.split(|b| *b == b'\n').filter_map(|line| {
         let path = line.get(line.iter().position(|b| *b == b'/')?..)?;

@@ -1,15 +1,15 @@
-//! Names of the state metrics in which verwalter reports the status of this node's schedule, for use by
-//! cantal's alerts.
+//! Names of the text metrics in which verwalter (the cluster scheduler) reports whether this node runs the
+//! services assigned to it. The monitoring agent cantal uses these metrics for alerts.
 
-/// Name of the state metric that reports why this node's schedule has not been applied. The metric is unset
-/// when the schedule has been applied successfully.
+/// Name of the text metric that reports why this node has not applied its schedule (the services assigned to
+/// it). The metric is unset when the schedule has been applied successfully.
 pub const STATE_METRIC: &str = "verwalter.schedule";
-/// The text of the `verwalter.schedule` metric while the schedule is still being applied and nothing has
-/// failed. Any other text describes a failure.
+/// The text of the `verwalter.schedule` metric while the node is still applying its schedule (the services
+/// assigned to it) and nothing has failed. Any other text describes a failure.
 pub const IN_PROGRESS_TEXT: &str = "still at work";
-/// Name of the state metric that lists the roles that are scheduled on this node but have no instances under
-/// lithos.
+/// Name of the text metric that lists the roles (applications) that are assigned to this node but for which
+/// the lithos container supervisor has no instances.
 pub const MISSING_INSTANCES: &str = "verwalter.missing_instances";
-/// Name of the state metric in which the leader publishes the scheduler's first problem, such as instances
-/// that fit on no node.
+/// Name of the text metric in which the cluster leader publishes the first problem that the scheduler
+/// reported, such as instances that fit on no node.
 pub const SCHEDULING_PROBLEM: &str = "verwalter.scheduling_problem";

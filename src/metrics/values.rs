@@ -12,13 +12,14 @@ pub enum MetricValue {
     Integer(i64),
     /// A floating-point gauge.
     Float(f64),
-    /// The time at which the state was entered (Unix time in milliseconds, or 0 if no state is set) and the
-    /// state's text.
+    /// A status text with a timestamp. The number is the time at which the status began, in milliseconds
+    /// since the Unix epoch, or 0 if no status is set.
     State(u64, String),
 }
 
-/// Returns the index and value of every readable field. Returns `None` if a readable field extends past the
-/// end of `bytes`, because the whole file is then unreliable.
+/// Decodes the `.values` file contents `bytes`. Returns the index and value of every field of a supported
+/// type. Returns `None` if such a field extends past the end of `bytes`, because the whole file is then
+/// unreliable.
 pub fn decode<'a>(
     fields: &'a [MetricFileField],
     bytes: &'a [u8],
@@ -106,7 +107,7 @@ mod tests {
     fn rejects_truncated_values_file() {
         assert_eq!(read("counter 8: {}\ncounter 8: {}", &[0; 12]), None);
         assert_eq!(read("counter 8: {}\nstate 64: {}", &[0; 40]), None);
-        // Padding and unreadable fields may extend past the end of the file.
+        // Padding and fields of unsupported types may extend past the end of the file.
         assert_eq!(read("counter 8: {}\npad 100", &[0; 8]).unwrap().len(), 1);
     }
 

@@ -15,16 +15,18 @@ use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
 use crate::sys::mmap::{MappedAtomicWords, WORD_BYTES};
 use crate::sys::time::UnixTime;
 
-/// Page size in bytes. Values files are padded to whole pages, because mmap(2) maps whole pages anyway.
+/// Page size in bytes. The `.values` metrics file is padded to whole pages, because mmap(2) maps whole pages
+/// anyway.
 const PAGE_BYTES: usize = 4096;
-/// Size of a state metric in words: one for the start time and the rest for the text.
+/// Size of a state metric (a status text with a timestamp) in 64-bit words. One word holds the timestamp and
+/// the rest hold the text.
 const STATE_WORDS: usize = 8;
 /// Capacity of a state metric's text, including the terminating NUL.
 pub const STATE_TEXT_BYTES: usize = (STATE_WORDS - 1) * WORD_BYTES;
 /// Metric files are world-readable.
 const FILE_MODE: u32 = 0o644;
 
-/// The type and description of a metric to publish.
+/// The type and labels of a metric to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedMetricSpec {
     /// The metric type: counter, signed gauge or state.
@@ -84,11 +86,12 @@ pub struct MetricsWriter {
 }
 
 impl MetricsWriter {
-    /// Opens `PREFIX.meta` and `PREFIX.values` for `metrics`, which are stored in the given order. Numeric
-    /// metrics take one word each and must come before the state metrics.
+    /// Opens the files `PREFIX.meta` and `PREFIX.values` to publish `metrics`, which are stored in the given
+    /// order. Numeric metrics take one 64-bit word each and must come before the state (text) metrics.
     ///
-    /// Existing files with the same metrics are reused in place. Otherwise they are replaced: existing
-    /// counters keep their values and all other metrics start at 0. Errors include the file path.
+    /// Existing files that contain the same metrics are reused in place. Otherwise the files are replaced. In
+    /// that case existing counters keep their values and all other metrics start at 0. Errors include the
+    /// file path.
     pub fn open(prefix: &Path, metrics: &[PublishedMetricSpec]) -> io::Result<MetricsWriter> {
         let text: String = metrics.iter().map(PublishedMetricSpec::meta_line).collect();
         let old = PreviousMetricFiles::read(prefix);
@@ -174,8 +177,9 @@ impl PreviousMetricFiles {
             _ => (f.is_readable() && f.length == WORD_BYTES).then_some(1),
         };
         let count = fields.iter().map(words).sum::<Option<usize>>()?;
-        // Reject a file in which a state metric precedes a numeric one. A counter's position in the values
-        // file is derived from its line number, which works only if all earlier metrics take one word each.
+        // Reject a file in which a state (text) metric precedes a numeric metric. A counter's offset in the
+        // `.values` file is derived from its line number in the `.meta` file. That works only if all earlier
+        // metrics are numeric and so take 8 bytes each.
         if !fields.is_sorted_by_key(|f| f.kind == MetricFieldKind::State) {
             return None;
         }
@@ -188,7 +192,8 @@ impl PreviousMetricFiles {
         })
     }
 
-    /// Returns the counter values, keyed by their line in the `.meta` file.
+    /// Returns the value of each counter, keyed by the text of the line that describes it in the `.meta`
+    /// file.
     fn counters(&self) -> BTreeMap<&str, u64> {
         self.text
             .lines()
@@ -253,8 +258,8 @@ fn create(
     let mut file = create_new_file(&temporary)?;
     file.write_all(text.as_bytes())
         .map_err(add_path_context(&temporary))?;
-    // Keep the modification time of the old `.meta` file. The cantal agent uses it to detect that the
-    // counters continue from earlier values and did not just start from 0.
+    // Keep the modification time of the old `.meta` file. The cantal monitoring agent uses this time to
+    // detect that the counters continue from earlier values and have not restarted from 0.
     if let Some(old) = old {
         file.set_modified(old.modified)
             .map_err(add_path_context(&temporary))?;
@@ -383,7 +388,8 @@ mod tests {
         assert!(
             matches!(&dir.read()[3], MetricValue::State(6000, text) if text.starts_with("éé") && text.chars().count() < 32)
         );
-        // The counter survives reopening the files, and also a change to the set of states.
+        // The counter keeps its value when the files are reopened, even if the set of state (text) metrics
+        // has changed.
         drop(writer);
         assert_eq!(MetricsWriter::open(&dir.prefix(), &all).unwrap().get(0), 7);
         all.truncate(3);

@@ -1,5 +1,5 @@
-//! Loads private key files, such as the key of a sandbox. The owner and mode are checked on the same file
-//! descriptor that is then read.
+//! Loads private key files, such as the key that decrypts an application's secrets. The owner and mode are
+//! checked on the same file descriptor that is then read.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -21,9 +21,9 @@ const ALLOWED_MODE_BITS: u32 = 0o600;
 pub enum PrivateKeyFileError {
     /// The file cannot be opened or read.
     Io(io::Error),
-    /// The file is owned by this UID instead of the required user.
+    /// The file has the wrong owner. The value is the UID of the actual owner.
     WrongOwner(u32),
-    /// The file has this mode, which includes bits outside 0600.
+    /// The file has permission bits outside 0600. The value is the file's mode.
     InsecureMode(u32),
     /// The file is not a regular file, or is too large.
     WrongTypeOrSize,

@@ -1,5 +1,5 @@
-//! Encrypted secrets for configuration files. Each secret is bound to a namespace and can only be decrypted
-//! with the matching ed25519 private key.
+//! Encrypted secrets for configuration files. A secret can only be decrypted with the matching ed25519
+//! private key. Each secret also contains a namespace, a label that restricts which applications may use it.
 //!
 //! This module never logs or prints, and its errors never contain a secret. Keys and plaintexts are zeroed
 //! when dropped. Copies held by the kernel or in a process environment are not zeroed.
@@ -17,11 +17,11 @@ use zeroize::Zeroizing;
 pub use key::{Ed25519PrivateKey, Ed25519PublicKey};
 pub use sealed::{encrypt, DecryptedSecret, EncryptedSecret, SecretDecryptError};
 
-/// Decrypts `value` with the first matching key. The secret's namespace must exactly equal one of
-/// `namespaces`.
+/// Decrypts the secret `value` with the first of `keys` that matches. The namespace label stored in the
+/// secret must exactly equal one of `namespaces`.
 ///
-/// If decryption fails although a key matched the secret, returns that key's error and not the key mismatch
-/// error of another key.
+/// If a key matches the secret but decryption still fails, that failure is returned. It takes precedence over
+/// the mismatch errors of the other keys.
 pub fn decrypt_value(
     keys: &[Ed25519PrivateKey],
     value: &str,

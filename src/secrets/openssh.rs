@@ -27,7 +27,7 @@ const PEM_END: &str = "-----END ";
 pub enum SshKeyParseError {
     /// The input does not contain a key.
     NoKey,
-    /// The key has this type instead of ed25519.
+    /// The key is not an ed25519 key. The string is its actual type.
     UnsupportedType(String),
     /// The key is protected by a passphrase.
     Encrypted,

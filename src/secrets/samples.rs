@@ -11,8 +11,8 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// The string `the_secret` in namespace `myapp`, encrypted for `PUBLIC_KEY`. Every byte of the ephemeral
-/// private key was 0x42.
+/// The string `the_secret` with the namespace label `myapp`, encrypted for `PUBLIC_KEY`. The ephemeral
+/// private key used for the encryption consisted of 32 bytes of 0x42.
 pub const ENCRYPTED_SECRET: &str = "v2:i4+dWTpg:KqWSX0BY:8MtOoWUX:\
     EyxEK+AQ+9V+cmAzKKp25x/MwVA6riGTJ9FNnJmT9HLomKMXBeuQbrqP8GbPcBNMh8Sb7Gfv0G3k5GWaMogvjg==";
 

@@ -28,18 +28,19 @@ const FORMAT_VERSION: &str = "v2";
 pub enum SecretDecryptError {
     /// The value does not consist of five colon-separated fields.
     InvalidFormat,
-    /// The value has this format version instead of `v2`.
+    /// The format version of the encrypted value is not `v2`. The string is the actual version.
     UnsupportedVersion(String),
     InvalidBase64,
     /// The payload is too short to hold even an empty secret.
     PayloadTooShort,
-    /// The secret was encrypted for a different key, which has this hash.
+    /// The secret was encrypted for a different key. The string is the hash of that key.
     KeyMismatch(String),
     /// The payload failed authentication, so it is corrupt or was modified.
     Tampered,
-    /// The plaintext has no namespace prefix.
+    /// The decrypted plaintext does not start with a `NAMESPACE:` prefix.
     NoNamespace,
-    /// A hash does not match the plaintext. The string is `"namespace"` or `"secret"`.
+    /// A hash in the encrypted value does not match the decrypted plaintext. The string names the affected
+    /// hash: `"namespace"` or `"secret"`.
     HashMismatch(&'static str),
     NamespaceNotAllowed(String),
     /// The plaintext contains a NUL byte or is not valid UTF-8.
@@ -98,7 +99,8 @@ impl std::error::Error for SecretDecryptError {}
 /// A decrypted secret and its namespace.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DecryptedSecret {
-    /// The namespace that the secret was encrypted for.
+    /// The namespace label that was encrypted together with the secret. It restricts which applications may
+    /// use the secret.
     pub namespace: String,
     pub secret: Zeroizing<String>,
 }
@@ -140,12 +142,13 @@ impl<'a> EncryptedSecret<'a> {
         }
     }
 
-    /// Returns whether the secret's key hash matches `key`.
+    /// Returns whether the secret was encrypted for `key`, according to the key hash stored in the secret.
     pub fn matches_key(&self, key: &Ed25519PublicKey) -> bool {
         self.key_hash == hash(key.ed25519())
     }
 
-    /// Decrypts the secret and verifies the key, namespace and secret hashes.
+    /// Decrypts the secret and verifies the three hashes stored with it: those of the public key, the
+    /// namespace label and the plaintext.
     pub fn decrypt(&self, key: &Ed25519PrivateKey) -> Result<DecryptedSecret, SecretDecryptError> {
         if !self.matches_key(key.public()) {
             return Err(SecretDecryptError::KeyMismatch(self.key_hash.to_string()));

@@ -106,8 +106,8 @@ pub fn restrict_to(set: CapabilitySet, ambient: bool) -> io::Result<()> {
     let header: [u32; 2] = [LINUX_CAPABILITY_VERSION_3, 0];
     let low_high = |word: u32| [set.0, set.0, inheritable].map(|bits| (bits >> (32 * word)) as u32);
     let data: [[u32; 3]; 2] = [low_high(0), low_high(1)];
-    // SAFETY: both arrays have the layout that version 3 requires. `data` holds the low words and then the
-    // high words, each in the order effective, permitted, inheritable.
+    // SAFETY: both arrays have the layout that version 3 of capset(2) requires. `data` holds the low 32-bit
+    // words and then the high words, each in the order effective, permitted, inheritable.
     check_errno(unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), data.as_ptr()) } as i32)?;
     for number in (0..MAX_CAPABILITIES).filter(|n| ambient && set.has(*n)) {
         let raise = libc::PR_CAP_AMBIENT_RAISE as libc::c_ulong;

@@ -43,16 +43,16 @@ pub fn restart_on_fatal_signals(program: &Path, argv: &[OsString], env: &[OsStri
     FATAL_SIGNALS
         .iter()
         .try_for_each(|signal| install_handler(*signal))?;
-    // Unblock the fatal signals. If this program was started by a re-exec, its predecessor blocked them
-    // before calling exec.
+    // Unblock the fatal signals. If this process has just re-executed itself, it blocked them before calling
+    // exec.
     set_fatal_signals_blocked(false)
 }
 
 /// Blocks or unblocks the fatal signals.
 ///
-/// After execve(2), the new program has no handlers until it installs them. A blocked signal that another
-/// process sends in that window stays pending, so it is neither lost nor fatal. A CPU fault still terminates
-/// the process.
+/// After execve(2), the new program has no signal handlers until it installs them. Blocking protects it
+/// during that time: a fatal signal sent by another process stays pending until the handlers exist. A CPU
+/// fault still terminates the process.
 pub fn set_fatal_signals_blocked(blocked: bool) -> io::Result<()> {
     let how = if blocked {
         libc::SIG_BLOCK
@@ -106,8 +106,8 @@ fn install_handler(signal: i32) -> io::Result<()> {
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;
-        // Block the fatal signals while the handler runs. The mask survives exec, until the new program
-        // installs its handlers.
+        // Block the fatal signals while the handler runs. The handler calls exec, and the signals then stay
+        // blocked until the new program has installed its own handlers.
         action.sa_mask = fatal_set();
         action.sa_flags = libc::SA_ONSTACK | libc::SA_RESETHAND;
         check_errno(libc::sigaction(signal, &action, ptr::null_mut()))

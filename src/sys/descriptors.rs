@@ -52,7 +52,8 @@ pub fn take_inherited(number: i32) -> Option<OwnedFd> {
 ///
 /// Any `File` or `OwnedFd` whose descriptor is closed by this call must not be used or dropped afterwards.
 pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
-    // Put the temporary copies above all target numbers, so that no copy is overwritten.
+    // Duplicate the descriptors to temporary numbers above all target numbers first, so that filling one
+    // target cannot overwrite a descriptor that is still needed.
     let first_free = mappings.iter().map(|(_, number)| number + 1).fold(3, i32::max);
     let copies: Vec<OwnedFd> = mappings
         .iter()
@@ -65,15 +66,15 @@ pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
         keep.push(unsafe { BorrowedFd::borrow_raw(*number) });
     }
     close_all_but(3, &keep)?;
-    // `close_all_but` has already closed the copies.
+    // `close_all_but` has already closed the temporary duplicates, so they must not be closed again on drop.
     copies.into_iter().for_each(std::mem::forget);
     Ok(())
 }
 
 /// Marks all descriptors numbered `first` or higher as close-on-exec, including inherited ones.
 pub fn close_at_exec(first: i32) {
-    /// If close_range(2) is unavailable, descriptors are marked one by one up to this number. Programs do not
-    /// normally pass on higher descriptors.
+    /// If close_range(2) is unavailable, descriptors are marked close-on-exec one by one up to this number.
+    /// Processes do not normally inherit higher descriptors.
     const FALLBACK_FD_LIMIT: i32 = 4096;
     // SAFETY: the call takes only integer arguments and closes no descriptor yet.
     let result = unsafe {
@@ -94,8 +95,10 @@ pub fn close_at_exec(first: i32) {
 }
 
 /// Makes an anonymous pipe readable and writable by all users, so that a program running as another user can
-/// reopen it through `/dev/stdout`. By default only the pipe's creator can. The pipe is still reachable only
-/// by processes that hold it or can inspect a process that does. Other file types are left unchanged.
+/// reopen it through `/dev/stdout`. By default only the user who created the pipe can reopen it.
+///
+/// A process can still reach the pipe only if it has the pipe open or may inspect a process that has. If `fd`
+/// is not a pipe, it is left unchanged.
 pub fn share_pipe(fd: BorrowedFd<'_>) -> io::Result<()> {
     const PIPEFS_MAGIC: statfs::FsType = statfs::FsType(0x5049_5045);
     if statfs::fstatfs(fd)?.filesystem_type() == PIPEFS_MAGIC {

@@ -1,9 +1,10 @@
 //! Resolves host names with getaddrinfo(3) and reads the configured name services from nsswitch.conf(5).
 //!
-//! glibc loads a shared library for each service in `nsswitch.conf`. In a statically linked program these
-//! libraries pull in the host's C library as a second copy, which crashes the program. This module therefore
-//! only uses the built-in services, `/etc/hosts` and DNS. Names that need other services, such as `nas.local`
-//! and often the host's own name, are resolved by running the host's getent(1).
+//! glibc loads a shared library for each name service in `nsswitch.conf`. In a statically linked program
+//! these libraries load the host's C library as a second copy, which crashes the program. This module
+//! therefore restricts glibc to its built-in name services, `/etc/hosts` and DNS. Some names need other
+//! services, such as `nas.local` and often the host's own name. They are resolved by running the host's
+//! getent(1).
 
 use std::ffi::{c_char, c_int};
 use std::fs;
@@ -42,7 +43,7 @@ fn use_built_in_nss_services() {
     }
     static ONCE: Once = Once::new();
     // SAFETY: both arguments are static NUL-terminated strings, which glibc copies. The call only fails for
-    // an unknown database.
+    // an unknown NSS database name.
     ONCE.call_once(|| unsafe {
         __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr());
     });
@@ -86,8 +87,8 @@ pub fn parse_getent_output(text: &str) -> Vec<IpAddr> {
     text.lines().filter_map(address).collect()
 }
 
-/// Returns the names under which this host may be reached, given its host name `host`: the name itself, its
-/// short form, `SHORT.local`, and its aliases in `/etc/hosts`.
+/// Returns the names under which this host may be reached. These are its host name `host`, the short name
+/// without the domain, the short name followed by `.local`, and the aliases of `host` in `/etc/hosts`.
 pub fn host_aliases(host: &str) -> Vec<String> {
     let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
     aliases_from_hosts_file(host, &hosts)
@@ -109,8 +110,8 @@ fn aliases_from_hosts_file(host: &str, hosts: &str) -> Vec<String> {
     names
 }
 
-/// Returns the name services, such as `files`, that `nsswitch.conf` lists for `database`. The list is empty
-/// if there is no entry.
+/// Returns the name services, such as `files`, that `nsswitch.conf` lists for `database`, such as `hosts`.
+/// The list is empty if the file has no line for `database`.
 pub fn nss_services(database: &str) -> Vec<String> {
     let text = fs::read_to_string(NSSWITCH_PATH).unwrap_or_default();
     parse_nss_services(&text, database)

@@ -27,8 +27,8 @@ pub struct InotifyWatcher {
     events: u32,
 }
 
-/// Wraps an existing inotify descriptor. Directories added afterwards are watched for all changes to their
-/// entries, including a file being closed after writing.
+/// Wraps an existing inotify descriptor. For each directory added afterwards, the watcher reports all changes
+/// to the files in it, including a file being closed after writing.
 impl From<OwnedFd> for InotifyWatcher {
     fn from(fd: OwnedFd) -> InotifyWatcher {
         InotifyWatcher {
@@ -53,8 +53,8 @@ impl InotifyWatcher {
         })
     }
 
-    /// Switches to one-shot mode. Each directory added afterwards reports only the next write to one of its
-    /// files, and must then be added again.
+    /// Switches the watcher to one-shot mode. For each directory added afterwards, only the next write to one
+    /// of its files is reported. The directory must then be added again to report another write.
     pub fn for_next_write(self) -> InotifyWatcher {
         let events = libc::IN_MODIFY | libc::IN_ONESHOT | libc::IN_ONLYDIR;
         InotifyWatcher { events, ..self }

@@ -13,8 +13,9 @@ pub const HEAD_BYTES: u64 = 4096;
 /// The ELF program header type that holds the path of the dynamic loader.
 const PT_INTERP: u64 = 3;
 
-/// Returns the interpreter path of the executable that starts with `head`, or `None` if it has no
-/// interpreter. As in the kernel, a carriage return counts as part of the path.
+/// Returns the interpreter path of an executable, or `None` if it has no interpreter. `head` holds the first
+/// bytes of the executable. As in the kernel, a carriage return at the end of a `#!` line counts as part of
+/// the path.
 pub fn interpreter_path(head: &[u8]) -> Option<PathBuf> {
     let name = match head.strip_prefix(b"#!") {
         Some(rest) => {
@@ -36,7 +37,8 @@ pub fn script_problem(head: &[u8]) -> Option<&'static str> {
             [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
                 Some("starts with a byte-order mark (BOM); remove it so that the file starts with #!")
             }
-            // The host may support other binary formats through binfmt_misc.
+            // Do not report a problem for a binary file, because the host may be able to run its format
+            // through binfmt_misc.
             _ if head.contains(&0) || std::str::from_utf8(head).is_err() => None,
             _ => Some("is a text file without a #! line; add one, such as #!/bin/sh"),
         };

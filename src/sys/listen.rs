@@ -55,8 +55,10 @@ pub fn tcp(address: SocketAddr, options: &TcpListenOptions) -> io::Result<OwnedF
 }
 
 /// Takes ownership of the inherited descriptor `number` if it is a socket bound to `address`. Otherwise
-/// returns `None` and leaves the descriptor open. Calls listen(2) again, in case another process that shared
-/// the socket shut it down.
+/// returns `None` and leaves the descriptor open.
+///
+/// This function calls listen(2) again, because another process that shared the socket may have called
+/// shutdown(2) on it.
 pub fn take_inherited(number: i32, address: SocketAddr, options: &TcpListenOptions) -> Option<OwnedFd> {
     let fd = super::descriptors::take_inherited(number)?;
     // SAFETY: the call takes only integer arguments. It fails harmlessly if the descriptor is not a socket.
@@ -69,7 +71,8 @@ pub fn take_inherited(number: i32, address: SocketAddr, options: &TcpListenOptio
 }
 
 /// Sets or clears `O_NONBLOCK` on `socket`. All processes that share a socket also share this flag, so a
-/// previous user may have changed it (fcntl(2)). Fails with `EBADF`.
+/// process that used the socket earlier may have changed it (fcntl(2)). Fails with `EBADF` if the descriptor
+/// is not open.
 pub fn set_non_block(socket: BorrowedFd<'_>, enabled: bool) -> io::Result<()> {
     let flags = if enabled {
         OFlag::O_NONBLOCK
@@ -97,7 +100,8 @@ pub fn listening_address(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     }
 }
 
-/// Creates a listening socket like [`tcp`], with its inode owned by the host IDs `uid` and `gid`.
+/// Creates a listening socket like [`tcp`], whose inode is owned by the user `uid` and the group `gid`. Both
+/// are IDs in the host's user namespace.
 pub fn tcp_owned(address: SocketAddr, options: &TcpListenOptions, uid: u32, gid: u32) -> io::Result<OwnedFd> {
     let (user, group) = (set_fsuid(uid), set_fsgid(gid));
     let result = tcp(address, options);
@@ -175,7 +179,8 @@ mod tests {
         let number = fd.as_raw_fd();
         let other = "127.0.0.1:1".parse().unwrap();
         assert!(take_inherited(number, other, &options).is_none());
-        // The rejected `take_inherited` call has left the descriptor open, so it can still be shut down here.
+        // `take_inherited` returned `None` and must have left the descriptor open, so the socket can still be
+        // shut down here.
         nix::sys::socket::shutdown(number, nix::sys::socket::Shutdown::Both).unwrap();
         assert!(TcpStream::connect(address).is_err());
         std::mem::forget(fd);

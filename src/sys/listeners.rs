@@ -20,16 +20,17 @@ pub enum ListenerOwnerCheckResult {
     /// No socket in this network namespace listens on the address. If connections still succeed, the server
     /// is on another host or a packet filter redirects them.
     NoListener,
-    /// One of the candidate processes owns the socket.
+    /// The socket is owned by one of the processes that the caller asked about.
     Candidate,
-    /// None of the candidate processes owns the socket.
+    /// The socket is not owned by any of the processes that the caller asked about.
     Other,
-    /// Some candidate processes cannot be inspected, and none of the rest owns the socket.
+    /// The owner is unknown. Some of the processes that the caller asked about cannot be inspected, and none
+    /// of the others owns the socket.
     Unknown,
 }
 
-/// Checks whether one of `candidate_pids` listens on `address` in the current network namespace. The PIDs
-/// must belong to the PID namespace of the `/proc` mount that `proc` reads.
+/// Checks whether one of the processes `candidate_pids` listens on `address` in the current network
+/// namespace. The PIDs must be valid in the `/proc` mount that the reader `proc` has opened.
 ///
 /// If several sockets match, the most specific bind address wins, as in the kernel.
 pub fn listener_owner(
@@ -62,7 +63,7 @@ pub fn listener_inodes(proc: &ProcfsReader, address: &SocketAddr) -> io::Result<
     for table in ["net/tcp", "net/tcp6"] {
         match proc.open_file(table) {
             Ok(file) => collect_matching_listeners(file.into(), address, &mut matching)?,
-            // The kernel was built without IPv6.
+            // `/proc/net/tcp6` does not exist if the kernel was built without IPv6.
             Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
             Err(e) => return Err(e),
         }
@@ -108,8 +109,9 @@ pub fn addresses_on_port(proc: &ProcfsReader, port: u16) -> io::Result<Vec<Socke
     Ok(addresses)
 }
 
-/// Finds the sockets in `table` that listen on `address`, and appends a rank and the inode of each to
-/// `matching`. A lower rank means a more specific bind address.
+/// Finds the sockets that listen on `address` in `table`, which is `/proc/net/tcp` or `/proc/net/tcp6`.
+/// Appends a `(rank, inode)` pair for each socket to `matching`. A lower rank means a more specific bind
+/// address.
 fn collect_matching_listeners(
     table: File,
     address: &SocketAddr,
@@ -122,8 +124,8 @@ fn collect_matching_listeners(
 }
 
 /// Calls `visit` with the address and inode of each listening socket in `table`, which is `/proc/net/tcp` or
-/// `/proc/net/tcp6`. The kernel lists listening sockets first, so reading stops at the first connection.
-/// There may be thousands of connections.
+/// `/proc/net/tcp6`. The kernel lists listening sockets first, so reading stops at the first other socket.
+/// This avoids reading thousands of established connections.
 fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
     for line in BufReader::new(table).split(b'\n').skip(1) {
         let line = line?;
@@ -163,8 +165,9 @@ pub fn connection_uid(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     })
 }
 
-/// Ranks how specifically a socket bound to `bound` matches `target`. The kernel picks the socket with the
-/// lowest rank. Returns `None` if the socket does not receive connections to `target`.
+/// Ranks how specifically the bind address `bound` matches the destination address `target`. Among several
+/// listening sockets, the kernel delivers a connection to the one with the lowest rank. Returns `None` if a
+/// socket bound to `bound` does not receive connections to `target`.
 fn match_rank(bound: IpAddr, target: IpAddr) -> Option<u8> {
     let (bound, target) = (bound.to_canonical(), target.to_canonical());
     match bound.is_unspecified() {

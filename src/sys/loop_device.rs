@@ -18,7 +18,8 @@ const LOOP_CONFIGURE: u32 = 0x4C0A;
 const LOOP_CTL_GET_FREE: u32 = 0x4C82;
 const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
-/// Number of attempts to configure a free device, which another process may take first.
+/// Maximum number of attempts to attach a file to a free loop device. An attempt fails if another process
+/// takes the device first.
 const MAX_ATTACH_ATTEMPTS: u32 = 100;
 
 /// The kernel's `struct loop_info64`.
@@ -73,7 +74,8 @@ impl LoopDevice {
     /// Fails with `EACCES` or `EPERM` for non-root users, and with `ENOENT` if loop devices are unavailable.
     pub fn attach(file: &File) -> io::Result<LoopDevice> {
         let control = open(Path::new("/dev/loop-control"))?;
-        // Serialize callers. Otherwise two processes that attach the same file could each create a device.
+        // Lock the loop control device. Otherwise two processes that attach the same file at the same time
+        // could each create a loop device.
         let control = Flock::lock(control, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
         if let Some(shared) = find_existing(file)? {
             return Ok(shared);
@@ -134,13 +136,13 @@ fn open(path: &Path) -> io::Result<File> {
     opened.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))
 }
 
-/// Finds and opens a read-only, auto-clearing loop device that covers all of `file`. The device cannot be
-/// freed while it is open.
+/// Finds and opens an existing loop device that exposes all of `file` read-only and has the autoclear flag.
+/// The kernel cannot free the device while it is open.
 fn find_existing(file: &File) -> io::Result<Option<LoopDevice>> {
     let stat = fstat(file.as_fd())?;
     let flags = LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR;
     for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
-        // Only attached loop devices have a `loop` directory.
+        // In sysfs, only a loop device that is attached to a file has a `loop` subdirectory.
         if !entry.path().join("loop").exists() {
             continue;
         }

@@ -7,8 +7,8 @@ use std::ptr;
 /// (`MADV_DONTNEED` in madvise(2)). Code that runs again is faulted back in from the page cache, 16 pages at
 /// a time.
 ///
-/// Long-running programs call this after infrequent work. It costs a few microseconds when they next become
-/// active. Fails if madvise(2) fails.
+/// Long-running programs call this function after occasional bursts of work. The resulting page faults cost a
+/// few microseconds when the program next becomes active. Fails if madvise(2) fails.
 pub fn release_unused() -> io::Result<()> {
     trim_heap();
     let (start, length) = code_range();
@@ -48,7 +48,8 @@ fn code_range() -> (usize, usize) {
     (start, end.saturating_sub(start))
 }
 
-/// The largest page size of the supported architectures. It is also a valid alignment for smaller pages.
+/// The largest page size of the supported architectures. An address aligned to this size is also aligned for
+/// all smaller page sizes.
 const MAX_PAGE_BYTES: usize = 64 << 10;
 
 /// Releases free heap memory with malloc_trim(3), which only glibc provides.
@@ -61,12 +62,12 @@ fn trim_heap() {
 #[cfg(not(target_env = "gnu"))]
 fn trim_heap() {}
 
-/// Size of the stack range below the current frame that `trim_stack` releases. It is smaller than the gap
-/// that the kernel keeps free below the main stack (`stack_guard_gap`, 1 MiB).
+/// Number of bytes below the current stack frame that `trim_stack` releases. This is less than the gap that
+/// the kernel keeps unmapped below the main thread's stack (`stack_guard_gap`, 1 MiB).
 const STACK_TRIM_BYTES: usize = 256 << 10;
 
-/// Releases the main thread's stack pages that earlier, deeper calls have used. Does nothing in other
-/// threads.
+/// Releases the unused stack pages that earlier, more deeply nested function calls have touched. Does nothing
+/// unless it is called on the main thread.
 pub fn trim_stack() {
     /// Stack space that is kept for this function and its callees.
     const RESERVED_BYTES: usize = 4 << 10;

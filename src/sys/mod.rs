@@ -1,5 +1,5 @@
-//! Wrappers around Linux kernel interfaces, with one submodule per facility. All raw system calls and
-//! `unsafe` code of the toolkit live here.
+//! Wrappers around Linux kernel interfaces, with one submodule per facility. This module contains all raw
+//! system calls and `unsafe` code of the crate.
 //!
 //! The wrappers are thin. They take and return safe types, report errors as `std::io::Error`, and never log,
 //! print or panic.

@@ -9,8 +9,9 @@ static CLOCK: AtomicI32 = AtomicI32::new(libc::CLOCK_MONOTONIC);
 /// Switches this process to `CLOCK_BOOTTIME`, so that time spent in system suspend is counted. Call this
 /// before taking the first timestamp.
 ///
-/// This suits programs that report the age of events or whose peers keep running during a suspend. It does
-/// not suit timeouts for local processes, which are suspended too.
+/// Use this in programs that report the age of events, or that communicate with other hosts, which keep
+/// running while this host is suspended. Do not use it for timeouts on local processes, because they are
+/// suspended too.
 pub fn include_suspend_time() {
     CLOCK.store(libc::CLOCK_BOOTTIME, Relaxed);
 }

@@ -197,7 +197,8 @@ pub fn write_maps(
         }
         IdMapWriteMethod::Helpers { newuidmap, newgidmap } => {
             let (read, write) = process::pipe()?;
-            // Run both helpers in parallel, because each takes longer than all the rest of the setup.
+            // Run newuidmap and newgidmap in parallel, because each takes longer than all the rest of the
+            // namespace setup.
             let first = start_helper(newuidmap, pid, uid, write.as_fd())?;
             let second = start_helper(newgidmap, pid, gid, write.as_fd());
             drop(write);
@@ -227,7 +228,8 @@ fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
         .map_err(|e| io::Error::new(e.kind(), format!("cannot write {path}: {e}")))
 }
 
-/// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its standard error redirected to `messages`.
+/// Starts newuidmap(1) or newgidmap(1) as `PROGRAM PID INSIDE OUTSIDE COUNT …`, with its standard error
+/// redirected to `messages`.
 fn start_helper(
     program: &Path,
     pid: i32,

@@ -48,7 +48,7 @@ impl RawPacketSocket {
     }
 
     /// Receives the next frame, truncated to the size of `buffer`. Fails with `WouldBlock` if no frame is
-    /// pending, and once with `ENETDOWN` after the device has gone away.
+    /// pending. After the network device has been removed, the next call fails with `ENETDOWN`.
     pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
         let n = recv(self.fd.as_raw_fd(), buffer, MsgFlags::empty())?;
         Ok(buffer.get(..n).unwrap_or_default())

@@ -66,7 +66,7 @@ mod tests {
         let process = open(child.pid).unwrap();
         match get_fd(process.as_fd(), release.as_raw_fd()) {
             Ok(copy) => assert_ne!(copy.as_raw_fd(), release.as_raw_fd()),
-            // Some outer sandboxes block `pidfd_getfd`.
+            // Some container runtimes block `pidfd_getfd`, and the tests may be running under one of them.
             Err(e) => assert!(
                 matches!(e.raw_os_error(), Some(libc::EPERM | libc::ENOSYS)),
                 "{e}"

@@ -1,7 +1,8 @@
 //! Waits for file descriptors, deadlines and signals without periodic wake-ups.
 //!
-//! Signals are received through a signalfd(2) instead of handlers. vagga forks without exec (launcher,
-//! wrapper, builder), so an inherited handler would write the child's signals into the parent's pipe.
+//! Signals are received through a signalfd(2) instead of signal handlers that write to a pipe. vagga forks
+//! several of its processes without calling exec. A child would inherit such a handler and write its own
+//! signals into the parent's pipe.
 
 use std::io;
 use std::mem;
@@ -11,9 +12,9 @@ use std::time::Instant;
 
 use super::process::{change_mask, check_errno, set_default_action};
 
-/// Receives a set of signals through a signalfd. The signals stay blocked after this value is dropped, so
-/// none is lost between two event loops of one process. Children created with [`super::process::fork()`]
-/// start with an empty signal mask.
+/// Receives a set of signals through a signalfd. The signals stay blocked after this value is dropped, so no
+/// signal is lost if the process ends one event loop and starts another. Children created with
+/// [`super::process::fork()`] start with an empty signal mask.
 ///
 /// A program started through `std::process::Command` inherits the blocked signals. Use
 /// [`super::process::fork()`] and [`super::process::exec`] if that matters.
@@ -68,8 +69,8 @@ impl SignalReceiver {
         Ok(SignalReceiver { fd, mask })
     }
 
-    /// Unblocks the signals, which restores their normal delivery. Pending signals that were not drained are
-    /// delivered too.
+    /// Unblocks the signals, which restores their normal delivery. Pending signals that have not been read
+    /// with `drain` are delivered too.
     pub fn release(self) -> io::Result<()> {
         change_mask(libc::SIG_UNBLOCK, self.mask).map(|_| ())
     }

@@ -113,7 +113,8 @@ impl EpollEventBuffer {
 /// An epoll instance. Clones share the same instance, so each part of a program can register its own
 /// descriptors.
 ///
-/// The caller chooses the tokens. `http::HttpServer` and `http::Client` use tokens from 2⁵⁶ upwards.
+/// The caller identifies each descriptor by a `u64` token of its choice. `http::HttpServer` and
+/// `http::Client` use tokens from 2⁵⁶ upwards.
 #[derive(Debug, Clone)]
 pub struct EpollPoller {
     fd: Rc<OwnedFd>,
@@ -139,8 +140,8 @@ impl EpollPoller {
         self.control(libc::EPOLL_CTL_ADD, fd.as_fd(), token, interest)
     }
 
-    /// Changes the token and interest of a registered descriptor. Fails with `ENOENT` if it is not
-    /// registered.
+    /// Changes the token of a registered descriptor and the events to watch it for. Fails with `ENOENT` if
+    /// the descriptor is not registered.
     pub fn modify(&self, fd: impl AsFd, token: u64, interest: EpollInterest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_MOD, fd.as_fd(), token, interest)
     }

@@ -1,8 +1,9 @@
 //! Minimal process initialization for short-lived programs, used instead of the Rust runtime's startup code.
 //!
-//! The runtime queries the main thread's stack bounds, which makes libc read `/proc/self/maps`, and installs
-//! a handler that reports stack overflows. That costs 17 system calls and a page of kernel-generated text,
-//! which is more than the rest of a short run. This module keeps only the steps that are needed for safety.
+//! The Rust runtime queries the main thread's stack bounds, which makes libc read `/proc/self/maps`. It also
+//! installs a handler that reports stack overflows. That costs 17 system calls and makes the kernel generate
+//! a page of text, which takes longer than everything else in a short-lived program. This module keeps only
+//! the steps that are needed for safety.
 
 use std::io;
 

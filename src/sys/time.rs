@@ -1,9 +1,9 @@
 //! Points in time on the monotonic clock and on the wall clock.
 //!
-//! The two types cannot be compared or subtracted from each other, and both move only by a [`Duration`].
-//! Unlike [`std::time::Instant`], they can be constructed by simulations, stored, and passed to another
-//! process. Both have millisecond resolution and serialize as a number of milliseconds. Arithmetic
-//! saturates, because many values come from files or from other nodes.
+//! A monotonic time and a wall-clock time cannot be compared with or subtracted from each other. Only a
+//! [`Duration`] can be added to them. Unlike [`std::time::Instant`], they can be constructed by simulations,
+//! stored, and passed to another process. Both have millisecond resolution and serialize as a number of
+//! milliseconds. Arithmetic saturates, because many values come from files or from other nodes.
 
 use std::ops::{Add, AddAssign, Sub};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -50,7 +50,7 @@ macro_rules! time_point {
                 self.0
             }
 
-            /// Returns the time from `earlier` to `self`, or zero if `earlier` is the later one.
+            /// Returns the time from `earlier` to `self`, or zero if `earlier` is later than `self`.
             pub const fn duration_since(self, earlier: $name) -> Duration {
                 Duration::from_millis(self.0.saturating_sub(earlier.0))
             }

@@ -35,7 +35,7 @@ pub fn read() -> io::Result<ClockSyncStatus> {
 mod tests {
     #[test]
     fn tick_length_is_plausible() {
-        // Some sandboxes block `adjtimex`.
+        // Some container runtimes block `adjtimex`, so a failure is accepted.
         if let Ok(clock) = super::read() {
             assert!((9000..=11_000).contains(&clock.raw.tick), "{clock:?}");
         }

@@ -74,9 +74,9 @@ pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
 /// Bit in the packet mode status byte that signals changed terminal settings.
 pub const TIOCPKT_IOCTL: u8 = 64;
 
-/// Copies the terminal settings from the pseudo-terminal `from` to the real terminal `to`, which displays its
-/// output. The output processing flag (`OPOST`) of `to` is kept, because the pseudo-terminal passes output
-/// through unchanged.
+/// Copies the terminal settings from the pseudo-terminal `from` to the real terminal `to`, which displays the
+/// pseudo-terminal's output. The output processing flag (`OPOST`) of `to` is left as it is, because the
+/// pseudo-terminal does no output processing.
 pub fn copy_settings(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
     let output_processing = tcgetattr(to)?.output_flags & OutputFlags::OPOST;
     let mut settings = tcgetattr(from)?;

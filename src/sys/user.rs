@@ -1,9 +1,11 @@
-//! Parsers for the user, group and subordinate ID files.
+//! Parsers for `/etc/passwd`, `/etc/group`, `/etc/subuid` and `/etc/subgid`.
 //!
-//! NSS is not used, because a static binary cannot load NSS modules and an image's files must be read without
-//! the image's libraries. Malformed lines are skipped, as libc and newuidmap(1) do. The exception is a
-//! malformed subuid(5) line for the requested user, because silently ignoring a range would produce
-//! containers with wrong file owners.
+//! The Name Service Switch (NSS) is not used. A static binary cannot load NSS modules, and the files of a
+//! container image must be read without using the image's libraries.
+//!
+//! Malformed lines are skipped, as libc and newuidmap(1) do. The exception is a malformed subuid(5) line for
+//! the requested user, which is an error. Silently ignoring an ID range would produce containers with wrong
+//! file owners.
 
 use std::fmt;
 
@@ -127,8 +129,8 @@ pub fn parse_getsubids(text: &str) -> Vec<SubordinateIdRange> {
 fn parse_subid_range(text: &str) -> Option<SubordinateIdRange> {
     let (start, count) = text.split_once(':')?;
     let (start, count): (u32, u32) = (parse_digits(start)?, parse_digits(count)?);
-    // Exclude ID 2^32-1 from the range, because the kernel reserves it for "no ID". Administrators who
-    // delegate all IDs include it in the range.
+    // Exclude ID 2^32-1 from the range, because the kernel reserves it for "no ID". It appears in the file if
+    // an administrator has assigned all remaining IDs to the user.
     let count = count.min(u32::MAX - start);
     (count > 0).then_some(SubordinateIdRange { start, count })
 }

@@ -1,4 +1,5 @@
-//! Runs a command with recent system calls blocked, to simulate an old kernel or a strict outer sandbox.
+//! Runs a command with recent system calls blocked, to simulate an old kernel or a restrictive container
+//! runtime.
 //!
 //! Usage: `refuse-syscalls [--only NAME,NAME…] [--errno N] [--no-netfilter] COMMAND [ARG…]`
 //!
@@ -11,8 +12,8 @@ use std::process::Command;
 
 use crate::sys::seccomp::{deny_sockets, deny_syscalls, RECENT_SYSCALLS};
 
-/// Older system calls that `--only` also accepts, because they do not work everywhere. For example, tmpfs
-/// supports user extended attributes only since Linux 6.6.
+/// Older system calls that the `--only` option can also block, because they do not work on every system. For
+/// example, tmpfs supports user extended attributes only since Linux 6.6.
 const EXTRA_SYSCALLS: [(&str, i64); 2] = [
     ("setxattr", libc::SYS_setxattr),
     ("fsetxattr", libc::SYS_fsetxattr),

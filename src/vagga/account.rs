@@ -21,13 +21,14 @@ pub struct ImageUserAccount {
 }
 
 impl ImageUserAccount {
-    /// Looks up `USER[:GROUP]` in the image `root`. Each part is a name or a numeric ID, and an empty string
-    /// means root.
+    /// Looks up `spec`, of the form `USER[:GROUP]`, in the image whose root directory is `root`. Each part is
+    /// a name or a numeric ID. An empty string means the root user.
     ///
     /// Returns an error message if the user or group does not exist.
     pub fn find(root: &ConfinedRootDir, spec: &str) -> Result<ImageUserAccount, String> {
         let spec = if spec.is_empty() { "0" } else { spec };
-        // A missing file is treated as empty, so only numeric IDs resolve.
+        // A missing `/etc/passwd` or `/etc/group` is treated as empty, so only numeric IDs can then be
+        // resolved.
         let read = |path: &str| {
             let mut text = Vec::new();
             let file = root.open_read(path);

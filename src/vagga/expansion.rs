@@ -2,14 +2,14 @@
 
 use std::cell::Cell;
 
-/// Maximum total size to which one input may expand. A Compose file with 2,000 services needs about a fifth
-/// of this limit.
+/// Maximum total size to which variable substitution may expand one input file. A Compose file with 2,000
+/// services needs about a fifth of this limit.
 const MAX_EXPANDED_BYTES: usize = 32 << 20;
 /// Maximum nesting depth of variable references such as `${A:-${B:-…}}`. The limit is needed because the
 /// parsers are recursive.
 const MAX_NESTING: u32 = 64;
 
-/// Counts the bytes that the expansion of one input has produced.
+/// Counts the bytes that variable substitution has produced for one input file.
 #[derive(Debug, Default)]
 pub struct InputExpansionByteBudget {
     spent: Cell<usize>,

@@ -8,15 +8,15 @@ use crate::config::problem::sanitize_for_terminal;
 
 /// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {
-    /// The version hash cannot be computed before the build, or the container is outdated and `--no-build`
-    /// was given.
+    /// The container must be built first. Either its version hash cannot be computed before the build, or it
+    /// is outdated and `--no-build` was given.
     pub const NOT_READY: u8 = 29;
     /// `vagga _network` failed.
     pub const NETWORK: u8 = 1;
     /// `vagga _network` was given invalid arguments.
     pub const NETWORK_USAGE: u8 = 2;
-    /// General launcher error: an unknown command or container, a failed build, an ID map or socket error, or
-    /// arguments that do not match the docopt usage.
+    /// General error before a container starts: an unknown command or container, a failed build, a problem
+    /// with UID and GID maps or with a socket, or arguments that do not match the command's docopt usage.
     pub const LAUNCHER: u8 = 121;
     /// The command line is invalid, or root ran vagga in another user's project.
     pub const USAGE: u8 = 122;
@@ -25,7 +25,8 @@ pub mod exit {
     pub const SETUP: u8 = 124;
     /// The configuration is missing or invalid, or an `-e` option is invalid.
     pub const CONFIG: u8 = 126;
-    /// No command was given, the symlink name is unknown, or a `!Supervise` group has no services.
+    /// No command was given, vagga was invoked through a symlink that matches no command, or a `!Supervise`
+    /// command has no services.
     pub const NO_COMMAND: u8 = 127;
 }
 
@@ -33,8 +34,8 @@ pub mod exit {
 /// error and exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VaggaError {
-    /// Message of the form `context: reason`, without a trailing newline. It is a single line unless a
-    /// multi-line format is documented.
+    /// Message of the form `context: reason`, without a trailing newline. It is a single line, except for
+    /// errors whose documented format has several lines.
     pub message: String,
     /// Suggested fix, printed on its own line as `hint: …`.
     pub hint: Option<String>,

@@ -1,6 +1,6 @@
 //! Host settings that are passed to every process in a container: build steps, commands, services, `_run`,
-//! capsules and `_build_shell`. `_exec` inherits them from the process that it joins. Exports to lithos
-//! contain none of them, because production runs on other hosts.
+//! `!CapsuleCommand` and `_build_shell`. `_exec` inherits the settings from the process that it joins. Images
+//! exported to lithos contain none of these settings, because production runs on other hosts.
 //!
 //! | Setting | Passed as | Not passed if |
 //! |---|---|---|
@@ -65,7 +65,8 @@ pub fn variables(
     all
 }
 
-/// Adds the host's CA bundle, if it has one, to a mount plan that already contains `/dev`.
+/// Adds a mount of the host's CA bundle, if the host has one, to the container's mount operations `ops`.
+/// `ops` must already mount `/dev`.
 pub fn add_certificates(ops: &mut Vec<MountOperation>) {
     let Some((bundle, file)) = fetch::ca_bundle_with_metadata() else {
         return;
@@ -88,17 +89,17 @@ pub fn add_certificates(ops: &mut Vec<MountOperation>) {
             optional: true,
         },
     };
-    // Insert the operation next to those that create the symlinks in `/dev`, so that the operations for one
-    // directory stay together.
+    // Insert the mount operation next to the operations that create the symlinks in `/dev`, so that all
+    // operations for one directory stay together.
     let position = ops
         .iter()
         .position(|op| matches!(op, MountOperation::Symlink { .. }));
     ops.insert(position.unwrap_or(ops.len()), op);
 }
 
-/// Removes the environment variables that point to the host's CA bundle if the user manages certificates.
-/// That is the case if one of the variables has another value, or if the image has locally added
-/// certificates. Call this after the image has become the process's root directory.
+/// Removes the environment variables that point to the host's CA bundle if the user has configured their own
+/// certificates. That is the case if one of those variables points elsewhere, or if certificates have been
+/// added to the image. Call this after the image has become the process's root directory.
 pub fn yield_to_custom_certificates(variables: &mut EnvironmentVariableMap) {
     let is_default = |value: &OsString| value == CA_BUNDLE_PATH;
     let mut set = CERTIFICATE_VARIABLES
@@ -122,8 +123,8 @@ pub fn yield_to_custom_certificates(variables: &mut EnvironmentVariableMap) {
 }
 
 /// Returns the operations that mount the SSH agent's socket into the container, and points `SSH_AUTH_SOCK` in
-/// `passed` to the mounted socket. Does nothing unless that variable has the value `caller`, which comes from
-/// the caller's environment.
+/// the container's environment `passed` to the mounted socket. `caller` is the value of `SSH_AUTH_SOCK` in
+/// vagga's own environment. Does nothing unless `passed` has the same value.
 pub fn forward_ssh_agent(passed: &mut EnvironmentVariableMap, caller: Option<&OsStr>) -> Vec<MountOperation> {
     let socket = passed.get_mut(OsStr::new(SSH_AGENT_VARIABLE));
     let Some(socket) = socket.filter(|socket| Some(socket.as_os_str()) == caller) else {
@@ -215,7 +216,8 @@ mod tests {
             Some(Path::new(SSH_AGENT_SOCKET))
         );
         assert_eq!(variables, passed(Path::new(SSH_AGENT_SOCKET)));
-        // The variable is left alone if it points to a socket that the user mounted, or to a regular file.
+        // `SSH_AUTH_SOCK` is not changed if it points to a socket that the user mounted, or to a regular
+        // file.
         for (value, caller) in [
             ("/run/agent", Some(path.as_os_str())),
             ("/etc/passwd", Some("/etc/passwd".as_ref())),

@@ -27,7 +27,8 @@ impl LogFilter {
             default: LevelFilter::Warn,
             targets: Vec::new(),
         };
-        // Other programs treat the text after a slash as a message filter. vagga ignores it.
+        // In other programs that read `RUST_LOG`, the text after a slash is a message filter. vagga ignores
+        // that text.
         let directives = text.split('/').next().unwrap_or_default();
         for part in directives.split(',').map(str::trim).filter(|p| !p.is_empty()) {
             match (part.split_once('='), part.parse()) {

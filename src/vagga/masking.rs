@@ -1,9 +1,9 @@
-//! Masks the directories that only vagga may modify: `.vagga`, and the storage and cache directories if they
-//! are inside the project. A container that could write there could alter images, downloads and the Git
-//! clones that are used on the host.
+//! Hides or write-protects the directories that only vagga may modify: `.vagga`, and the storage and cache
+//! directories if they are inside the project. A container that could write there could alter images,
+//! downloads and the Git clones that are used on the host.
 //!
-//! Files and directories that users keep in `.vagga` count as part of the project and stay visible. Every
-//! other entry there starts with a dot or is a symlink to an image.
+//! Files and directories that users keep in `.vagga` count as part of the project and stay visible. vagga's
+//! own entries there start with a dot or are symlinks to images.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -17,7 +17,8 @@ use crate::container::{BindMountSource, MountOperation};
 
 /// Cache directories whose contents vagga trusts in later builds.
 const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
-/// Name prefix of the trusted apt list caches. The release name follows it.
+/// Name prefix of the apt package list caches, whose contents vagga trusts in later builds. The name of the
+/// distribution release follows the prefix.
 const TRUSTED_APT_LISTS_PREFIX: &str = "apt-lists-";
 /// Directory of the persistent volumes, which containers are allowed to write.
 const VOLUMES_DIR: &str = ".volumes";
@@ -25,7 +26,7 @@ const VOLUMES_DIR: &str = ".volumes";
 /// The directories of a project that are hidden from containers or mounted read-only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MaskedProjectDirs {
-    /// Path of `PROJECT/.vagga`, or `None` if nothing is masked.
+    /// Path of `PROJECT/.vagga`, or `None` if no directory is hidden from containers.
     vagga_dir: Option<PathBuf>,
     /// Storage and cache directories inside the project. They contain no user files.
     storage_dirs: Vec<PathBuf>,
@@ -42,7 +43,8 @@ struct VaggaDirUserFile {
 }
 
 impl MaskedProjectDirs {
-    /// Determines the directories to mask and scans `.vagga` for user files. Unreadable entries are masked.
+    /// Determines the directories to hide from containers, and scans `.vagga` for user files, which stay
+    /// visible. Unreadable entries are hidden.
     pub fn for_project(project: &VaggaProject) -> MaskedProjectDirs {
         let vagga_dir = project.root.join(".vagga");
         let settings = &project.settings;
@@ -76,7 +78,7 @@ impl MaskedProjectDirs {
     }
 
     /// Returns the mount operations that hide vagga's own directories, such as `.vagga`, from a container.
-    /// They apply after the host directory `source` has been mounted writable at `target`.
+    /// The operations must run after the host directory `source` has been mounted writable at `target`.
     ///
     /// If `readable` is set, images, layers and caches are read-only instead of hidden.
     pub fn mount_ops(&self, source: &Path, target: &Path, readable: bool) -> Vec<MountOperation> {
@@ -164,9 +166,9 @@ fn user_entry(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option
     })
 }
 
-/// Returns the mount operations for a placeholder that covers one of vagga's own directories. The placeholder
-/// contains only mount points and symlinks for `user_entries`. It is read-only, because files written to it
-/// would be lost.
+/// Returns the operations that mount a placeholder directory over one of vagga's own directories, to hide its
+/// contents. The placeholder contains only mount points and symlinks for the user's files in `user_entries`.
+/// It is read-only, because files written to it would be lost.
 fn placeholder_dir_ops(mount_point: &Path, user_entries: &[VaggaDirUserFile]) -> Vec<MountOperation> {
     let target = mount_point.to_path_buf();
     if user_entries.is_empty() {

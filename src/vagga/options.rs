@@ -11,7 +11,8 @@ pub enum ContainerRebuildPolicy {
     NoImageDownload,
     /// `--no-build`: compute the version hash, and exit with code 29 if the image is missing.
     NoBuild,
-    /// `--no-version-check`: use the image that `.vagga/NAME` points to, without hashing or building.
+    /// `--no-version-check`: use the image that the symlink `.vagga/NAME` points to, without computing the
+    /// version hash or building.
     NoVersionCheck,
 }
 
@@ -22,7 +23,7 @@ pub struct VaggaGlobalOptions {
     pub environ: Vec<(String, Option<String>)>,
     /// Names of the host's environment variables to pass on, from `-e NAME`.
     pub use_env: Vec<String>,
-    /// Skip the check of the project's owner.
+    /// Skip the check that the current user owns the project directory.
     pub ignore_owner_check: bool,
     /// Run only the named commands, without their prerequisites.
     pub no_prerequisites: bool,

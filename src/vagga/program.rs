@@ -14,11 +14,13 @@ use crate::vagga::failure::{exit, VaggaError};
 /// Environment variables, keyed by name.
 pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;
 
-/// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the text of `run`.
+/// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the script in the
+/// command's `run` key.
 const DEFAULT_SHELL: [&str; 4] = ["/bin/sh", "-c", CMDLINE_PLACEHOLDER, "--"];
 /// Shells that understand POSIX `sh` syntax.
 const POSIX_SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "busybox", "ksh", "mksh", "zsh"];
-/// The placeholder in `default-shell` that is replaced by the text of `run`.
+/// The placeholder in a container's `default-shell` that is replaced by the script in the command's `run`
+/// key.
 pub const CMDLINE_PLACEHOLDER: &str = "$cmdline";
 
 /// A command line to execute in a container.
@@ -44,8 +46,8 @@ impl ProgramInvocation {
                 search: args.first().is_some_and(|w| !w.contains('/')),
                 script_index: None,
             },
-            // For `run: !Image`, the image's command line has already been resolved while the run was
-            // planned.
+            // For `run: !Image`, the caller has already replaced the value with the command line that the
+            // image defines, before calling this function.
             CommandScriptOrArgv::Image(_) => ProgramInvocation {
                 argv: Vec::new(),
                 search: false,
@@ -61,8 +63,8 @@ impl ProgramInvocation {
         program
     }
 
-    /// Returns a copy whose shell script first sources `file`, a list of variable assignments. Returns `None`
-    /// unless the program is a script for a POSIX shell.
+    /// Returns a copy of this invocation whose shell script first sources `file`, which contains variable
+    /// assignments. Returns `None` unless the program is a script for a POSIX shell.
     pub fn with_sourced_file(&self, file: &Path) -> Option<ProgramInvocation> {
         let shell = Path::new(self.argv.first()?).file_name()?;
         let mut program = self.clone();

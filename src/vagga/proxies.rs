@@ -1,4 +1,5 @@
-//! Reads the proxy environment variables of the caller. Downloads, builds and commands all use this list.
+//! Reads the proxy environment variables from vagga's own environment. Downloads, builds and commands all use
+//! the same variables.
 //!
 //! Programs and users spell these variables in either lower or upper case. vagga passes them on in lower
 //! case, which all programs read.

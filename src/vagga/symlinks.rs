@@ -1,7 +1,7 @@
 //! Implements `_update_symlinks`, which creates a symlink for each command with a `symlink-name`.
 //!
-//! The symlinks let users run a containerized tool by its own name. The names come from the project and are
-//! validated so that they cannot be paths.
+//! The symlinks let users run a containerized tool by its own name. The symlink names come from the project's
+//! configuration, and are validated so that they cannot be paths.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -3,7 +3,8 @@
 /// The part of the daemon that an error is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailingDaemonComponent {
-    /// No cantal agent responds at the addresses of the other nodes.
+    /// The local monitoring agent (cantal) gets no response from any of the other nodes that it was
+    /// configured to join.
     Isolated,
     /// The local cantal agent is unreachable.
     Cantal,
@@ -11,15 +12,15 @@ pub enum FailingDaemonComponent {
     Distribution,
     /// The cluster key cannot be reloaded.
     ClusterKey,
-    /// Two nodes have the same host name.
+    /// Two nodes have the same hostname.
     Hostname,
     /// The deployment log cannot be written.
     Logs,
     /// The metrics that the scheduler requests are unavailable.
     Metrics,
-    /// The operator's query module has failed.
+    /// The operator's `query.wasm` module has failed.
     Query,
-    /// A file in `runtime/` cannot be read.
+    /// An application metadata file in the `runtime/` directory cannot be read.
     Runtime,
     /// The last run of the scheduler failed.
     Scheduler,
@@ -27,14 +28,14 @@ pub enum FailingDaemonComponent {
     SchedulerLoad,
     /// The schedule cannot be saved.
     Storage,
-    /// A daemon runs on this node although it is scheduled only on others.
+    /// A service process (daemon) is running on this node although it is scheduled only on other nodes.
     MisplacedDaemon,
     /// The election vote cannot be saved.
     Vote,
 }
 
 impl FailingDaemonComponent {
-    /// Returns the subject's key in the `errors` of `/v1/status`.
+    /// Returns the key under which this kind of error appears in the `errors` object of `/v1/status`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Isolated => "alone",
@@ -54,8 +55,9 @@ impl FailingDaemonComponent {
         }
     }
 
-    /// Returns whether the rollout of a new application version could have caused this kind of error. A node
-    /// counts only such errors in its report to the leader, so only they can trigger a rollback.
+    /// Returns whether the rollout of a new application version could have caused this kind of error. The
+    /// error count that a node reports to the leader includes only these kinds, so other errors cannot
+    /// trigger a rollback.
     pub fn counts_against_rollout(self) -> bool {
         match self {
             Self::Cantal

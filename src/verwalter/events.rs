@@ -16,7 +16,7 @@ use crate::sys::time::UnixTime;
 const MAX_FILE_BYTES: u64 = 512 << 10;
 /// Maximum length of an event's text.
 const MAX_TEXT_CHARS: usize = 500;
-/// Number of recent events against which a new event is deduplicated.
+/// Number of recent events that a new event is compared with to detect duplicates.
 const DEDUP_WINDOW_EVENTS: usize = 300;
 
 /// An entry in the cluster's event history.

@@ -6,8 +6,8 @@ use serde_derive::Serialize;
 /// Maximum length of a zone name, chosen so that every election packet fits in its size limit.
 pub const MAX_ZONE_BYTES: usize = 32;
 
-/// A node's zone and resources. Nodes that run older releases report none of these, so they have no zone and
-/// an unknown size.
+/// A node's availability zone, memory size and CPU count. A node that runs an older version of verwalter
+/// reports none of these values, so its zone is empty and its resources are unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct NodeZoneAndCapacity {
     /// The node's availability zone, such as a rack or a data center. Empty if the operator has not set one.

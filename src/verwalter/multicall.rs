@@ -57,7 +57,8 @@ pub fn main() -> i32 {
 fn dispatch(mut args: Vec<OsString>) -> i32 {
     let overview = overview();
     if let Some(index) = command_index(&overview, &args) {
-        // Options before the command belong to the command: `verwalter --node beta status`.
+        // Move the subcommand to the front, because options that precede it belong to it, as in `verwalter
+        // --node beta status`.
         args[..=index].rotate_right(1);
         return run_command(&args);
     }
@@ -81,8 +82,8 @@ fn overview() -> CliProgramSpec<()> {
     overview.with_subcommands(SUBCOMMANDS)
 }
 
-/// Returns the position of the subcommand in `args`. Option values are skipped, so `--hostname status` starts
-/// the daemon.
+/// Returns the position of the subcommand in `args`. Option values are skipped. For example, `--hostname
+/// status` contains no subcommand, because `status` is the value of `--hostname`.
 fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
@@ -92,8 +93,8 @@ fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usi
             let is_command = overview.commands.iter().any(|command| word == command.name);
             return is_command.then_some(index);
         }
-        // `-n` takes a value only in subcommands. For the daemon, `-n` means `--dry-run`, so the next
-        // argument is not its value if that argument is another option.
+        // In subcommands, `-n` takes a value. For the daemon, `-n` means `--dry-run` and takes none. Treat
+        // the next argument as a value only if it is not another option.
         let has_value = args.get(index + 1).is_some_and(|next| !is_option(next));
         let takes_value =
             |flag: &&CliOption<()>| matches!(flag.value, OptionValueKind::One(_)) && is_flag(flag, word);
@@ -114,8 +115,9 @@ fn run_command(args: &[OsString]) -> i32 {
         return run_ctl();
     }
     if name == "render" && requests_documentation(rest) {
-        // `verwalter render` is either the `verwalter_ctl` command `render ROLE` or the renderer
-        // `verwalter_render`. Print the help of the first here. The renderer prints its own help afterwards.
+        // `verwalter render` can mean two programs: `verwalter_ctl render ROLE`, or the template renderer
+        // `verwalter_render`. Print the help of the `verwalter_ctl` command here. The template renderer
+        // prints its own help afterwards.
         let ctl = CliProgramSpec {
             name: NAME,
             manual: CliProgramSpec::<()>::new("", "").manual,

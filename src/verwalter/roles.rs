@@ -1,4 +1,4 @@
-//! Derives the roles of a node and their template variables from a schedule.
+//! Derives from a schedule which roles (applications) a node runs, and the template variables of each role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,15 +10,16 @@ use crate::config::suggest::closest;
 /// Returns the roles that are scheduled on `hostname` (the keys of `nodes.HOSTNAME.roles`), each with its
 /// template variables.
 ///
-/// Variables are merged from four objects. In order of decreasing priority, these are the role on this node,
-/// the node's `vars`, the cluster-wide role and the global `vars`. If the winning value is an object,
-/// lower-priority objects are merged into it, one level deep.
+/// The variables are merged from four objects in the schedule. In order of decreasing priority, these are the
+/// role's entry on this node, the node's `vars`, the role's cluster-wide entry and the global `vars`. If the
+/// highest-priority value of a variable is an object, the lower-priority objects are merged into it, one
+/// level deep.
 ///
 /// Three variables are then added. `role` is the role name. `node` is `hostname`, unless the schedule sets
 /// it. `timestamp` is `time`, the time of the request in RFC 3339 format (UTC).
 ///
-/// A value that should be an object but is not counts as an empty object, because an empty Lua table is
-/// serialized as `[]`.
+/// If the schedule has a value of another type where an object is expected, the value counts as an empty
+/// object. This is needed because an empty Lua table is serialized as `[]`.
 pub fn roles_for_node(
     data: &Map<String, Value>,
     hostname: &str,
@@ -57,8 +58,9 @@ pub fn names(data: &Map<String, Value>) -> Vec<String> {
     names.into_iter().cloned().collect()
 }
 
-/// Returns a warning if a malformed schedule leaves a node without roles. This happens if `nodes`, a node or
-/// its `roles` is not an object, or if one of those keys is misspelled.
+/// Returns a warning if a malformed schedule leaves a node without roles (applications). The schedule is
+/// malformed if its `nodes` value, a node's entry or a node's `roles` value is not an object, or if the key
+/// `nodes` or `roles` is misspelled.
 pub fn structure_warning(data: &Map<String, Value>) -> Option<String> {
     find_non_object_path(data)
         .map(|key_path| {
@@ -94,8 +96,9 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
         .collect()
 }
 
-/// Returns the cluster problems that the scheduler reported, as pairs of subject and reason. They are part of
-/// the schedule, so every node can report them while that schedule is active.
+/// Returns the cluster problems that the scheduler has reported, as pairs of the affected object and the
+/// reason. The problems are part of the schedule, so every node can report them while that schedule is
+/// active.
 pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, String)> + '_ {
     let problems = schedule.get("problems").and_then(Value::as_object);
     let entries = problems.into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Reads the files that the binaries of earlier releases wrote. See `tests/fixtures/README.md`.
+//! Tests that verwalter can read the files that its earlier versions wrote. See `tests/fixtures/README.md`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::image::layout::ImageBlockLayout;
 use crate::secrets::openssh;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 
-/// The storage directory of a 0.10.0 node.
+/// Returns the path of a test fixture: the storage directory of a node that ran verwalter 0.10.0.
 pub fn storage_0_10() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.10.0/verwalter")
 }

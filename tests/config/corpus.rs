@@ -1,5 +1,5 @@
-//! Compatibility test with publicly available configurations. Every file that vagga 0.8 accepted must still
-//! be accepted and must list the same commands.
+//! Compatibility test with publicly available `vagga.yaml` files. Every file that vagga 0.8 accepted must
+//! still be accepted and must list the same commands.
 //!
 //! The files are not part of the repository. They are read from `$SHARED_DIR/corpus`, which defaults to
 //! `../shared/corpus`. The test is skipped if they are missing.
@@ -24,9 +24,9 @@ fn corpus_dir() -> Option<PathBuf> {
     None
 }
 
-/// Copies the repository that contains a corpus configuration to `into`, and renames the configuration file
-/// to `vagga.yaml`. The expected results in `oracle.json` were recorded with the same layout. Returns the
-/// project directory.
+/// Copies a sample project from the corpus of real-world configurations to `into`, and renames its
+/// configuration file to `vagga.yaml`. The expected results in `oracle.json` were recorded with the same
+/// directory layout. Returns the project directory.
 fn copy_project(corpus: &Path, key: &str, config: &str, into: &Path) -> PathBuf {
     let repository = key.split('/').next().unwrap_or(key);
     copy_tree(&corpus.join("vagga-yaml").join(repository), into);

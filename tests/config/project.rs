@@ -14,7 +14,8 @@ thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A logger that collects warnings per thread, and therefore per test.
+/// A logger that collects warnings separately for each thread. Each test runs in its own thread, so it sees
+/// only its own warnings.
 struct WarningCollector;
 
 impl log::Log for WarningCollector {
@@ -62,7 +63,8 @@ impl TempProjectDir {
         load_project(&self.0.join(sub), &|_| None)
     }
 
-    /// Asserts that loading fails and returns the error message without the temporary directory prefix.
+    /// Asserts that loading the project's configuration fails. Returns the error message with the path of the
+    /// temporary directory removed.
     fn error(&self) -> String {
         let failure = self.load().expect_err("the project is refused");
         assert_eq!(failure.exit, 126);
@@ -278,7 +280,8 @@ fn parses_numbers_strings_and_nulls() {
     assert_eq!(container["volumes"]["/a"]["Tmpfs"]["size"], 1_024_000);
     assert_eq!(container["volumes"]["/a"]["Tmpfs"]["mode"], 493);
     assert_eq!(container["volumes"]["/b"]["Tmpfs"]["size"], 1_000_000);
-    // Without a size, the tmpfs defaults to half of the host's memory at run time.
+    // If a tmpfs volume has no size, the parsed size stays null. The tmpfs then defaults to half of the
+    // host's memory at run time.
     assert!(container["volumes"]["/c"]["Tmpfs"]["size"].is_null());
     assert_eq!(container["volumes"]["/d"]["Persistent"]["name"], "d");
     assert_eq!(container["uids"][0]["end"], 65536);

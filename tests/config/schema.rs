@@ -1,7 +1,8 @@
-//! Checks that the JSON Schema of the configuration is valid and no stricter than the configuration parser.
+//! Checks that the JSON Schema of `vagga.yaml` is valid, and that it accepts everything that the
+//! configuration parser accepts.
 //!
-//! Validation uses Python's `jsonschema` package, and is skipped if that is not installed. See the `corpus`
-//! module for the location of the corpus.
+//! Validation uses Python's `jsonschema` package, and is skipped if that package is not installed. See the
+//! `corpus` module for the location of the sample configurations.
 
 use std::fs;
 use std::io::Write;
@@ -29,8 +30,8 @@ for name, view in given["views"].items():
 /// Validates each JSON document against the schema and returns the paths of its errors. Returns `None` if
 /// `jsonschema` is not installed.
 fn validate_with_jsonschema(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
-    // Also try the system's Python. A Python from a version manager cannot import packages that the Linux
-    // distribution has installed.
+    // Also try the system's Python. A Python that a version manager such as pyenv has installed cannot import
+    // the packages of the Linux distribution.
     let has_jsonschema = |python: &&str| {
         let mut import = Command::new(python);
         import.args(["-c", "import jsonschema"]).stderr(Stdio::null());

@@ -1,4 +1,5 @@
-//! Extracts the externally visible names from the source tree.
+//! Extracts from the source tree the names that other programs depend on, such as JSON fields, flags, routes
+//! and metric names.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +9,8 @@ use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
 use crate::tokens::{split_at_commas, tokenize, walk};
 use crate::{serde_types, sources, ExposedNameSet};
 
-/// String literals in these directories belong to the interfaces of other software, so they are not recorded.
+/// The source directories whose string literals belong to the interfaces of other software. Those literals
+/// are not recorded as names that this project must keep stable.
 const FOREIGN_INTERFACES: [&str; 9] = [
     "sys",
     "test_tools",
@@ -21,7 +23,8 @@ const FOREIGN_INTERFACES: [&str; 9] = [
     "vagga/signature",
 ];
 
-/// Attribute options whose string value is not a serialized name.
+/// The options of Rust attributes such as `#[serde(…)]` whose string value is not a name in the serialized
+/// data.
 const NON_SERIALIZED_OPTIONS: [&str; 6] = [
     "default",
     "deserialize_with",
@@ -39,7 +42,7 @@ pub struct ExtractedNames {
     /// All string literals, each paired with the [`tool`] that contains it.
     pub literals: BTreeSet<(&'static str, String)>,
     /// The string literals that look like identifiers, such as routes and file names, rather than prose. Only
-    /// these literals are recorded in the list of names of a release.
+    /// these literals are recorded in the list of names that a release must keep stable.
     pub identifiers: BTreeSet<(&'static str, String)>,
 }
 
@@ -81,7 +84,8 @@ fn all_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the tool that `file` belongs to, or `shared`.
+/// Returns the name of the tool (vagga, lithos, cantal or verwalter) that the source `file` belongs to, or
+/// `shared` for common code.
 fn tool(file: &Path) -> &'static str {
     let mut tools = ["vagga", "lithos", "cantal", "verwalter"].into_iter();
     tools.find(|tool| file.starts_with(tool)).unwrap_or("shared")
@@ -135,8 +139,8 @@ impl ExtractedNames {
             self.sets.push(metric_table(text, 2));
         }
         let is_foreign = FOREIGN_INTERFACES.iter().any(|dir| file.starts_with(dir));
-        // A literal that is a single word is usually part of a message. It only counts as a name in files
-        // that define metrics.
+        // A string literal that is a single word is usually part of a message. Such a literal counts as an
+        // externally visible name only in files that define metrics.
         let defines_metrics =
             file.starts_with("cantal/scan") || file.to_str().unwrap().ends_with("metrics.rs");
         if !is_foreign && is_identifier(text, defines_metrics) {
@@ -213,8 +217,8 @@ fn metric_table(text: &str, columns: usize) -> ExposedNameSet {
     )
 }
 
-/// Returns the exported functions of a Lua module and the keys of its table constructors, which include the
-/// schedule's keys.
+/// Returns two sets of names from the source of a Lua module: its exported functions, and the keys in its
+/// table literals. The table keys include the JSON keys of the cluster schedule.
 fn lua(module: &str, source: &str) -> [ExposedNameSet; 2] {
     let (mut functions, mut keys) = (Vec::new(), Vec::new());
     walk(' ', &tokenize(source, "--"), &mut |bracket, tokens| {

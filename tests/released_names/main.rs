@@ -1,12 +1,12 @@
-//! Checks that every name that a release exposes still exists, so that renaming a Rust item cannot
-//! break a client, a stored file or an older node.
+//! Checks that every externally visible name of an earlier release, such as a JSON field or a flag, still
+//! exists. Renaming a Rust item therefore cannot break a client, a stored file or an older node.
 //!
 //! Each `VERSION.txt` in this directory lists the names of one release, as `KIND LABEL: NAME...`. The
 //! label is only a hint for the reader: types and files may be renamed and moved, and names may be added.
 //!
-//! If a test fails after a rename, keep the old name with `#[serde(rename = "old")]` or restore the
-//! string. Edit a list only for a name that never left its process, or for a type that was split or
-//! merged without changing its serialized form. The commit message must say which applies.
+//! If a test fails after a rename, keep the old name with `#[serde(rename = "old")]` or restore the string.
+//! Edit a `VERSION.txt` list in only two cases: the name was never visible outside its own process, or a type
+//! was split or merged without changing its serialized form. The commit message must say which case applies.
 //!
 //! `RECORD_RELEASE=1.2.0 cargo test --test released_names` records a new release. These tests read the
 //! source as text, so they also run without building the package:
@@ -26,21 +26,23 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::{fmt, fs};
 
-/// The kind of entry that records a single string literal in a release's list of names. The label of such an
-/// entry is the name of the tool.
+/// The entry kind for a single string literal in a release's list of externally visible names. Entries have
+/// the form `KIND LABEL: NAME...`. For this kind, the label is the name of the tool that contains the
+/// literal.
 const LITERAL_KIND: &str = "literal";
 
-/// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a trailing
-/// `*` matches any suffix.
+/// Message texts that must not change, because another program or an older node parses them. Format arguments
+/// are written as `{}`, and a trailing `*` matches any suffix.
 const PARSED_PHRASES: [(&str, &str); 12] = [
     // verwalter finds the output of a crashed instance by these markers in lithos' logs.
     ("lithos", "{}: ----- {} -----\\n"),
     ("lithos", "Starting {}: *"),
     ("lithos", "Process {} {}{}{}, uptime {}s"),
     ("lithos", "Cannot start {}*"),
-    // A 0.10 follower recognizes an unreachable node by this text.
+    // A follower node that runs verwalter 0.10 recognizes a report about an unreachable node by this text.
     ("verwalter", "does not answer"),
-    // cantal treats every schedule state that verwalter publishes as a failure, except this one.
+    // verwalter publishes the state of its schedule as a text metric. cantal treats every such text as a
+    // failure, except this one.
     ("shared", "still at work"),
     // The instance states in lithos' metric files.
     ("shared", "not ready"),
@@ -78,13 +80,14 @@ impl ExposedNameSet {
     }
 
     fn covers(&self, released: &ExposedNameSet) -> bool {
-        // The names of a released `json!` object may now be provided by a struct instead.
+        // An object that an earlier release built with the `json!` macro may now be a struct with the same
+        // field names.
         let has_kind = self.kind == released.kind || (self.kind == "struct" && released.kind == "json");
         has_kind && self.names.is_superset(&released.names)
     }
 
-    /// Returns `true` if two released name sets of this kind may not both match the same set in the current
-    /// source.
+    /// Returns `true` if each name set of this kind in an earlier release must match its own, separate name
+    /// set in the current source. A name set is, for example, the fields of one struct.
     ///
     /// Without this rule, a renamed field would go unnoticed whenever another type has the same fields. The
     /// rule does not apply to `json!` objects, because repeated objects may be merged into one.
@@ -111,8 +114,8 @@ fn has_literal(tool: &str, matches: impl Fn(&str) -> bool) -> bool {
     literals.any(|(owner, text)| matches(text) && (*owner == tool || *owner == "shared" || tool == "shared"))
 }
 
-/// Matches each name set of an earlier release to a different name set in the current source, using maximum
-/// bipartite matching.
+/// Pairs each group of names in an earlier release, such as the fields of one struct, with a separate group
+/// in the current source. Uses maximum bipartite matching.
 struct NameSetMatcher<'a> {
     current: &'a [ExposedNameSet],
     owners: Vec<Option<&'a ExposedNameSet>>,
@@ -133,13 +136,14 @@ impl<'a> NameSetMatcher<'a> {
     }
 }
 
-/// Returns one message for each name set of an earlier release that has no match among the `current` sets.
+/// Returns one message for each group of names in an earlier release, such as the fields of one struct, that
+/// has no match in `current`.
 fn missing_sets(released: &[ExposedNameSet], current: &[ExposedNameSet]) -> Vec<String> {
     let mut matching = NameSetMatcher {
         current,
         owners: vec![None; current.len()],
     };
-    // Unchanged types are matched first, so that the report names the type that changed.
+    // Match the unchanged types first, so that the failure message names the type that has changed.
     let mut ordered = Vec::from_iter(released);
     ordered.sort_by_cached_key(|set| !current.contains(set));
     let mut missing = Vec::new();

@@ -1,4 +1,5 @@
-//! Computes the serialized names of types that derive serde's traits or are declared by `keys!`.
+//! Computes the serialized names of the types that derive serde's traits, and of the configuration types that
+//! the `keys!` macro declares.
 
 use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
 use crate::tokens::{split_at_commas, tokenize};
@@ -13,7 +14,8 @@ struct SerdeAttributes {
 }
 
 impl SerdeAttributes {
-    /// Parses the attributes at the start of `tokens`. Also returns the tokens after the visibility.
+    /// Parses the attributes at the start of `tokens`. Also returns the remaining tokens, after any
+    /// visibility modifier such as `pub`.
     fn parse(mut tokens: &[SourceToken]) -> (SerdeAttributes, &[SourceToken]) {
         let mut attributes = SerdeAttributes::default();
         while let [Punct('#'), Group('[', attribute), rest @ ..] = tokens {
@@ -53,7 +55,8 @@ impl SerdeAttributes {
         keys.iter().any(|key| self.get(key).is_some())
     }
 
-    /// Returns the serialized name of a field or variant. `rule` is the container's `rename_all`.
+    /// Returns the serialized name of a field or variant. `rule` is the `rename_all` attribute of the
+    /// enclosing struct or enum.
     fn serialized_name(&self, name: &str, rule: Option<&str>) -> String {
         self.get("rename")
             .map_or_else(|| apply_case(name, rule), String::from)
@@ -119,7 +122,8 @@ fn variant_names(body: &[SourceToken], container: &SerdeAttributes) -> Vec<Strin
     names
 }
 
-/// Finds the serde types that are declared directly in `tokens`.
+/// Returns the serialized names of each type that derives serde's traits and is declared at the top level of
+/// `tokens`.
 pub fn derived(tokens: &[SourceToken]) -> Vec<ExposedNameSet> {
     let mut found = Vec::new();
     let mut rest = tokens;

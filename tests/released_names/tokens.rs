@@ -4,10 +4,10 @@
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceToken {
     Word(String),
-    /// The source text between the quotes, with its escapes.
+    /// A string literal. Holds the source text between the quotes, with escape sequences left as they are.
     Literal(String),
     Punct(char),
-    /// The opening bracket and the tokens inside.
+    /// A bracketed group of tokens. Holds the opening bracket and the tokens inside.
     Group(char, Vec<SourceToken>),
 }
 
@@ -94,7 +94,7 @@ fn char_literal_length(source: &str) -> Option<usize> {
     body[length..].starts_with('\'').then_some(length + 2)
 }
 
-/// Calls `visit` for `tokens` and for the content of every group in them.
+/// Calls `visit` for `tokens`, and recursively for the tokens inside each pair of brackets.
 pub fn walk(bracket: char, tokens: &[SourceToken], visit: &mut impl FnMut(char, &[SourceToken])) {
     visit(bracket, tokens);
     for token in tokens {
@@ -104,7 +104,7 @@ pub fn walk(bracket: char, tokens: &[SourceToken], visit: &mut impl FnMut(char, 
     }
 }
 
-/// Splits at commas, except those between generic arguments.
+/// Splits `tokens` at commas, except at the commas between generic arguments such as `<K, V>`.
 pub fn split_at_commas(tokens: &[SourceToken]) -> Vec<&[SourceToken]> {
     let mut depth = 0usize;
     let parts = tokens.split(|token| {

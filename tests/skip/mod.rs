@@ -1,12 +1,14 @@
-//! Reports a test that cannot run on this host. The library and the integration tests share this module.
+//! Lets a test report that it was skipped because it cannot run on this host. The library's unit tests and
+//! the integration tests share this module.
 //!
-//! Rust's test harness counts such a test as passed. `.ci/test` reads the file `$TEST_SKIPS` and counts it as
-//! skipped instead.
+//! Rust's test harness counts such a test as passed. The script `.ci/test` reads the skipped tests from the
+//! file `$TEST_SKIPS`, and counts them as skipped instead.
 
 use std::fs::OpenOptions;
 use std::io::{stderr, Write};
 
-/// Marks the current test as skipped. The caller must return afterwards: `return skip("needs root")`.
+/// Marks the current test as skipped. The caller must then return from the test, as in `return skip("needs
+/// root")`.
 pub fn skip(reason: &str) {
     let thread = std::thread::current();
     let test = thread.name().expect("skip() must run on the test's own thread");

@@ -1,5 +1,5 @@
-//! Built-in alerts for problems that can occur on any node. The checks run after every scan, so none of them
-//! iterates over all series.
+//! Built-in alerts for problems that can occur on any node. The checks run after every metric scan and must
+//! be cheap, so no check iterates over all time series.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,8 +48,8 @@ pub const RULE_NAMES: [&str; 14] = [
 const VERWALTER_LABELS: [(&str, &str); 1] = [("program", "verwalter")];
 const MINUTE: Duration = Duration::from_secs(60);
 const GIB: u64 = 1 << 30;
-/// Free space thresholds as `(severity, percent, bytes)`. Free space must be below both values, because 10%
-/// of a large disk is still plenty.
+/// Thresholds for the low disk space alert, as `(severity, percent, bytes)`. Free space must be below both
+/// the percentage and the byte count, because 10% of a large disk is still plenty.
 const DISK_THRESHOLDS: [(AlertSeverity, f64, u64); 2] =
     [(Critical, 3.0, 20 * GIB), (Warning, 10.0, 100 * GIB)];
 const INODE_THRESHOLDS: [(AlertSeverity, f64, u64); 2] =
@@ -61,18 +61,18 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 /// `NTP_PHASE_LIMIT` and adjtimex(2).
 const UNSYNCHRONIZED_CLOCK_ERROR_US: u64 = 16_000_000;
 
-/// The scan results that the alert checks examine.
+/// The results of a metric scan that the built-in alert checks examine.
 pub struct ScanResultsForAlerts<'a> {
     pub history: &'a MetricHistory,
     pub disks: &'a [FilesystemSpaceSample],
-    /// The device name and number of missing disks of each degraded RAID array.
+    /// One pair for each degraded RAID array: the array's device name and the number of its missing disks.
     pub degraded_arrays: &'a [(String, i64)],
     /// Offset of this node's clock from the rest of the cluster. A positive value means that this node is
     /// ahead.
     pub clock_offset_ms: Option<i64>,
     /// Returns true if a process with the given PID exists.
     pub process_exists: &'a dyn Fn(u32) -> bool,
-    /// Returns true if there is a `lithos_tree` process.
+    /// Returns true if `lithos_tree`, the container supervisor daemon, is running on this node.
     pub is_lithos_running: &'a dyn Fn() -> bool,
 }
 
@@ -81,12 +81,13 @@ pub struct ScanResultsForAlerts<'a> {
 pub struct BuiltInAlertChecks {
     /// The kernel's OOM kill counter at the previous scan.
     oom_kills: Option<u64>,
-    /// True if the clock has been synchronized at some point. A clock that was never synchronized raises no
-    /// alert, because a virtual machine without NTP may get its time from the hypervisor.
+    /// True if the system clock has been synchronized (by NTP) at some point. A clock that was never
+    /// synchronized raises no alert, because a virtual machine without NTP may get its time from the
+    /// hypervisor.
     was_synchronized: bool,
-    /// For each unhealthy service, the PID of the supervisor that reported the problem.
+    /// For each unhealthy service, the PID of the lithos supervisor process that reported the problem.
     supervisors: BTreeMap<TimeSeriesKey, u32>,
-    /// True if lithos has reported instances since this agent started.
+    /// True if the container supervisor lithos has reported any service instance since this agent started.
     has_seen_instances: bool,
 }
 
@@ -108,10 +109,11 @@ fn built_in_alert(
     }
 }
 
-/// Creates the alert for an `alerts.yaml` that cannot be loaded. Without this alert, the node would look
-/// healthy while its rules are not checked.
+/// Creates the alert that reports that `alerts.yaml` cannot be loaded. Without this alert, the node would
+/// look healthy although the rules in that file are not evaluated.
 ///
-/// The parse error appears only in the log, because it may quote a secret from the `run` command.
+/// The parse error is only logged and is not part of the alert text. The error may quote the notification
+/// command (the `run` setting), which can contain a secret.
 pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
     let file = super::config::FILE_NAME;
     let text =
@@ -121,15 +123,16 @@ pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
 
 /// Returns true if a restarted agent can detect the problem behind `alert` again.
 ///
-/// Some checks compare against an earlier state, which a restart loses. If their alerts were restored, the
-/// restarted agent would find no problem and would wrongly resolve them.
+/// Some built-in checks detect a problem by comparing the current state with an earlier state, which is lost
+/// on restart. If such an alert were restored, the restarted agent would find no problem and would wrongly
+/// resolve the alert.
 pub(super) fn is_detectable_after_restart(alert: &MonitoringAlert) -> bool {
     !alert.is_built_in
         || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
 }
 
-/// Returns the severity and the free percentage if `free` out of `total` is below one of the `limits`, or
-/// `None` if enough is free.
+/// Checks whether a resource is running low, given its `free` and `total` amounts. If `free` is below one of
+/// the `limits`, returns the severity of that limit and the free percentage. Otherwise returns `None`.
 fn shortage(free: u64, total: u64, limits: &[(AlertSeverity, f64, u64)]) -> Option<(AlertSeverity, f64)> {
     if total == 0 {
         return None;
@@ -164,7 +167,8 @@ impl BuiltInAlertChecks {
         evaluation
     }
 
-    /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
+    /// Checks for service problems in two sources: the state of each service instance, as reported by the
+    /// supervisor lithos, and the status of applying the schedule, as reported by the scheduler verwalter.
     fn check_services(
         &mut self,
         inputs: &ScanResultsForAlerts<'_>,
@@ -236,8 +240,8 @@ impl BuiltInAlertChecks {
             .iter_mut()
             .for_each(|alert| alert.program_key = Some(alert.key.clone()));
         self.has_seen_instances |= !services.is_empty();
-        // Do not raise `lithos-down` if `instances-missing` already reports the same incident.
-        // `instances-missing` is more useful, because it names the affected roles.
+        // Do not raise the `lithos-down` alert if the `instances-missing` alert already reports the same
+        // incident. `instances-missing` is more useful, because it names the affected roles (applications).
         let is_reported = evaluation
             .triggered
             .iter()
@@ -306,8 +310,8 @@ impl BuiltInAlertChecks {
     }
 }
 
-/// Returns the crash loop alert and the readiness alert for a service. The wording matches `verwalter_ctl
-/// status`.
+/// Returns the crash loop alert and the failed-readiness alert for a service, each only if the problem
+/// exists. The alert texts use the same wording as the output of `verwalter_ctl status`.
 ///
 /// Each instance is paired with the time since it last started or exited.
 fn check_instances(
@@ -364,8 +368,9 @@ fn check_instances(
 }
 
 fn check_schedule_applied(state: &StateMetricSample) -> Option<MonitoringAlert> {
-    // A schedule that is still being applied may be waiting for a slow image transfer, so alert late. A
-    // failed attempt is retried soon, so alert early if the failure persists.
+    // While verwalter is still applying a schedule, it may be waiting for a slow image transfer, so the alert
+    // has a long delay. If applying has failed, verwalter retries soon, so a lasting failure raises the alert
+    // after a short delay.
     let (severity, delay_minutes) = if state.text == schedule::IN_PROGRESS_TEXT {
         (Warning, 15)
     } else {

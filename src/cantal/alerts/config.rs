@@ -44,8 +44,8 @@ impl std::default::Default for AlertsConfig {
 }
 
 impl AlertsConfig {
-    /// Returns true if the configuration enables `alert` and does not ignore it. A configured rule replaces
-    /// the built-in alert of the same name.
+    /// Returns true if `alert` is enabled and not listed as ignored in `alerts.yaml`. A built-in alert is
+    /// disabled if the file defines a rule with the same name.
     pub fn is_enabled(&self, alert: &MonitoringAlert) -> bool {
         let is_configured = self.rules.contains_key(&alert.rule);
         let label_matches = |(name, value): (&String, &String)| match name.as_str() {
@@ -88,9 +88,9 @@ keys! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertSeverity {
-    /// Corresponds to exit code 1 of a monitoring check.
+    /// The lower severity. Corresponds to exit code 1 of a Nagios-style check.
     Warning,
-    /// Corresponds to exit code 2 of a monitoring check.
+    /// The higher severity. Corresponds to exit code 2 of a Nagios-style check.
     Critical,
 }
 
@@ -111,7 +111,8 @@ impl HasConfigSchema for AlertSeverity {
 
 /// The `above` or `below` threshold of an alert rule.
 ///
-/// Invalid text is parsed as NaN and rejected later by `decode`, which can name the rule in its error.
+/// Text that is not a valid threshold is parsed as NaN. The `decode` function rejects the NaN later, because
+/// it can name the affected rule in its error message.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(from = "String")]
 pub struct AlertThreshold(pub f64);

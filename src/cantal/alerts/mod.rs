@@ -8,8 +8,8 @@
 //! | pending | false | the alert is dropped |
 //! | firing | false for long enough | the alert is resolved |
 //!
-//! An alert about a program is not resolved when the program exits. The alert keeps firing for one day, or
-//! until another process reports a healthy value for the same metric.
+//! An alert about an application's metric is not resolved when the application's process exits. The alert
+//! keeps firing for one day, or until another process reports a healthy value for the same metric.
 
 pub mod built_in;
 pub mod config;
@@ -59,8 +59,8 @@ pub struct MonitoringAlert {
     pub text: String,
     /// True if the alert comes from a built-in check and not from a rule in `alerts.yaml`.
     pub is_built_in: bool,
-    /// True if the alert reports that no series matches the rule. `key` then holds the labels that the rule
-    /// selects.
+    /// True if this alert was raised because no time series matches its rule. In that case, `key` holds the
+    /// labels that the rule searches for.
     pub is_missing: bool,
     /// True if the alert is firing, and false if it is pending or resolved.
     #[serde(rename = "is_on")]
@@ -76,8 +76,9 @@ pub struct MonitoringAlert {
     fire_after: Duration,
     #[serde(skip)]
     resolve_after: Duration,
-    /// For an alert about an application, the series key that identifies the metric across restarts of that
-    /// application. The alert is resolved only after a process reports this metric again.
+    /// For an alert about an application's metric, the series key without the `pid` label. This key stays the
+    /// same when the application restarts. The alert is resolved only after a process reports the metric
+    /// again.
     #[serde(skip)]
     program_key: Option<TimeSeriesKey>,
 }
@@ -107,8 +108,8 @@ impl MonitoringAlert {
         }
     }
 
-    /// Returns a self-contained description of the problem. The rule name is prepended unless the alert is
-    /// built in.
+    /// Returns a description of the problem that can be read on its own. For an alert from a user-defined
+    /// rule, the description starts with the rule name.
     pub fn headline(&self) -> String {
         if self.is_built_in {
             self.text.clone()
@@ -135,18 +136,18 @@ impl MonitoringAlert {
 #[derive(Debug, Default)]
 struct AlertEvaluationResult {
     triggered: Vec<MonitoringAlert>,
-    /// The rule name and process-independent series key of every value that an application reported, whether
-    /// or not the value triggered an alert.
+    /// The application metrics that the rules examined, whether or not they triggered an alert. Each element
+    /// holds the rule name and the series key without its `pid` label.
     reported: BTreeSet<(String, TimeSeriesKey)>,
 }
 
-/// The pending and firing alerts, indexed by rule name and key.
+/// The pending and firing alerts, indexed by rule name and series key.
 #[derive(Debug, Default)]
 struct ActiveAlerts(BTreeMap<(String, TimeSeriesKey), MonitoringAlert>);
 
 impl ActiveAlerts {
-    /// Merges the result of an evaluation. Returns the alerts that fired, increased in severity or were
-    /// resolved.
+    /// Updates the active alerts from the result of a rule evaluation. Returns the alerts that fired,
+    /// increased in severity or were resolved.
     ///
     /// `is_enabled` returns true if the configuration still enables an alert.
     fn update(
@@ -169,8 +170,8 @@ impl ActiveAlerts {
                 .map(|former| former.severity);
             alert.is_firing =
                 notified_severity.is_some() || now.duration_since(alert.since) >= alert.fire_after;
-            // Never lower the severity, so that a value that flaps around the critical threshold notifies
-            // only once.
+            // Never lower the severity of a built-in alert. A value that flaps around the critical threshold
+            // then causes only one notification.
             if alert.is_built_in {
                 alert.severity = alert.severity.max(notified_severity.unwrap_or(alert.severity));
             }
@@ -180,7 +181,8 @@ impl ActiveAlerts {
             self.0.insert(id, alert);
         }
         for (id, alert) in previous_alerts.into_iter().filter(|(_, alert)| alert.is_firing) {
-            // If several exited processes of one program had this alert, retain only one of the alerts.
+            // If several processes of the same application raised this alert and then exited, keep only one
+            // of their alerts.
             let program = alert.program_key.clone();
             let is_unreported = program.is_some_and(|program| reported.insert((alert.rule.clone(), program)));
             let retention = if is_unreported {
@@ -214,7 +216,8 @@ pub struct AlertManager {
     notifier: AlertNotifier,
     /// Monotonic time of the next rule evaluation. Zero means that the rules have just been loaded.
     next_evaluation: MonotonicTime,
-    /// Number of times that an alert about this node fired, increased in severity or was resolved.
+    /// Number of state changes of the alerts about this node. A change is counted when an alert fires,
+    /// increases in severity or is resolved.
     change_count: u64,
     /// Warnings that have not been logged yet.
     warnings: Vec<String>,
@@ -279,8 +282,8 @@ impl AlertManager {
         }
     }
 
-    /// Removes an unreachable-node alert that was restored from the previous run. Returns false if there is
-    /// no such alert for `name`.
+    /// Removes the "node is unreachable" alert for the node `name`, if that alert was restored from disk when
+    /// the agent started. Returns false if there is no such alert.
     pub fn forget_node(&mut self, name: &str) -> bool {
         self.unreachable_nodes.forget(name)
     }

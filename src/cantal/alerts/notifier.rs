@@ -24,7 +24,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// Queues and runs the shell commands that notify the operator about alerts.
 #[derive(Debug, Default)]
 pub struct AlertNotifier {
-    /// Commands that have not started yet, each with the rule name and key of its alert.
+    /// Notification commands that have not started yet. Each is paired with the rule name and series key that
+    /// identify its alert.
     queued: VecDeque<((String, TimeSeriesKey), Command)>,
     /// Running commands, each with the rule name and key of its alert and its monotonic start time.
     running: Vec<((String, TimeSeriesKey), Child, MonotonicTime)>,

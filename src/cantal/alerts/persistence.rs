@@ -33,7 +33,8 @@ struct SavedAlert {
     #[serde(rename = "calm")]
     resolve_after_ms: u64,
     program: Option<SavedAlertLabels>,
-    /// For an unreachable-node alert, true if this node sent the notification. `None` for all other alerts.
+    /// For an alert about an unreachable node, true if the local node sent the notification. `None` for all
+    /// other alerts.
     #[serde(rename = "is_told")]
     is_notified: Option<bool>,
 }

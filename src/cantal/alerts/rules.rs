@@ -15,7 +15,8 @@ use crate::sys::time::UnixTime;
 
 /// Number of recent scans over which the rate of a counter is computed.
 const RATE_WINDOW_SCANS: usize = 6;
-/// A series whose latest sample is more than this many scans old is considered gone.
+/// A time series is treated as no longer existing if its latest sample is more than this many metric scans
+/// old.
 const MAX_SAMPLE_AGE_SCANS: u64 = 5;
 /// Upper limit on the time for which a value must be healthy before its alert is resolved. The actual delay
 /// is the rule's `after` duration or this limit, whichever is shorter.
@@ -142,8 +143,9 @@ pub fn unmatched(rules: &BTreeMap<String, AlertRule>, history: &MetricHistory) -
 }
 
 impl AlertRule {
-    /// Creates the alert for a rule that matches no series. The alert is resolved as soon as a series
-    /// appears, because a job may run for only a few seconds a day.
+    /// Creates the alert that reports that no time series matches this rule. The alert is resolved as soon as
+    /// a matching series appears, because the job that publishes the series may run for only a few seconds a
+    /// day.
     fn missing_series_alert(&self, name: &str) -> MonitoringAlert {
         let with = self.with.iter().map(|(name, value)| (&**name, &**value));
         let key = TimeSeriesKey::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
@@ -163,7 +165,8 @@ impl AlertRule {
         self.above.is_some_and(|max| value > max.0) || self.below.is_some_and(|min| value < min.0)
     }
 
-    /// Returns the value to compare with the thresholds, or `None` if it cannot be computed yet.
+    /// Returns the value of the series `view` that is compared with this rule's thresholds, or `None` if the
+    /// value cannot be computed yet.
     fn value(&self, view: &TimeSeriesView<'_>, history: &MetricHistory, now: ClockReading) -> Option<f64> {
         let value = current_value(view, history, now)?;
         let Some(total_metric) = &self.of else {

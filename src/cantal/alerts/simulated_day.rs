@@ -69,8 +69,8 @@ fn healthy_node(second: u64) -> SimulatedNodeMetrics {
         should_be_writable: false,
         ..disk("/mnt", GIB, 0)
     }));
-    // The day includes a release every two hours, a worker that exits normally once an hour, one crash, and a
-    // restart of lithos.
+    // The simulated day includes a deployment every two hours, one crash and one restart of lithos. It also
+    // includes a worker process that exits normally once an hour, by design.
     let (release, hour) = (second % (2 * HOUR_SECS), second - second % HOUR_SECS);
     let web = match release {
         0..10 => "stopping",
@@ -116,7 +116,7 @@ fn healthy_node(second: u64) -> SimulatedNodeMetrics {
         missing_instances: during(6, 6).then_some("shop"),
         scheduling_problem: None,
         schedule: match release {
-            // Applying the schedule fails once and succeeds on the retry.
+            // verwalter fails once to apply the schedule and succeeds on the retry.
             0..20 if during(8, 20) => Some("failed: shop"),
             0..240 => Some(schedule::IN_PROGRESS_TEXT),
             _ => None,
@@ -155,8 +155,8 @@ fn record(node: &SimulatedNodeMetrics, history: &mut MetricHistory) {
 
 /// Simulates the given range of hours with `config` as `alerts.yaml`, and returns the notifications.
 ///
-/// From 12:30 on, `fault` modifies the node before each scan. Its second argument is the number of seconds
-/// since 12:30.
+/// From 12:30 on, `fault` is called before each scan to inject a problem into the simulated node. Its second
+/// argument is the number of seconds since 12:30.
 fn simulate(config: &str, hours: (u64, u64), fault: impl Fn(&mut SimulatedNodeMetrics, u64)) -> Vec<String> {
     let (mut alerts, load_error) = load_alerts(config);
     assert_eq!(load_error, None);

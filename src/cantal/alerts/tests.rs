@@ -57,7 +57,8 @@ fn alert_fires_after_its_delay_and_is_resolved() {
             record("filesystem.available", free);
             record("filesystem.size", 1000);
         }
-        // Both groups report three errors per second, but the rule selects only `web`.
+        // The metric groups `web` and `mail` both report three errors per second, but the alert rule selects
+        // only `web`.
         for group in ["web", "mail"] {
             history.record(
                 &[("group", group), ("metric", "errors"), ("pid", "7")],

@@ -1,5 +1,5 @@
-//! Alerts about unreachable nodes. Every other node raises the alert, but only one of them notifies the
-//! operator.
+//! Alerts about unreachable nodes. When a node becomes unreachable, all remaining nodes raise the alert, but
+//! only one of them notifies the operator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const RESTORED_ALERT_LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 /// Tracks the alerts about unreachable nodes, and whether this node has sent their notifications.
 #[derive(Debug, Default)]
 pub struct UnreachableNodeAlerts {
-    /// The alert for each unreachable node, by node name. The flag is true if this node sent the
-    /// notification.
+    /// The alert for each unreachable node, by node name. The flag is true if the local node sent the
+    /// notification for that alert.
     alerts: BTreeMap<String, (MonitoringAlert, bool)>,
     /// Expiry times of the alerts that were restored from the previous run, by node name.
     restored: BTreeMap<String, MonotonicTime>,
@@ -56,7 +56,8 @@ impl UnreachableNodeAlerts {
         }
     }
 
-    /// Removes the restored alert for the node `name`. Returns false if there is no such alert.
+    /// Removes the alert for the node `name`, if that alert was restored from disk when the agent started.
+    /// Returns false if there is no such alert.
     pub fn forget(&mut self, name: &str) -> bool {
         self.change_count += 1;
         self.restored.remove(name).is_some() && self.alerts.remove(name).is_some()
@@ -93,8 +94,8 @@ impl UnreachableNodeAlerts {
                 self.alerts.entry(name.clone()).or_insert((alert, false));
             } else if let Some((alert, true)) = self.alerts.remove(name) {
                 // The node that sent the "firing" notification also sends the "resolved" notification. The
-                // current notifier cannot be relied on for this, because that role may have passed to the
-                // recovered node.
+                // task cannot be left to the node that is currently responsible for notifications, because
+                // that may now be the recovered node itself.
                 notifications.push(MonitoringAlert {
                     is_firing: false,
                     text,
@@ -103,8 +104,8 @@ impl UnreachableNodeAlerts {
             }
         }
         for (name, (alert, is_notified)) in &mut self.alerts {
-            // Skip restored alerts: a newly started agent has not seen any peers yet and would wrongly
-            // consider itself the notifier.
+            // Skip alerts that were restored from disk. A newly started agent has not seen any peers yet, and
+            // would wrongly conclude that it is the node responsible for notifications.
             let is_new = now < alert.since + NOTIFIER_FAILOVER_WINDOW && !self.restored.contains_key(name);
             if !*is_notified && is_new && is_notifier() {
                 self.change_count += 1;
@@ -157,7 +158,7 @@ mod tests {
             notifications(other, 0, &[("a", Unreachable)], false).is_empty() && other.iter().count() == 1
         );
         assert!(notifications(first, 2, &[], true).is_empty());
-        // Node `a` is back up and takes over as the notifier.
+        // Node `a` is back up and becomes the node that is responsible for notifications.
         assert_eq!(
             notifications(first, 90, &[("a", Up)], false),
             ["false node a is up"]

@@ -1,5 +1,5 @@
-//! Loads the carbon destinations. Each `*.carbon.yaml` file in the configuration directory defines one
-//! destination.
+//! Loads the settings for exporting metrics to carbon (Graphite) servers. Each `*.carbon.yaml` file in the
+//! configuration directory defines one destination server.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,8 @@ keys! {
 }
 
 impl CarbonConfig {
-    /// Returns true if the metric `name` matches one of the `only` patterns, or if there are no patterns.
+    /// Returns true if the metric `name` should be exported. This is the case if the name matches one of the
+    /// patterns in the `only` setting, or if that setting is empty.
     pub fn includes_metric(&self, name: &str) -> bool {
         let pattern_matches = |pattern: &String| {
             let Some((pattern, suffix)) = pattern.rsplit_once('*') else {

@@ -32,8 +32,8 @@ pub struct CarbonConnection {
     send_buffer: Vec<u8>,
     /// Delay before the next connection attempt.
     backoff: Duration,
-    /// The running `getent` process, if any. It resolves the host name again while the connection is open, to
-    /// detect an address change.
+    /// A running `getent` process that looks up the server's host name again, if there is one. The lookup is
+    /// repeated while the connection is open, to detect a change of the server's IP address.
     recheck: Option<Child>,
     next_recheck: MonotonicTime,
 }
@@ -153,10 +153,10 @@ impl CarbonConnection {
         Some(reason)
     }
 
-    /// Returns true if the host name no longer resolves to the connected address.
+    /// Returns true if the server's host name no longer resolves to the IP address of the open connection.
     ///
-    /// This check is needed because the old server may keep accepting data. A failed lookup does not count as
-    /// a change.
+    /// After a DNS change, the old server may keep accepting data, so no connection error would reveal the
+    /// change. A failed lookup does not count as a change.
     fn has_address_changed(&mut self, now: MonotonicTime) -> bool {
         let CarbonConnectionState::Open(stream, _) = &self.state else {
             return false;
@@ -189,7 +189,7 @@ impl CarbonConnection {
             _ => None,
         };
         for child in resolver.into_iter().chain(&mut recheck) {
-            // The process may already have exited.
+            // Errors are ignored, because the child process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -258,7 +258,8 @@ impl CarbonConnection {
         }
     }
 
-    /// Handles a readable socket. carbon never sends data, so both data and end of file are errors.
+    /// Handles a readable socket. A carbon server never sends data, so receiving data is an error, and so is
+    /// end of file.
     fn handle_readable(&mut self) -> Result<(), String> {
         let CarbonConnectionState::Open(stream, _) = &mut self.state else {
             return Ok(());

@@ -1,8 +1,8 @@
 //! Exports metrics to carbon, the storage backend of Graphite.
 //!
-//! There is no send queue. The history holds the last hour, and each destination only tracks which interval
-//! to send next. After an outage, the missed intervals are sent one at a time, as fast as the server reads
-//! them.
+//! There is no send queue, because the metric history already holds the last hour. For each destination
+//! server, the exporter only tracks which export interval to send next. After an outage, the missed intervals
+//! are sent one at a time, as fast as the server reads them.
 
 mod config;
 mod connection;
@@ -34,7 +34,7 @@ pub struct CarbonExporter {
     /// The prefix of all exported metric names.
     prefix: String,
     poller: EpollPoller,
-    /// The poller token that was last assigned to a destination.
+    /// The poller (epoll) token that was most recently assigned to a connection to a carbon server.
     token: u64,
 }
 
@@ -47,12 +47,14 @@ struct CarbonDestination {
     last_written: u64,
     /// The monotonic time of each recent write, with the value of `last_written` before that write.
     recent_writes: VecDeque<(MonotonicTime, u64)>,
-    /// True if more intervals may be ready to send, so that the next tick should run without delay.
+    /// True if the data of further export intervals may be waiting to be sent. The next `tick` should then
+    /// run without delay.
     has_backlog: bool,
 }
 
 impl CarbonExporter {
-    /// Creates an exporter with no destinations. Its connections use the poller tokens above `token`.
+    /// Creates an exporter with no destination servers. Connections are registered with `poller` under tokens
+    /// greater than `token`.
     pub fn new(cluster: Option<&str>, host: &str, poller: &EpollPoller, token: u64) -> CarbonExporter {
         CarbonExporter {
             destinations: Vec::new(),
@@ -98,8 +100,9 @@ impl CarbonExporter {
         warnings
     }
 
-    /// Creates a carbon destination. The export resumes where the previous destination `old` stopped, or
-    /// starts at the current interval if `old` is `None`.
+    /// Creates the export state for one carbon server. If the server was configured before a reload, `old` is
+    /// its previous state, and the export resumes where `old` stopped. Otherwise the export starts at the
+    /// current export interval.
     fn create_destination(
         &mut self,
         file: PathBuf,
@@ -170,7 +173,7 @@ impl CarbonExporter {
 }
 
 impl CarbonDestination {
-    /// Returns the index of the last interval that is assumed to have reached the server.
+    /// Returns the index of the last export interval whose data is assumed to have reached the carbon server.
     fn last_delivered(&self) -> u64 {
         self.recent_writes
             .front()
@@ -211,8 +214,8 @@ impl CarbonDestination {
         })
     }
 
-    /// Finds the first export interval after `last_written` that has samples. Returns the interval's index,
-    /// its range of scans and its Unix time in seconds.
+    /// Finds the next export interval to send: the first one after `last_written` that has samples. Returns
+    /// the interval's index, the range of metric scans that it covers, and its Unix time in seconds.
     fn next_interval(
         &self,
         history: &MetricHistory,
@@ -228,7 +231,8 @@ impl CarbonDestination {
             .take(scan_count.saturating_sub(1))
             .take_while(|(_, at)| interval_index(*at) > self.last_written)
             .last()?;
-        // Look back only 90% of an interval for the baseline scan, to allow for jitter in the scan times.
+        // Rates are computed against a baseline scan about one export interval earlier. Accept a scan that is
+        // only 90% of an interval earlier, to allow for jitter in the scan times.
         let window_start = at.saturating_sub_unsigned(interval_ms - interval_ms / 10);
         let older = || history.times().enumerate().skip(newest + 1);
         let (oldest, before) = older()
@@ -346,7 +350,8 @@ mod tests {
         world.run_scans(11);
         let (mut server, _) = listener.accept().unwrap();
         let first = received_timestamps(&mut server);
-        // 22 seconds cover two or three intervals, depending on their alignment.
+        // A run of 22 seconds covers two or three export intervals, depending on where the interval
+        // boundaries fall.
         assert!((2..=3).contains(&first.len()), "{first:?}");
         // The server goes down for five minutes.
         drop((server, listener));
@@ -376,7 +381,8 @@ mod tests {
     fn disconnects_from_server_that_does_not_read() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut world = fixture(listener.local_addr().unwrap().port());
-        // This produces 1.5 MB per interval. The kernel's socket buffers absorb the first few intervals.
+        // The extra series produce 1.5 MB per export interval. The kernel's socket buffers absorb the first
+        // few intervals.
         world.extra_series = 10_000;
         let warnings = world.run_scans(100);
         assert!(
@@ -410,7 +416,8 @@ mod tests {
             warnings[0]
         );
         assert!(warnings[1].contains("c.carbon.yaml:1") && warnings[1].contains("no metrics are sent"));
-        // The reconfigured destination resumes at the same point in time.
+        // The destination whose settings changed resumes its export at the point in time where it had
+        // stopped.
         let all: Vec<_> = carbon
             .destinations
             .iter()

@@ -16,7 +16,8 @@ use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, Ti
 use crate::cantal::query::MetricSampleValue;
 use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 
-/// The process metrics that are summed per cgroup, as pairs of cantal name and carbon name.
+/// The process metrics that are summed per cgroup. Each pair holds the metric's name in cantal and the name
+/// under which it is exported to carbon.
 const PROCESS_METRICS: [(&str, &str); 8] = [
     ("vsize", "vsize"),
     ("rss", "rss"),
@@ -28,8 +29,9 @@ const PROCESS_METRICS: [(&str, &str); 8] = [
     ("write_bytes", "write_bps"),
 ];
 
-/// Labels whose values are appended to the carbon name of a node metric. The label with the CPU number is not
-/// in this list, so per-CPU series are summed.
+/// When a node-level metric has one of these labels, the label's value is appended to the exported carbon
+/// name. The CPU number label is not in this list, so the series of all CPUs get the same name and are
+/// summed.
 const NAME_SUFFIX_LABELS: [&str; 10] = [
     "device",
     "interface",
@@ -43,8 +45,8 @@ const NAME_SUFFIX_LABELS: [&str; 10] = [
     "queue",
 ];
 
-/// The range of scans that covers one export interval. Scans are indexed backwards from the latest, which is
-/// 0.
+/// The range of metric scans that covers one carbon export interval. Scans are indexed from newest to oldest:
+/// the latest scan has index 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CarbonExportScanRange {
     /// Index of the scan whose values are exported.
@@ -55,7 +57,7 @@ pub struct CarbonExportScanRange {
     pub duration: Duration,
 }
 
-/// Returns the metric names and values to export for `window`.
+/// Returns the carbon metric names and values to export for the range of scans `window`.
 pub fn collect_points(
     history: &MetricHistory,
     window: CarbonExportScanRange,
@@ -94,7 +96,8 @@ pub fn collect_points(
         .collect()
 }
 
-/// The carbon metric to which a series is added.
+/// The exported carbon metric that a cantal time series contributes to. Series with the same target are
+/// summed.
 enum CarbonMetricName {
     /// A process metric that is summed per cgroup. Holds the cgroup name and the carbon metric name.
     Process(String, &'static str),
@@ -193,8 +196,8 @@ fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Opt
     Some(increase * 1000.0 / window.duration.as_millis().max(1) as f64)
 }
 
-/// Converts a cgroup name to a carbon path. The PID is removed from the cgroups of one-off lithos commands,
-/// so that all runs share one name.
+/// Converts a cgroup name to a dot-separated carbon metric path. The cgroup name of a one-off lithos command
+/// contains a PID. That PID is removed, so that all runs of the command share one path.
 fn cgroup_path(name: &str) -> String {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let one_off_command = name

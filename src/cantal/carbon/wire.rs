@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::config::CarbonProtocol;
 
-/// Maximum number of points per pickle. carbon limits each message to 1 MB.
+/// Maximum number of data points in one pickle message. carbon limits each message to 1 MB.
 const POINTS_PER_PICKLE: usize = 500;
 
 /// Encodes `points` in `protocol`. Each name is prefixed with `prefix` and a dot. `timestamp` is Unix time in

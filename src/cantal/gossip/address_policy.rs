@@ -1,8 +1,8 @@
-//! Decides at which addresses this node communicates with its peers.
+//! Decides which IP addresses this node may use to communicate with its peers.
 //!
-//! verwalter uses the address that gossip has chosen, so the policy also covers elections, schedules and
-//! images. None of this traffic is encrypted, and an outage of a private link must not move it to the
-//! internet.
+//! verwalter reaches each peer at the address that cantal's gossip protocol has chosen. This policy therefore
+//! also applies to verwalter's traffic: leader elections, schedules and container images. None of this
+//! traffic is encrypted, so it must not move to the internet when a private network link fails.
 //!
 //! With `--network`, only addresses in the given subnets are used.
 //!
@@ -18,7 +18,8 @@ use super::peers::MAX_PEERS;
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::MachineId;
 
-/// The configured subnets and the peers that are pinned to private addresses.
+/// Decides which peer addresses may be used. Holds the subnets given with `--network`, and the peers that may
+/// only be reached at private addresses.
 #[derive(Debug, Default)]
 pub struct PeerAddressPolicy {
     pub networks: Vec<IpSubnet>,
@@ -41,14 +42,14 @@ impl PeerAddressPolicy {
 
     /// Records that `peer` has responded to a ping at `address`.
     pub fn record_response(&mut self, peer: MachineId, address: SocketAddr) {
-        // If the set of pinned peers is full, evict one. An evicted peer that still exists is pinned again by
-        // its next response.
+        // A peer that responds at a private address is pinned to private addresses. If the set of pinned
+        // peers is full, evict one. If the evicted peer is still alive, its next response pins it again.
         if !is_public(address.ip()) && self.pinned.insert(peer) && self.pinned.len() > MAX_PEERS {
             self.pinned.pop_first();
         }
     }
 
-    /// Returns the reason for which `allows` rejects addresses, for use in messages.
+    /// Returns an explanation of why this policy rejects an address, for use in error and log messages.
     pub fn rejection_reason(&self) -> String {
         if self.networks.is_empty() {
             "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into()

@@ -28,8 +28,9 @@ impl GossipPacket {
         }
     }
 
-    /// Fuzzing check: if `bytes` is a valid packet, verifies that encoding and decoding it again gives the
-    /// same packet. Only the shared peers that do not fit into the encoded packet may be missing.
+    /// Fuzzing check: if `bytes` is a valid packet, verifies that re-encoding and decoding the packet gives
+    /// the same packet. The only permitted difference is in the list of other peers, which is cut short if
+    /// the encoded packet would be too large.
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn check(bytes: &[u8]) {

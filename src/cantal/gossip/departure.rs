@@ -27,8 +27,8 @@ impl GossipStateMachine {
         }
     }
 
-    /// Removes the peer with the name, machine ID or address `host`, and asks the other nodes to do the same.
-    /// The peer stays removed until it sends a packet itself.
+    /// Removes the peer whose name, machine ID or address is `host`, and asks the other nodes to remove it
+    /// too. The peer is added again only if it sends a packet itself.
     ///
     /// Returns the peer's name. The error is a message for the user.
     pub fn remove_host(&mut self, host: &str, now: ClockReading) -> Result<String, String> {
@@ -42,8 +42,8 @@ impl GossipStateMachine {
             .iter()
             .filter(|(id, peer)| is_match(id, peer))
             .collect();
-        // A reinstalled node has the same name and address as its old entry, so prefer entries that are not
-        // alive.
+        // A reinstalled node appears twice in the peer table, with the same name and address. Prefer peers
+        // that are not alive, so that the old entry is removed.
         if candidates.iter().any(|(_, peer)| !peer.is_alive(now.monotonic)) {
             candidates.retain(|(_, peer)| !peer.is_alive(now.monotonic));
         }
@@ -76,8 +76,8 @@ impl GossipStateMachine {
         }
     }
 
-    /// Removes a peer that is down. Also allows the peer's public addresses again, because the peer may
-    /// rejoin from another site.
+    /// Removes a peer that is down. If the peer was restricted to private addresses, also lifts that
+    /// restriction, because the peer may rejoin from another site.
     pub(super) fn remove_peer(&mut self, id: &MachineId, now: ClockReading) {
         self.peers.remove(id, now.monotonic);
         if self.peers.get_mut(id).is_none() {
@@ -85,8 +85,8 @@ impl GossipStateMachine {
         }
     }
 
-    /// Returns the recently removed peers to announce in a packet. A removal is announced long enough for
-    /// every live peer to receive more than one packet.
+    /// Returns the IDs of the recently removed peers, to be announced in an outgoing packet. Each removal is
+    /// announced for long enough that every live peer receives it more than once.
     pub(super) fn recent_removals(&mut self, now: ClockReading) -> Vec<MachineId> {
         let peers = &mut self.peers;
         self.removed

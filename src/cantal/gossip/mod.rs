@@ -11,11 +11,12 @@
 //! | a node announces its departure | the node counts as neither alive nor unreachable, and pings to it back off |
 //! | a tick, once a second | peers last pinged 8 s ago are pinged again; unresponsive peers are pinged every 2 s, with backoff |
 //!
-//! Only confirmed peers receive the peer list, so a spoofed source address cannot be used for traffic
-//! amplification.
+//! A node sends its peer list only to peers that have responded to one of its pings. An attacker therefore
+//! cannot use a spoofed source address for traffic amplification.
 //!
-//! A peer's timestamps are compared only with that peer's own clock. The age of a relayed report is therefore
-//! its age at the time when the packet was sent.
+//! Clocks may differ between nodes, so timestamps from a peer are compared only with other timestamps from
+//! that peer. When a peer relays another node's status report, the age of the report is the packet's send
+//! time minus the report's time.
 
 mod address_policy;
 mod decode;
@@ -63,7 +64,7 @@ pub struct GossipNodeIdentity {
     pub cluster: String,
     /// The node's host name according to the kernel.
     pub host: String,
-    /// The name under which browsers reach the node.
+    /// The host name under which web browsers can reach the node.
     pub name: String,
     /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
@@ -74,7 +75,7 @@ pub struct GossipNodeIdentity {
 pub struct SavedGossipPeers {
     /// The addresses at which peers have responded.
     pub ip_addresses: Vec<SocketAddr>,
-    /// The peers whose public addresses must not be used.
+    /// The peers that may only be contacted at private IP addresses.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned_to_private: BTreeSet<MachineId>,
 }
@@ -102,8 +103,8 @@ pub struct GossipStateMachine {
     next_tick: MonotonicTime,
     ticks: u64,
     pong_budget: u32,
-    /// Peers that were removed on this node, each with the monotonic time until which the removal is
-    /// announced.
+    /// Peers that an operator removed through this node. Each is paired with the monotonic time until which
+    /// this node announces the removal to other nodes.
     removed: Vec<(MachineId, MonotonicTime)>,
     outbox: Vec<GossipDatagram>,
     warnings: Vec<GossipWarning>,
@@ -142,7 +143,8 @@ impl GossipStateMachine {
         &self.policy.networks
     }
 
-    /// Returns the state that must survive a restart.
+    /// Returns the peer addresses and address restrictions that must be saved to disk to survive a restart of
+    /// the agent.
     pub fn saved_peers(&self) -> SavedGossipPeers {
         SavedGossipPeers {
             ip_addresses: self.responded_peer_addresses(),
@@ -171,7 +173,7 @@ impl GossipStateMachine {
         self.warnings.push((subject, text));
     }
 
-    /// Returns the primary addresses of the peers that have ever responded to a ping.
+    /// Returns the address currently in use for each peer that has ever responded to a ping.
     fn responded_peer_addresses(&self) -> Vec<SocketAddr> {
         let responded = self.peers.iter().filter(|(_, peer)| peer.has_responded());
         responded.filter_map(|(_, peer)| peer.primary).collect()
@@ -182,8 +184,8 @@ impl GossipStateMachine {
         self.peers.take_status_changes(now.monotonic)
     }
 
-    /// Returns true if this node is responsible for cluster-wide notifications. The live node with the
-    /// smallest machine ID has this role.
+    /// Returns true if this node is responsible for sending notifications about cluster-wide problems. The
+    /// live node with the smallest machine ID has this responsibility.
     pub fn is_notifier(&self, now: ClockReading) -> bool {
         let mut others = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.monotonic));
         others.all(|(id, _)| self.identity.id < *id)
@@ -220,8 +222,8 @@ impl GossipStateMachine {
             .retain(|address| self.policy.is_in_networks(address));
     }
 
-    /// Returns the number of known peers and the number of stale peers. A peer is stale if no node has had a
-    /// report from it for ten minutes.
+    /// Returns the number of known peers and the number of stale peers. A peer is stale if no node has
+    /// received a status report from it for ten minutes.
     pub fn peer_counts(&self, now: ClockReading) -> (usize, usize) {
         let is_stale = |at: MonotonicTime| now.monotonic.duration_since(at) > STALE_AFTER;
         let last_report_time = |peer: &peers::GossipPeer| peer.report.map_or(peer.known_since, |(at, _)| at);
@@ -267,9 +269,9 @@ impl GossipStateMachine {
             self.policy.record_response(packet.sender.id, from);
         }
         let is_confirmed = self.update_sender(from, &packet, now);
-        // Stop pinging any address of the sender that the address policy rejects. An earlier release may have
-        // saved a public address for a peer that is now pinned to private addresses, and that address would
-        // be retried forever.
+        // Stop pinging any address of the sender that the address policy rejects. An earlier cantal release
+        // may have saved a public address for a peer that is now restricted to private addresses. That public
+        // address would otherwise be retried forever.
         for address in &packet.sender.addresses {
             if !self.policy.allows(&packet.sender.id, address) {
                 self.pending_addresses.remove(address);
@@ -342,8 +344,9 @@ impl GossipStateMachine {
                         at: now.monotonic,
                         rtt,
                     });
-                    // The peer read its clock at some time between our ping and the arrival of its pong. Use
-                    // the local time in that range that gives the smallest offset.
+                    // The peer read its clock at an unknown moment between the sending of the ping and the
+                    // arrival of the pong. Assume the moment in that range that gives the smallest clock
+                    // offset.
                     let local_time = peer_time.clamp(now.wall - rtt, now.wall);
                     peer.clock_offset_ms =
                         i64::try_from(i128::from(peer_time.as_millis()) - i128::from(local_time.as_millis()))
@@ -361,7 +364,8 @@ impl GossipStateMachine {
             self.warnings.push(("renamed nodes", text));
         }
         if peer.is_confirmed && peer.primary != Some(from) {
-            // Keep the peer's confirmed address until the peer stops responding there.
+            // Once a peer has responded to a ping at an address, keep using that address until the peer stops
+            // responding there.
             let is_allowed = |primary| self.policy.allows(&packet.sender.id, &primary);
             if peer.time_since_seen(now.monotonic) < LIVENESS_TIMEOUT && peer.primary.is_some_and(is_allowed)
             {
@@ -385,8 +389,8 @@ impl GossipStateMachine {
         peer.is_confirmed
     }
 
-    /// Merges the information that `reporter` sent about another peer. `sent_at` is the packet's send time by
-    /// the reporter's clock.
+    /// Updates the peer table with the information that the node `reporter` sent about a third node.
+    /// `sent_at` is the time at which the packet was sent, according to the reporter's clock.
     fn merge_relayed_peer(
         &mut self,
         relayed: &RelayedPeerDescription,
@@ -402,8 +406,9 @@ impl GossipStateMachine {
             .primary
             .filter(|address| is_remote_address(address, local_addresses))
         {
-            // Replace a forbidden primary address with an allowed one instead of leaving it unset. Without a
-            // primary address, verwalter would reply to whichever address the peer sends from.
+            // If the address policy forbids the peer's primary (currently used) address, pick an allowed
+            // address instead of leaving the primary address unset. Without a primary address, verwalter
+            // would reply to whichever address the peer sends from.
             Some(primary) if !is_allowed(&primary) => addresses.first().copied(),
             primary => primary,
         };
@@ -488,10 +493,11 @@ fn filter_remote_addresses(addresses: &[SocketAddr], local_addresses: &[SocketAd
     usable.copied().collect()
 }
 
-/// Returns true if `address`, which was announced for another node, is usable for reaching that node. This
-/// node's own addresses are rejected.
+/// Returns true if `address`, which a gossip packet lists for another node, can be used to reach that node.
+/// Returns false for the local node's own addresses.
 fn is_remote_address(address: &SocketAddr, local_addresses: &[SocketAddr]) -> bool {
-    // Another node's loopback address would reach this node, unless the whole cluster runs on this host.
+    // A loopback address listed for another node would lead back to the local node. Accept it only if the
+    // whole cluster runs on this host.
     let is_local = local_addresses.iter().any(|address| address.ip().is_loopback());
     is_usable(address) && (is_local || !address.ip().is_loopback()) && !local_addresses.contains(address)
 }

@@ -5,7 +5,8 @@
 //! ["Pong", {"cluster", "me", "ping_time", "peer_time", "friends"}]
 //! ```
 //!
-//! Either kind may have `"gone": [id, …]` before `"friends"`. cantal 0.6 skips that key.
+//! Both pings and pongs may also have the key `"gone": [id, …]` before `"friends"`. It lists the nodes that
+//! have left the cluster. cantal 0.6 ignores this key.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub const MAX_PACKET_BYTES: usize = 8192;
 const TARGET_PACKET_BYTES: usize = 1400;
 /// Maximum number of addresses per node.
 pub const MAX_ADDRESSES: usize = 16;
-/// Maximum number of entries that are decoded from a list in a packet, such as the shared peers.
+/// Maximum number of entries that are decoded from any list in a gossip packet, such as the list of the
+/// sender's peers.
 pub(super) const MAX_LIST_ENTRIES: usize = 32;
 /// Maximum length of a node or cluster name, which equals the limit for a DNS host name.
 pub const MAX_NAME_BYTES: usize = 255;
@@ -68,7 +70,7 @@ pub struct GossipSenderDescription {
     pub addresses: Vec<SocketAddr>,
     /// The node's host name according to the kernel.
     pub host: String,
-    /// The name under which browsers reach the node.
+    /// The host name under which web browsers can reach the node.
     pub name: String,
     pub report: GossipStatusReport,
 }
@@ -92,7 +94,7 @@ pub struct RelayedPeerDescription {
     pub addresses: Vec<SocketAddr>,
     /// The peer's host name according to its kernel.
     pub host: Option<String>,
-    /// The name under which browsers reach the peer.
+    /// The host name under which web browsers can reach the peer.
     pub name: Option<String>,
     /// The peer's latest status report, paired with the time of that report according to the clock of the
     /// packet's sender.
@@ -110,7 +112,8 @@ impl GossipPacket {
         }
     }
 
-    /// Encodes the packet with as many shared peers as fit in `TARGET_PACKET_BYTES`.
+    /// Encodes the packet. Includes only as many entries of `shared_peers` as fit within
+    /// `TARGET_PACKET_BYTES`.
     pub fn encode(&self) -> Vec<u8> {
         let available_bytes = TARGET_PACKET_BYTES.saturating_sub(self.encode_with_peers(0, &[]).len());
         let (mut count, mut encoded_peers) = (0, Vec::new());
@@ -317,8 +320,9 @@ pub(super) mod tests {
 
     #[test]
     fn decodes_alternative_cbor_encodings() {
-        // The packet uses indefinite lengths, a tag, a machine ID as bytes, an unknown key, omitted optional
-        // keys and an invalid address.
+        // The test packet uses unusual but valid input: indefinite-length CBOR items, a CBOR tag and a
+        // machine ID as a byte string. It also has an unknown key and an invalid address, and omits the
+        // optional keys.
         let mut bytes = hex("9f 6450696e67 bf 6178 83010203 67667269656e6473 9f");
         bytes.extend(hex(
             "a2 626964 50 11112222333344445555666677778888 69616464726573736573 81 6161 ff",

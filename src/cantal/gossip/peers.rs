@@ -29,8 +29,8 @@ const UNRESPONSIVE_PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(2
 /// Minimum and maximum interval between pings to a peer that has left the cluster. Within these limits, the
 /// interval is half the time for which the peer has been away.
 const DEPARTED_PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
-/// While this node reaches a peer at a public address, one in this many pings goes to the peer's private
-/// address instead.
+/// If this node currently reaches a peer at a public address, it still tests the peer's private address: one
+/// in this many pings is sent there.
 const PRIVATE_ROUTE_PERIOD: u64 = 8;
 /// A status report that another node relays replaces the stored report only if it is newer by this margin.
 /// Otherwise, network latency would make an old report look newer with each hop.
@@ -50,7 +50,8 @@ pub struct SentGossipPing {
 /// A measurement of the round-trip time to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RoundTripSample {
-    /// The address that sent the pong or, for a relayed measurement, the address of the reporting node.
+    /// The address that sent the pong. If another node made the measurement and relayed it, the address of
+    /// that node.
     pub address: SocketAddr,
     /// Time of the measurement.
     pub at: MonotonicTime,
@@ -66,19 +67,20 @@ pub struct GossipPeer {
     pub addresses: Vec<SocketAddr>,
     /// The address that this node currently uses for the peer.
     pub primary: Option<SocketAddr>,
-    /// True if the peer has responded to a ping at `primary`. A spoofed packet cannot change a confirmed
-    /// address.
+    /// True if the peer has responded to a ping at the address `primary`. Once this is true, a packet with a
+    /// spoofed source address cannot change `primary`.
     pub is_confirmed: bool,
-    /// True if this node or another node communicates with the peer at a public address. Merely announcing
-    /// such an address does not count.
+    /// True if this node or another node actually exchanges packets with the peer at a public address. It is
+    /// not enough that the peer lists a public address as one of its own.
     pub uses_public_address: bool,
     /// A private address at which another node communicates with the peer.
     pub private_route: Option<SocketAddr>,
     /// The peer's host name according to its kernel.
     pub host: String,
-    /// The name under which browsers reach the peer.
+    /// The host name under which web browsers can reach the peer.
     pub name: String,
-    /// The time and contents of the peer's latest status report, whether received directly or relayed.
+    /// The time and contents of the peer's latest status report. The report came either from the peer itself
+    /// or through another node.
     pub report: Option<(MonotonicTime, GossipStatusReport)>,
     /// Time of the last packet received directly from the peer.
     pub last_seen: Option<MonotonicTime>,
@@ -97,7 +99,7 @@ pub struct GossipPeer {
     pub clock_offset_ms: Option<i64>,
     /// True if the peer's last packet announced its departure.
     pub has_left: bool,
-    /// The status that `take_status_changes` last returned for the peer.
+    /// The peer's status as last returned by `take_status_changes`. Used to detect the next status change.
     pub reported_status: Option<PeerStatusChange>,
 }
 
@@ -110,7 +112,7 @@ pub enum PeerStatusChange {
     Unreachable,
     /// This node cannot reach the peer, but other nodes can.
     Partitioned,
-    /// The peer has announced its departure.
+    /// The peer has announced that it is leaving the cluster.
     Left,
     /// An operator has removed the peer.
     Removed,
@@ -161,8 +163,9 @@ impl GossipPeer {
     /// Returns the peer's status. Returns `None` if the peer has never sent a packet, or if this node has
     /// briefly lost contact while other nodes still reach the peer.
     ///
-    /// Packets can be lost, so a peer counts as unreachable only if no other node has a recent report from it
-    /// either. This is stronger evidence than asking another node to probe the peer.
+    /// Packets can be lost, so a peer counts as unreachable only if no other node has received a recent
+    /// status report from it either. This evidence is stronger than an indirect probe, in which one other
+    /// node is asked to ping the peer.
     fn status(&self, now: MonotonicTime) -> Option<PeerStatusChange> {
         match self.last_seen {
             None => None,
@@ -178,8 +181,8 @@ impl GossipPeer {
         now.duration_since(self.report.map_or(self.known_since, |(at, _)| at))
     }
 
-    /// Returns true if the peer has a recent report and has not left, so that it should be shared with other
-    /// nodes.
+    /// Returns true if this peer should be described in packets to other nodes. This requires that the peer
+    /// has a recent status report and has not left the cluster.
     pub fn is_shareable(&self, now: MonotonicTime) -> bool {
         self.report_age(now) < SHARE_EXPIRY && !self.has_left
     }
@@ -191,16 +194,18 @@ impl GossipPeer {
         let interval = match idle < LIVENESS_TIMEOUT / 2 {
             _ if self.has_left => (idle / 2).clamp(DEPARTED_PROBE_INTERVAL.0, DEPARTED_PROBE_INTERVAL.1),
             true => PROBE_INTERVAL,
-            // A packet with a spoofed source address makes this node ping a third party. To limit that
-            // traffic, back off faster for peers that have never responded.
+            // A packet with a spoofed source address creates a fake peer and makes this node ping an
+            // uninvolved host. To limit that traffic, increase the ping interval faster for peers that have
+            // never responded.
             false => (idle / if self.has_responded() { 8 } else { 2 })
                 .clamp(UNRESPONSIVE_PROBE_INTERVAL.0, UNRESPONSIVE_PROBE_INTERVAL.1),
         };
         now.duration_since(probe.at) >= interval
     }
 
-    /// Returns the address for the next ping. This is normally the primary address. After the liveness
-    /// timeout, the peer's candidate addresses are tried in rotation.
+    /// Returns the address for the next ping to the peer. This is normally `primary`, the address currently
+    /// in use. If the peer has been silent for longer than the liveness timeout, the peer's addresses that
+    /// satisfy `is_candidate` are tried in rotation.
     pub fn next_address(
         &self,
         now: MonotonicTime,
@@ -282,8 +287,8 @@ impl GossipPeer {
 #[derive(Debug, Default)]
 pub struct GossipPeerTable {
     entries: BTreeMap<MachineId, GossipPeer>,
-    /// Tombstones of removed peers, with the time of removal. Relayed information about such a peer is
-    /// ignored until the peer sends a packet itself.
+    /// Tombstones of removed peers, with the time of removal. Information that other nodes send about a
+    /// removed peer is ignored until the peer sends a packet itself.
     removed: BTreeMap<MachineId, MonotonicTime>,
     /// Names of the peers removed since the last call to `take_status_changes`.
     newly_removed: Vec<String>,
@@ -304,11 +309,12 @@ impl GossipPeerTable {
         self.entries.get_mut(id)
     }
 
-    /// Returns the entry for `id`, creating it if necessary. `is_direct` is true if the peer itself has sent
-    /// a packet.
+    /// Returns the table entry of the peer `id`, creating it if necessary. `is_direct` is true if the peer
+    /// itself has sent a packet, and false if another node has only mentioned the peer.
     ///
-    /// A direct packet clears the peer's tombstone and, if the table is full, evicts a peer that has never
-    /// responded. Returns `None` if the peer stays removed or the table stays full.
+    /// If `is_direct` is true, an earlier removal of the peer is undone. In addition, if the table is full, a
+    /// peer that has never responded is evicted to make space. Returns `None` if the peer is still marked as
+    /// removed or the table is still full.
     pub fn get_or_insert(
         &mut self,
         id: MachineId,
@@ -368,7 +374,8 @@ impl GossipPeerTable {
         due.into_iter().take(max_count).map(|(_, id)| id).collect()
     }
 
-    /// Drops old tombstones and peers without a recent report. Peers that have never responded expire sooner.
+    /// Drops the tombstones of peers that were removed long ago, and drops peers without a recent status
+    /// report. Peers that have never responded to a ping expire sooner.
     pub fn remove_expired(&mut self, now: MonotonicTime) {
         self.removed.retain(|_, at| now.duration_since(*at) < PEER_EXPIRY);
         self.entries.retain(|_, peer| {

@@ -1,5 +1,5 @@
-//! Tracks seed addresses and manually added addresses. Each is pinged until a packet arrives from it or its
-//! attempts run out.
+//! Tracks seed addresses and manually added addresses of possible peers. Each address is pinged until a
+//! packet arrives from it or the maximum number of attempts is reached.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::sys::time::MonotonicTime;
 
 const MAX_PENDING_ADDRESSES: usize = 1000;
-/// Number of unanswered pings after which a non-persistent address is dropped.
+/// Number of unanswered pings after which an address is dropped, unless it was added to be retried
+/// indefinitely.
 const MAX_ATTEMPTS: u32 = 8;
 /// Maximum delay between two pings to a persistent address.
 const MAX_PERSISTENT_BACKOFF: Duration = Duration::from_secs(30);
@@ -27,8 +28,8 @@ struct PendingAddressRetry {
 pub struct PendingPeerAddresses(BTreeMap<SocketAddr, PendingAddressRetry>);
 
 impl PendingPeerAddresses {
-    /// Adds `address` or resets its retry state. A persistent address is pinged until it responds. Returns
-    /// false if there are too many pending addresses.
+    /// Adds `address` or resets its retry state. If `is_persistent` is true, the address is pinged until it
+    /// responds, with no limit on attempts. Returns false if there are too many pending addresses.
     pub fn add(&mut self, address: SocketAddr, is_persistent: bool, now: MonotonicTime) -> bool {
         let has_capacity = self.0.len() < MAX_PENDING_ADDRESSES || self.0.contains_key(&address);
         if has_capacity {
@@ -54,8 +55,8 @@ impl PendingPeerAddresses {
         self.0.iter().map(|(address, retry)| (*address, retry.attempts))
     }
 
-    /// Returns the addresses to ping now and the addresses that have run out of attempts. The delay doubles
-    /// after each ping.
+    /// Returns the addresses to ping now, and the addresses that have reached the maximum number of attempts.
+    /// The retry delay of an address doubles after each ping.
     pub fn take_due(&mut self, now: MonotonicTime) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let (mut to_ping, mut expired) = (Vec::new(), Vec::new());
         self.0.retain(|address, retry| {

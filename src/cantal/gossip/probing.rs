@@ -12,11 +12,11 @@ use crate::cluster::ClockReading;
 
 /// Interval between two rounds of pings.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of pings per tick. This allows 800 peers to be pinged every 8 s. In a larger cluster, each
-/// peer is pinged less often.
+/// Maximum number of pings per one-second tick. This allows 800 peers to be pinged every 8 s. In a larger
+/// cluster, each peer is pinged less often.
 const MAX_PROBES_PER_TICK: usize = 100;
-/// Maximum number of pings per tick and IP address to peers that have never responded. This stops an attacker
-/// from using fake peers to flood a third party.
+/// Maximum number of pings that one IP address receives per tick on behalf of peers that have never
+/// responded. This stops an attacker from flooding a host by announcing many fake peers at its address.
 const MAX_UNVERIFIED_PROBES_PER_IP: usize = 2;
 /// Number of ticks between two sweeps for expired peers.
 const EXPIRY_INTERVAL_TICKS: u64 = 300;
@@ -24,8 +24,8 @@ const EXPIRY_INTERVAL_TICKS: u64 = 300;
 impl GossipStateMachine {
     /// Pings `address` immediately, and retries a limited number of times until it responds.
     ///
-    /// This node's own addresses are ignored, so all nodes can be given the same list. Fails if the address
-    /// is unusable or too many addresses are pending.
+    /// The local node's own addresses are ignored, so the same list of addresses can be given to every node.
+    /// Fails if the address is unusable or too many addresses are still waiting for a response.
     pub fn add_host(&mut self, address: SocketAddr, now: ClockReading) -> Result<(), String> {
         if !is_usable(&address) {
             return Err(format!(
@@ -59,7 +59,8 @@ impl GossipStateMachine {
         }
     }
 
-    /// Pings the peers and pending addresses that are due. Does nothing before the next tick time.
+    /// Sends the pings that are due, both to known peers and to added addresses that have not responded yet.
+    /// Does nothing if called before the next tick is due.
     pub fn tick(&mut self, now: ClockReading) {
         if now.monotonic < self.next_tick {
             return;
@@ -74,9 +75,9 @@ impl GossipStateMachine {
         for id in self.peers.due_for_probe(now.monotonic, MAX_PROBES_PER_TICK) {
             let peer = self.peers.get_mut(&id);
             let to = peer.as_ref().and_then(|peer| {
-                // Try a public address only if the cluster already uses one for this peer, or if `--network`
-                // decides which addresses are allowed. A node that has just joined does not know yet which
-                // peers are reachable privately.
+                // Try a peer's public address only if some node already reaches the peer at a public address,
+                // or if `--network` restricts the allowed addresses. A node that has just joined does not
+                // know yet which peers are reachable on a private network.
                 let may_try_public = peer.uses_public_address || !self.policy.networks.is_empty();
                 peer.next_address(now.monotonic, |address| {
                     self.policy.allows(&id, address) && (may_try_public || !is_public(address.ip()))

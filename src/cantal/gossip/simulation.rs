@@ -37,7 +37,8 @@ struct SimulatedGossipCluster {
     /// On average, one in this many packets is dropped.
     drop_one_in: u64,
     rng: SeededRng,
-    /// For each node, the index to pass to the `address` function to get the node's current address.
+    /// For each node, the number that selects the node's current network address. The `address` function
+    /// converts the number to an address.
     address_indexes: Vec<usize>,
     /// Pairs of nodes that cannot reach each other.
     broken_links: Vec<(usize, usize)>,

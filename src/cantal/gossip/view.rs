@@ -1,5 +1,5 @@
-//! The representation of peers in `all_peers.json`. It has the fields of cantal 0.6 as well as the flat
-//! fields of cantal 0.5.
+//! The representation of peers in the `all_peers.json` HTTP response. It has the fields of cantal 0.6, some
+//! of which are nested, and also the non-nested equivalents that cantal 0.5 used.
 
 use std::net::SocketAddr;
 
@@ -24,11 +24,11 @@ pub struct GossipPeerJson<'a> {
     pub addresses: &'a [SocketAddr],
     /// The peer's host name according to its kernel.
     pub hostname: &'a str,
-    /// The name under which browsers reach the peer.
+    /// The host name under which web browsers can reach the peer.
     pub name: &'a str,
     /// True if the peer has sent a packet in the last 20 seconds and has not left.
     pub is_alive: bool,
-    /// True if the peer's last packet announced its departure.
+    /// True if the peer announced in its last packet that it is leaving the cluster.
     pub has_left: bool,
     /// The time and destination address of the last ping to the peer.
     pub last_probe: Option<(UnixTime, SocketAddr)>,
@@ -40,19 +40,21 @@ pub struct GossipPeerJson<'a> {
     /// A round-trip measurement to the peer by another node: that node's address, the time, and the
     /// round-trip time in milliseconds.
     pub random_peer_roundtrip: Option<(SocketAddr, UnixTime, u64)>,
-    /// The time and contents of the peer's latest status report, whether received directly or relayed.
+    /// The time and contents of the peer's latest status report. The report came either from the peer itself
+    /// or through another node.
     pub report: Option<(UnixTime, GossipStatusReportJson)>,
     /// The time of the last packet received directly from the peer.
     pub last_report_direct: Option<UnixTime>,
     /// The time from `report`, for cantal 0.5 clients.
     pub last_report: Option<UnixTime>,
-    /// The peer count from `report`, for cantal 0.5 clients.
+    /// The number of nodes that the peer knows, copied from the `report` field for cantal 0.5 clients.
     pub peers: Option<u32>,
-    /// The `has_remote` flag from `report`, for cantal 0.5 clients.
+    /// True if the peer collects metrics from other nodes. Copied from the `report` field for cantal 0.5
+    /// clients.
     pub has_remote: bool,
     /// The time from `last_probe`, for cantal 0.5 clients.
     pub probe_time: Option<UnixTime>,
-    /// The address from `last_probe`, for cantal 0.5 clients.
+    /// The destination address of the last ping, copied from the `last_probe` field for cantal 0.5 clients.
     pub probe_addr: Option<SocketAddr>,
     /// The round-trip time in milliseconds from `last_roundtrip`, for cantal 0.5 clients.
     pub roundtrip: Option<u64>,
@@ -76,7 +78,8 @@ impl GossipStateMachine {
         named.map(|(id, peer)| peer_view(*id, peer, now)).collect()
     }
 
-    /// Returns the added addresses that have not responded yet, each with the number of pings sent to it.
+    /// Returns the addresses that were added as possible peers and have not responded yet, each with the
+    /// number of pings sent to it.
     pub fn pending(&self) -> Vec<(SocketAddr, u32)> {
         self.pending_addresses.iter().collect()
     }

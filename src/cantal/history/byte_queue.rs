@@ -12,7 +12,8 @@ pub struct BlockByteQueue {
     /// The full blocks. Each is boxed so that its data does not move when the vector grows.
     #[allow(clippy::vec_box)]
     blocks: Vec<Box<[u8; BLOCK_BYTES]>>,
-    /// The bytes after the last full block. The capacity is kept as small as possible.
+    /// The bytes at the end of the queue that do not fill a block yet. The vector's capacity is kept as small
+    /// as possible.
     tail: Vec<u8>,
     /// Number of bytes already removed from the first block. Always less than `BLOCK_BYTES`.
     front_offset: usize,
@@ -27,7 +28,8 @@ impl BlockByteQueue {
             self.blocks.extend(full.ok());
         }
         if self.tail.len() == self.tail.capacity() {
-            // Grow to 24, 56, 120 and 248 bytes, which fill the allocator's chunks exactly.
+            // Grow the capacity in steps to 24, 56, 120 and 248 bytes. These sizes fill the memory
+            // allocator's chunks exactly.
             self.tail.reserve_exact((self.tail.len() + 8).max(24));
         }
         self.tail.push(byte);

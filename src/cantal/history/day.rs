@@ -2,8 +2,9 @@
 //! hour.
 //!
 //! For a counter, each bucket stores the last value, from which the increase over any period can be derived.
-//! For a gauge, it stores the sum, minimum, maximum and sample count. Per-process kernel metrics are only
-//! kept for the hour, but the metrics of their cgroups are included here.
+//! For a gauge, each bucket stores the sum, minimum, maximum and sample count. Kernel metrics of individual
+//! processes are not downsampled and are kept for only one hour. The metrics of cgroups are kept for the
+//! whole day.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -14,7 +15,8 @@ use super::{SeriesEvictionClass, TimeSeriesKey};
 /// Duration of one bucket.
 const BUCKET_DURATION_MS: i64 = 30_000;
 const BUCKETS_PER_DAY: usize = 2880;
-/// A series with at most this many buckets is never trimmed, even if the memory limit is exceeded.
+/// When the memory limit is exceeded, old buckets are dropped only from series that have more than this many
+/// buckets.
 const MIN_BUCKETS_TO_TRIM: u64 = 60;
 
 /// The statistic to read from each bucket of a downsampled gauge.
@@ -210,8 +212,8 @@ impl DownsampledDayHistory {
         }
     }
 
-    /// Drops old buckets until memory usage is within the limit. Application metrics are trimmed before node
-    /// metrics.
+    /// Drops old buckets until memory usage is within the limit. Metrics that applications publish lose their
+    /// old buckets first, and node-level metrics afterwards.
     fn enforce_memory_limit(&mut self) {
         self.bytes = self.series.values().map(DownsampledSeries::size).sum();
         for class in [SeriesEvictionClass::Application, SeriesEvictionClass::Node] {

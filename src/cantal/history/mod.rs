@@ -1,9 +1,9 @@
 //! The in-memory time series store. It keeps one hour of every metric, and one day of long-lived metrics (see
 //! `DownsampledDayHistory`).
 //!
-//! All series share one list of *scans*, the times at which metrics were collected. A series has at most one
-//! sample per scan. Expired scans are dropped immediately, but each scan trims the samples of only one 64th
-//! of the series, which spreads the work evenly.
+//! A *scan* is one round of metric collection. All series share one list of scan times, and a series has at
+//! most one sample per scan. Expired scan times are dropped immediately. Expired samples are dropped
+//! gradually to spread the work: each scan cleans up one 64th of the series.
 //!
 //! The store limits the number and size of series, because any application can publish arbitrary metrics.
 
@@ -28,7 +28,8 @@ pub use samples::SampleNumericType;
 use crate::metrics::values::MetricValue;
 use crate::sys::time::{MonotonicTime, UnixTime};
 
-/// Number of shards into which the series are divided. Each scan trims the expired samples of one shard.
+/// Number of shards into which the time series are divided. Each metric scan drops the expired samples of one
+/// shard.
 const TRIM_SHARDS: u64 = 64;
 /// Number of scans without a sample after which a series counts as inactive.
 const INACTIVE_AFTER_SCANS: u64 = 5;
@@ -41,7 +42,8 @@ const STATE_EXPIRY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub struct MetricHistoryLimits {
     pub max_age: Duration,
-    /// Maximum number of series. Node and cgroup metrics may exceed this limit by one eighth.
+    /// Maximum number of time series. Metrics of the node and its cgroups are still accepted until the total
+    /// exceeds this limit by one eighth.
     pub max_series: usize,
     /// Memory limit for all series. Above this limit, old samples are evicted early, starting with
     /// per-process metrics.
@@ -79,7 +81,8 @@ struct StoredTimeSeries {
     /// Number of the scan that produced the latest sample.
     last_scan: u64,
     class: SeriesEvictionClass,
-    /// The aggregate of the samples that have not been added to the one-day history yet.
+    /// Count, sum, minimum and maximum of the recent samples that have not been added to the downsampled
+    /// one-day history yet.
     day_aggregate: GaugeBucketAccumulator,
 }
 
@@ -90,16 +93,18 @@ impl StoredTimeSeries {
     }
 }
 
-/// Caches the table index of a series, which avoids a lookup by key in each scan.
+/// The cached position of a time series in the history's table of series. It avoids a lookup by key in each
+/// metric scan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CachedSeriesIndex(Option<(u32, u64)>);
 
-/// The current value of a state metric that an application publishes.
+/// The current value of a state metric, which is a string in which an application reports its current
+/// activity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateMetricSample {
     /// Time at which the state was entered, or 0 if the application is in no state.
     pub since: UnixTime,
-    /// The state description that the application published.
+    /// The text in which the application describes its current activity.
     pub text: String,
     /// Time of the last scan that saw this state.
     pub last_seen: MonotonicTime,
@@ -112,22 +117,25 @@ impl StateMetricSample {
     }
 }
 
-/// The in-memory store of all metric series and application states.
+/// The in-memory store of all numeric time series, and of the state metrics (strings) that applications
+/// publish.
 #[derive(Debug)]
 pub struct MetricHistory {
     limits: MetricHistoryLimits,
     /// Monotonic start time of each retained scan in milliseconds, oldest first. Times from before the last
     /// boot are negative.
     scan_times: VecDeque<i64>,
-    /// Number of the current scan, starting at 1.
+    /// Sequence number of the current scan (round of metric collection), starting at 1.
     scan_number: u64,
-    /// All series, addressed by index. Each entry also holds the number of the scan in which it was
-    /// allocated, so that a cached index can detect that the entry was reused for another series.
+    /// The table of all time series. A free entry holds `None`. Each entry also holds the number of the scan
+    /// in which it was allocated, so that a caller with a cached index can detect that the entry was reused
+    /// for another series.
     series: Vec<(u64, Option<StoredTimeSeries>)>,
     free_indexes: Vec<u32>,
     index_by_key: HashMap<Rc<[u8]>, u32>,
     states: HashMap<Rc<[u8]>, StateMetricSample>,
-    /// The predicted table index of the next series to be recorded.
+    /// The table index at which the next recorded series is expected. Series are usually recorded in the same
+    /// order in every scan, so this guess avoids a lookup by key.
     predicted_index: u32,
     key_buffer: Vec<u8>,
     /// Total heap memory of the keys and samples of all series.
@@ -162,7 +170,8 @@ impl MetricHistory {
         }
     }
 
-    /// Starts a new scan at the monotonic time `at`. All values recorded from now on belong to this scan.
+    /// Starts a new scan (round of metric collection) at the monotonic time `at`. All values recorded from
+    /// now on belong to this scan.
     pub fn begin_scan(&mut self, at: MonotonicTime) {
         let now = i64::try_from(at.as_millis()).unwrap_or(i64::MAX);
         let last = self.scan_times.back().copied();
@@ -177,8 +186,8 @@ impl MetricHistory {
             self.scan_times.pop_front();
         }
         self.trim_expired();
-        // Check the number of series only on every fourth scan. If all series are active, eviction frees
-        // nothing and would waste time on every scan.
+        // Check the limit on the number of series only on every fourth scan. If all series still receive
+        // samples, eviction cannot remove any, and trying it on every scan would waste time.
         if self.memory_bytes() > self.limits.max_bytes
             || (self.scan_number % 4 == 0 && !self.has_spare_capacity())
         {
@@ -188,7 +197,7 @@ impl MetricHistory {
             .retain(|_, state| at.duration_since(state.last_seen) <= STATE_EXPIRY);
     }
 
-    /// Adds the aggregates collected since the last flush to the one-day history.
+    /// Moves each series' aggregate of recent samples into a new bucket of the downsampled one-day history.
     fn flush_to_day(&mut self, at: i64) {
         self.day.push_bucket(at);
         for series in self.series.iter_mut().filter_map(|(_, series)| series.as_mut()) {
@@ -200,18 +209,18 @@ impl MetricHistory {
         }
     }
 
-    /// Returns true if at least one eighth of the series limit is still unused.
+    /// Returns true if the number of series is at least one eighth below the maximum.
     fn has_spare_capacity(&self) -> bool {
         self.index_by_key.len() <= self.limits.max_series / 8 * 7
     }
 
-    /// Evicts data until the history is within its limits. The eviction classes are processed in order,
-    /// starting with per-process metrics.
+    /// Evicts data until the history is within its limits. Per-process metrics are evicted first, then
+    /// application metrics, then node metrics.
     ///
-    /// Within a class, inactive series are removed first. The cutoff is halfway between the oldest last
-    /// sample of any inactive series and the present, and series that ended before the cutoff are removed. If
-    /// memory usage is still over the limit, the remaining series of the class lose the older half of their
-    /// samples.
+    /// Within each category, inactive series (series that no longer receive samples) are removed first. The
+    /// cutoff time is halfway between the present and the end of the series that has been inactive the
+    /// longest. Series that ended before the cutoff are removed. If memory usage is still over the limit, the
+    /// remaining series of the category lose the older half of their samples.
     fn evict(&mut self) {
         for class in [
             SeriesEvictionClass::Process,
@@ -253,7 +262,8 @@ impl MetricHistory {
         self.series_bytes -= series.heap_size();
     }
 
-    /// Drops expired samples from one shard of the series, and removes series that have no samples left.
+    /// Drops the expired samples of one shard (one 64th) of the series, and removes series that have no
+    /// samples left.
     fn trim_expired(&mut self) {
         let oldest = self.oldest_scan();
         let shard = (self.scan_number % TRIM_SHARDS) as usize;
@@ -294,9 +304,9 @@ impl MetricHistory {
         self.key_buffer = buffer;
     }
 
-    /// Records a value for the current scan, using `slot` to cache the location of the series. `key` is
-    /// called only if `slot` does not point to an existing series. A slot must always be used with the same
-    /// key.
+    /// Records a value for the current scan, without looking up the series by key if possible. `slot` caches
+    /// the table index of the series, and must always be used for the same series. `key` is called only if
+    /// `slot` does not point to an existing series.
     pub fn record_cached(
         &mut self,
         slot: &mut CachedSeriesIndex,
@@ -320,8 +330,8 @@ impl MetricHistory {
         self.push(index, kind, bits);
     }
 
-    /// Creates a counter series with the value 0 in the previous scan, so that its first real value counts as
-    /// an increase. Does nothing if the series exists.
+    /// Creates the counter series `key` with a sample of 0 in the previous scan, so that the counter's first
+    /// real value counts as an increase. Does nothing if the series already exists.
     pub fn start_at_zero(&mut self, key: &TimeSeriesKey, kind: SampleNumericType) {
         if self.scan_times.len() < 2 || self.index_by_key.contains_key(key.as_bytes()) {
             return;
@@ -361,7 +371,8 @@ impl MetricHistory {
     /// Returns the table index of the series `key`, creating the series if necessary. Returns `None` if the
     /// series is new and the series limit has been reached.
     ///
-    /// A new series starts with the given value and shares the allocation of `key` if possible.
+    /// A new series gets `bits` as its first sample. If `key` is already an `Rc`, the series shares it
+    /// instead of copying the bytes.
     fn find_or_create(
         &mut self,
         key: impl AsRef<[u8]> + Into<Rc<[u8]>>,
@@ -383,7 +394,8 @@ impl MetricHistory {
             self.predicted_index = *index + 1;
             return Some(*index);
         }
-        // Reserve extra capacity for node metrics, so that processes and applications cannot crowd them out.
+        // Node-level metrics may exceed the series limit by a reserve, so that process and application
+        // metrics cannot crowd them out.
         let reserve = self.limits.max_series / 8;
         if self.index_by_key.len() >= self.limits.max_series + reserve {
             self.rejected += 1;
@@ -474,20 +486,22 @@ impl MetricHistory {
         })
     }
 
-    /// Returns the raw value that the current scan recorded for `metric`, a series with no other labels.
+    /// Returns the raw bits of the value that the current scan recorded for the series whose only label is
+    /// `metric`.
     pub fn latest(&self, metric: &str) -> Option<u64> {
         let (bits, age) = self.get(&[("metric", metric)])?.last();
         (age == 0).then_some(bits)
     }
 
-    /// Iterates over all application states and their keys.
+    /// Iterates over the state metrics (strings that describe an application's current activity) and their
+    /// keys.
     pub fn states(&self) -> impl Iterator<Item = (TimeSeriesKey, &StateMetricSample)> {
         self.states
             .iter()
             .map(|(key, state)| (TimeSeriesKey(key.clone()), state))
     }
 
-    /// Returns the total number of numeric series and application states.
+    /// Returns the total number of numeric time series and state (string) metrics.
     pub fn count(&self) -> usize {
         self.index_by_key.len() + self.states.len()
     }
@@ -507,7 +521,7 @@ impl MetricHistory {
     }
 }
 
-/// Returns the type and raw bits of a numeric value, or `None` for a state.
+/// Returns the type and raw bits of a numeric metric value, or `None` for a state (string) metric.
 fn to_raw_sample(value: &MetricValue) -> Option<(SampleNumericType, u64)> {
     match value {
         MetricValue::Counter(value) => Some((SampleNumericType::Counter, *value)),
@@ -528,7 +542,8 @@ impl<'a> TimeSeriesView<'a> {
         self.series.samples.kind()
     }
 
-    /// Returns the raw bits of the latest sample and its age in scans.
+    /// Returns the raw bits of the latest sample, and the number of metric scans that have run since it was
+    /// recorded.
     pub fn last(&self) -> (u64, u64) {
         (
             self.series.samples.last(),
@@ -536,8 +551,8 @@ impl<'a> TimeSeriesView<'a> {
         )
     }
 
-    /// Returns the samples of the last `max_count` scans, newest first, with `None` for each gap. The result
-    /// is shorter if the series is younger.
+    /// Returns the samples of the last `max_count` scans, newest first, with `None` for each scan without a
+    /// sample. The result is shorter if the series has existed for fewer scans.
     pub fn samples(&self, max_count: usize) -> Vec<Option<u64>> {
         let (_, age) = self.last();
         self.series

@@ -28,7 +28,8 @@ const FILE_MAGIC: &[u8] = b"cantal history 1\n";
 const DIGEST_BYTES: usize = 64;
 /// Size limit when loading. The agent never writes a history file this large.
 const MAX_FILE_BYTES: u64 = 1 << 30;
-/// Upper bound on scan and bucket numbers in a valid file. No agent runs long enough to reach it.
+/// Upper bound on the sequence numbers of metric scans and 30-second buckets in a valid history file. No
+/// agent runs long enough to reach it.
 const MAX_SEQUENCE_NUMBER: u64 = 1 << 48;
 
 type CborEncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
@@ -174,7 +175,8 @@ impl MetricHistory {
         new.read(&mut Decoder::new(items), now).map(|()| new)
     }
 
-    /// Reads the hour and day sections into `self`. Returns `None` if the data is malformed.
+    /// Reads both sections of a history file into `self`: the full-resolution last hour and the downsampled
+    /// last day. Returns `None` if the data is malformed.
     fn read(&mut self, d: &mut Decoder<'_>, now: ClockReading) -> Option<()> {
         let (pass, passes, count) = read_section_header(d, now)?;
         (self.scan_number, self.scan_times) = (pass, passes);
@@ -217,8 +219,9 @@ impl MetricHistory {
     }
 }
 
-/// Reads a section header. Returns the newest scan or bucket number, the timestamps converted to monotonic
-/// time, and the number of series that follow.
+/// Reads the header of the hour section or day section of a history file. Returns the sequence number of the
+/// section's newest scan or bucket, the timestamps converted to monotonic time, and the number of series that
+/// follow.
 fn read_section_header(d: &mut Decoder<'_>, now: ClockReading) -> Option<(u64, VecDeque<i64>, u64)> {
     d.array().ok()?;
     let number = d.u64().ok().filter(|number| *number < MAX_SEQUENCE_NUMBER)?;

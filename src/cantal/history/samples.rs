@@ -10,8 +10,9 @@
 //! | `01111nnn` | raw value: its n + 1 most significant bytes follow, and the other bytes are zero |
 //! | `1mvvvvvv` | zigzag delta: the 6 low bits; while `m` is set, a byte `mvvvvvvv` with 7 more bits follows |
 //!
-//! Deltas are computed between integers. Floats with up to three decimals, as the kernel reports them, are
-//! scaled to thousandths. Any other float is stored raw, and the next delta is relative to the last integer.
+//! Deltas are computed between integers. A float with up to three decimals, which is typical for kernel
+//! metrics, is multiplied by 1000 to get an integer. Any other float is stored as a raw value, and the next
+//! delta is relative to the last sample that had an integer form.
 
 use std::convert::Infallible;
 
@@ -36,7 +37,7 @@ const RAW_TAG: u8 = 0x78;
 const DELTA_TAG: u8 = 0x80;
 const MAX_RUN_LENGTH: u64 = 64;
 const MAX_GAP_LENGTH: u64 = 56;
-/// Magnitude above which an `f64` cannot resolve thousandths.
+/// Magnitude above which an `f64` is too imprecise to represent three decimal places.
 const MAX_SCALABLE_FLOAT: f64 = 9e12;
 
 /// State of the delta encoder or decoder at one sample. It holds the raw bits of the sample, and the integer
@@ -62,7 +63,8 @@ pub struct CompressedMetricSamples {
     last: DeltaCodecPreviousSample,
     count: u32,
     kind: SampleNumericType,
-    /// Whether the last byte is a run of repeated samples that can still be extended.
+    /// Whether the last encoded byte is a run-length token for repeated samples. Another repeat can then
+    /// extend the run in place.
     ends_with_run: bool,
 }
 
@@ -89,7 +91,8 @@ impl CompressedMetricSamples {
         self.last.bits
     }
 
-    /// Returns the number of samples, including missing ones between the first and the last.
+    /// Returns the number of samples from the oldest to the newest. Missing samples in between are counted
+    /// too.
     pub fn count(&self) -> u64 {
         u64::from(self.count)
     }
@@ -99,7 +102,7 @@ impl CompressedMetricSamples {
         self.bytes.heap_size()
     }
 
-    /// Appends a gap of `missing` samples, followed by the sample `bits`.
+    /// Appends `missing` placeholders for missing samples, followed by a sample with the raw value `bits`.
     pub fn push(&mut self, bits: u64, missing: u64) {
         let mut left = missing;
         while left > 0 {
@@ -214,13 +217,14 @@ impl CompressedMetricSamples {
         })
     }
 
-    /// Drops the `count` oldest samples and any gap that follows them. The newest sample is always kept.
+    /// Drops the `count` oldest samples, and any missing-sample placeholders that directly follow them. The
+    /// newest sample is always kept.
     pub fn drop_oldest(&mut self, count: u64) {
         let count = count.min(self.count().saturating_sub(1));
         let bytes = self.bytes.to_vec();
         let mut reader = MetricSampleDecoder::new(self.kind, self.first, &bytes);
-        // `at` is the index of the decoder's current sample. `left` is the remaining length of a partly
-        // dropped run.
+        // `at` is the index of the sample that the decoder is positioned on. If only part of a run of
+        // repeated samples is dropped, `left` is the number of repeats that remain.
         let (mut at, mut is_present, mut left) = (0, true, None);
         while at < count || !is_present {
             let before = reader.offset;
@@ -268,7 +272,8 @@ impl MetricSampleDecoder<'_> {
         }
     }
 
-    /// Decodes the next value (`None` for a gap) and its repeat count.
+    /// Decodes the next token. Returns its sample value (`None` for missing samples) and the number of
+    /// consecutive samples with that value.
     #[inline]
     fn next(&mut self) -> Option<(Option<u64>, u64)> {
         let token = self.read_byte()?;

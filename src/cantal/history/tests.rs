@@ -60,8 +60,8 @@ fn keeps_one_hour_and_drops_expired_series() {
         (samples.len(), samples[0], samples[1800]),
         (1801, Some(399_900), Some(219_900))
     );
-    // The limit allows two bytes per sample, the samples of up to 64 expired scans that are not trimmed yet,
-    // and some slack.
+    // The asserted memory bound allows two bytes per sample, plus some slack. It includes the samples of up
+    // to 64 scans that have expired but have not been dropped yet.
     assert!(
         history.memory_bytes() < (1801 + 64) * 2 * 17 / 16 + 1500,
         "{}",
@@ -188,8 +188,9 @@ fn busy_series_use_about_two_bytes_per_sample() {
     assert!(hour * 10 < series * 1800 * 22, "{hour}");
 }
 
-/// Reruns the test `name` in a separate process, so that other tests do not affect its memory usage. Returns
-/// `false` when called in that process, where the test body should run.
+/// Reruns the test `name` in a child process, so that other tests do not affect its memory usage. Returns
+/// `true` in the parent process. Returns `false` in the child process, where the caller should run the test
+/// body.
 fn rerun_in_subprocess(name: &str) -> bool {
     if std::env::var_os("ALONE").is_some() {
         return false;
@@ -238,7 +239,8 @@ fn memory_stays_within_limit_under_process_churn() {
         "{peak_bytes}"
     );
     assert_eq!(history.rejected_count(), 0);
-    // Long-running series have lost no samples, and recently exited processes are still present.
+    // The series of long-running processes have lost no samples, and the series of recently exited processes
+    // are still present.
     let long_running = history.get(&[("group", "web"), ("metric", "7"), ("pid", "1")]);
     assert_eq!(long_running.unwrap().samples(9999).len(), 1800);
     let ended = (pid + 900).to_string();
@@ -398,7 +400,7 @@ fn saved_history_loads_completely_or_not_at_all() {
         times[0] < 5000 && times.windows(2).all(|pair| pair[0] > pair[1]),
         "{times:?}"
     );
-    // An agent with a lower series limit loads only that many series.
+    // An agent with a lower limit on the number of series loads only as many series as its limit allows.
     let mut smaller = MetricHistory::new(MetricHistoryLimits {
         max_series: 1,
         ..LIMITS

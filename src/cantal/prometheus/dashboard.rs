@@ -1,6 +1,6 @@
 //! Tests that cantal exports all metrics needed by the popular Grafana dashboard "Node Exporter Full".
-//! `dashboard.txt` lists the metrics that the dashboard queries. `scan/machine.txt` is a fixture of a host
-//! that has all of them.
+//! `dashboard.txt` lists the metrics that the dashboard queries. The fixture `scan/machine.txt` holds the
+//! `/proc` and `/sys` files of a host that provides all of those metrics.
 
 use std::path::Path;
 
@@ -72,7 +72,7 @@ fn exports_all_kernel_metrics_used_by_dashboard() {
         .iter()
         .filter(|name| !NON_KERNEL_PREFIXES.iter().any(|part| name.starts_with(part)))
         .collect();
-    // Some sandboxes block the system call that reads the clock status.
+    // Some container runtimes block adjtimex(2), the system call that reads the clock status.
     let has_clock_status = crate::sys::timex::read().is_ok();
     assert!(
         rest.iter()

@@ -1,7 +1,7 @@
 //! Groups the samples of a `/metrics` response into metric families.
 //!
-//! Each family has exactly one type and each label appears once, so that an application with unusual metric
-//! names cannot make the whole response invalid.
+//! The module ensures that each family has exactly one type, and that each label name appears only once per
+//! sample. An application with unusual metric names therefore cannot make the whole response invalid.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use std::ops::Range;
 use super::ExpositionFormat;
 use super::PrometheusMetricType::{self, Counter, Gauge, Untyped};
 
-/// The metric families of one `/metrics` response. The labels of all samples share one string, because there
-/// may be 100,000 samples.
+/// The metric families of one Prometheus `/metrics` response. There may be 100,000 samples, so the labels of
+/// all samples are stored in one string to save allocations.
 #[derive(Default)]
 pub struct MetricFamilies {
     index_by_name: BTreeMap<String, usize>,
@@ -43,7 +43,8 @@ impl MetricFamilies {
         kind: PrometheusMetricType,
         help: &str,
     ) -> Option<usize> {
-        // The `_total` suffix is added to counters when rendering, and gauges must not have it.
+        // Strip the `_total` suffix from the family name. Counters get the suffix back when they are
+        // rendered, and gauges must not have it.
         let base = match kind {
             Untyped => name,
             _ => name.trim_end_matches("_total"),

@@ -15,9 +15,9 @@ type HistogramBuckets = (Vec<(f64, u64)>, f64);
 #[derive(Default)]
 pub struct HistogramFamilies(BTreeMap<String, BTreeMap<String, HistogramBuckets>>);
 
-/// Returns `true` if `history` has a sum series that matches the bucket series `key`, which shows that `key`
-/// is part of a histogram. A bucket bound label alone does not show this, because any application may use
-/// that label.
+/// Returns `true` if the series `key` is a bucket of a histogram, which is the case if `history` also
+/// contains that histogram's sum series. The label with the bucket's upper bound is not enough evidence,
+/// because any application may use a label of that name.
 pub fn has_sum(key: &TimeSeriesKey, history: &MetricHistory) -> bool {
     let pairs = key.pairs().map(|(name, value)| {
         (
@@ -82,8 +82,8 @@ impl HistogramFamilies {
     }
 }
 
-/// Formats a bucket bound. Bounds are label values and are compared as strings, so OpenMetrics prescribes one
-/// spelling for each ("Canonical Numbers").
+/// Formats the upper bound of a histogram bucket. Bounds are label values and are compared as strings, so the
+/// OpenMetrics specification prescribes one spelling for each number (section "Canonical Numbers").
 fn format_bound(bound: f64, format: ExpositionFormat) -> String {
     if bound.is_infinite() {
         return if bound > 0.0 { "+Inf" } else { "-Inf" }.into();
@@ -137,7 +137,7 @@ mod tests {
         ] {
             history.record(&[(BUCKET_LABEL, bound), ("metric", "latency")], value);
         }
-        // This series has no matching sum, so it is not a histogram.
+        // This series has a bucket label but no matching sum series, so it is not part of a histogram.
         history.record(
             &[(BUCKET_LABEL, "10"), ("metric", "other")],
             MetricValue::Counter(7),

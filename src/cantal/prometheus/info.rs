@@ -90,7 +90,8 @@ impl PrometheusHostMetadata<'_> {
         self.add_agent_metrics(families);
     }
 
-    /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
+    /// Returns the value of the `chip` label that Prometheus' node_exporter uses for the hwmon sensor chip
+    /// `chip`.
     pub fn chip_label<'a>(&'a self, chip: &'a str) -> &'a str {
         self.scanner
             .and_then(|scan| scan.chip_label(chip))
@@ -166,9 +167,11 @@ impl PrometheusHostMetadata<'_> {
     }
 }
 
-/// Exports the number of hung tasks as `node_kernel_hung_tasks_total`, the name that node_exporter uses. The
-/// same count is also exported under the name that the Grafana dashboard uses. This metric is untyped,
-/// because as an OpenMetrics counter its family name would collide with that other name.
+/// Exports the number of hung tasks as `node_kernel_hung_tasks_total`, the name that node_exporter uses.
+///
+/// The same count is exported elsewhere without the `_total` suffix, for the Grafana dashboard. OpenMetrics
+/// drops `_total` from the family name of a counter, so the two names would collide. This metric is therefore
+/// declared as untyped.
 pub fn add_hung_tasks(history: &MetricHistory, families: &mut MetricFamilies) {
     let help = "Number of hung tasks that the kernel has detected.";
     let family_index = families.get_or_insert("node_kernel_hung_tasks_total", Untyped, help);

@@ -1,8 +1,9 @@
-//! Exports the latest metrics in the Prometheus text format. Metrics use the names of node_exporter where
-//! those exist, so that its dashboards work.
+//! Exports the latest metrics in the Prometheus text format. A metric that node_exporter also provides gets
+//! the node_exporter name, so that dashboards made for node_exporter work.
 //!
 //! Other metrics are named `cantal_cgroup_…` for cgroups and `cantal_app_GROUP_METRIC` for applications.
-//! Application metrics have the process as a label.
+//! `GROUP` and `METRIC` are the `group` and `metric` labels that the application publishes. Application
+//! metrics also have a label that identifies the process.
 
 #[cfg(test)]
 pub mod dashboard;
@@ -40,8 +41,9 @@ enum PrometheusMetricType {
 
 use PrometheusMetricType::{Counter, Gauge, Untyped};
 
-/// The Prometheus family of a cantal metric: family name, type, unit divisor, and an optional label derived
-/// from the cantal metric name.
+/// Describes how a cantal metric is exported to Prometheus. The fields are the name of the metric family, its
+/// type, the divisor that converts to the Prometheus unit, and an optional label derived from the cantal
+/// metric name.
 type PrometheusFamilyMapping<'a> = (
     Cow<'a, str>,
     PrometheusMetricType,
@@ -90,9 +92,10 @@ pub struct PrometheusHostMetadata<'a> {
     pub scan_duration: f64,
     /// The process of the agent itself.
     pub agent_process: Option<&'a ProcessSnapshot>,
-    /// Values read from the kernel during this scrape. All other series report their last sample.
+    /// Fresh values that were read from the kernel during this Prometheus scrape. Series that are not in this
+    /// map export their last recorded sample.
     pub live_values: HashMap<TimeSeriesKey, f64>,
-    /// The scanner, for reading further live data from the kernel.
+    /// The agent's metric collector, used to read further current data from the kernel during the scrape.
     pub scanner: Option<&'a MetricScanner>,
 }
 
@@ -101,8 +104,8 @@ struct MetricExportSettings<'a> {
     name: Cow<'a, str>,
     divisor: f64,
     label: Option<(&'static str, &'a str)>,
-    /// Index of the metric family. `None` if another metric already uses the name, or if the metric is part
-    /// of a histogram.
+    /// Index of the Prometheus metric family to which the series are added. `None` if another metric already
+    /// uses the family name, or if the metric is part of a histogram.
     family_index: Option<usize>,
 }
 
@@ -136,13 +139,14 @@ impl<'a> PrometheusExportLabels<'a> {
     }
 }
 
-/// Identifies a metric during a Prometheus export. The first field holds the metric name, the group, and
-/// whether the series has a PID. The second is the value type. The third is true if the metric is part of a
-/// histogram.
+/// Identifies a metric during a Prometheus export. The first field holds the `metric` label, the `group`
+/// label of an application metric, and whether the series has a `pid` label. The second field is the value
+/// type. The third field is true if the metric is part of a histogram.
 #[derive(PartialEq, Eq)]
 struct ExportedMetricKey<'a>((&'a str, Option<&'a str>, bool), SampleNumericType, bool);
 
-/// Hashes only the name and group. The hash is computed for every series, and the other fields rarely differ.
+/// Hashes only the `metric` and `group` labels, for speed. The hash is computed for every series, and the
+/// other fields rarely differ.
 impl Hash for ExportedMetricKey<'_> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let (metric, group, _) = self.0;
@@ -198,18 +202,20 @@ fn add_series(
             metric.starts_with("disk.")
                 && device.is_some_and(|name| is_partition(name) && !is_xen_whole_disk(name, history))
         };
-        // Export an `.info` series only if the latest scan recorded it. After a label change, exporting both
-        // the old and the new series would break PromQL joins.
+        // Export an `.info` series only if the latest scan recorded it. When one of its labels changes, the
+        // history holds both an old and a new series, and exporting both would break PromQL joins.
         let is_outdated_info = || metric.ends_with(".info") && view.last().1 > 0;
-        // Interrupts are exported per CPU elsewhere. Per-process kernel metrics are not exported.
+        // Skip the interrupt totals, because `add_interrupts` exports interrupts per CPU. Also skip kernel
+        // metrics of individual processes, which are never exported.
         if group.is_none()
             && (pid.is_some() || metric == "interrupts" || is_disk_partition() || is_outdated_info())
         {
             continue;
         }
-        // Skip a process's series if the latest scan did not record it, unless the process's metrics may be
-        // delayed. Metric files that several workers share are attributed to one process after another, so
-        // exporting the previous process's series would count the values twice for a few scans.
+        // Skip a process's series if the latest scan did not record it. When several worker processes share
+        // metric files, the agent attributes the files to one worker at a time. After a switch, exporting the
+        // previous worker's series too would count the values twice. The exception is a process whose metric
+        // files are on a remote file system, because its values may just be late.
         let may_be_delayed = |pid: &str| {
             context
                 .scanner
@@ -257,7 +263,8 @@ fn add_series(
             } else {
                 context.live_values.get(view.key()).copied()
             };
-            // Ignore a live counter value of zero. Only the scan decides whether a counter was really reset.
+            // If the counter value that was read during this scrape is zero, use the last recorded sample
+            // instead. Only the periodic metric scan can determine whether the counter was really reset.
             let live_value =
                 live_value.filter(|live_value| *live_value != 0.0 || kind != SampleNumericType::Counter);
             let value = live_value.unwrap_or_else(|| MetricSampleValue::new(kind, view.last().0).to_f64());
@@ -322,8 +329,8 @@ fn map_to_family<'a>(
     }
     let (prefix, rest) = metric.split_once('.')?;
     Some(match (prefix, rest) {
-        // The kernel also includes guest time in its user and nice times, and these values are exported
-        // unchanged.
+        // The kernel's user and nice times already include guest time. They are exported unchanged, without
+        // subtracting the guest time.
         ("core", "guest") => (
             "node_cpu_guest_seconds_total".into(),
             Counter,

@@ -178,7 +178,8 @@ mod tests {
     use super::*;
     use crate::cantal::query::describe;
 
-    /// Checks that `docs/reference/metrics.md` ends with the name table.
+    /// Checks that `docs/reference/metrics.md` ends with the table that maps cantal metric names to
+    /// Prometheus names.
     #[test]
     fn reference_docs_contain_name_table() {
         let lines = NAME_TABLE.lines().filter_map(parse_row);

@@ -1,4 +1,5 @@
-//! Cost limits for one query request. The agent collects metrics and serves other clients on the same thread.
+//! Limits on the cost of one metric query request. An expensive query would block the agent, which collects
+//! metrics and serves other clients on the same thread.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Descriptions of the built-in metrics, used by the Graph page, the Prometheus exporter and the reference
-//! documentation.
+//! Descriptions of the built-in metrics. They are used by the Graph page of the web UI, the Prometheus
+//! exporter and the reference documentation.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;

@@ -1,7 +1,8 @@
 //! Evaluates queries against the metric history. [`rule`] parses a query and [`budget`] limits its cost.
 //!
-//! All series share the same scan timestamps, so they can always be summed. A series that lacks a sample is
-//! skipped for that timestamp. Samples and timestamps are always ordered newest first.
+//! All series share the same sample timestamps, so any series can be added together. If a series has no
+//! sample at some timestamp, the sum for that timestamp omits the series. Samples and timestamps are always
+//! ordered newest first.
 
 mod budget;
 mod descriptions;
@@ -42,7 +43,7 @@ pub enum MetricSampleValue {
 /// result. A recently created series has fewer samples than there are timestamps.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct QueryResultSeries {
-    /// Labels of the series. For a sum, the labels that it was grouped by.
+    /// Labels of the series. If the series is a sum of other series, the labels by which they were grouped.
     pub key: TimeSeriesKey,
     /// Sample values. Missing samples are serialized as `null`.
     pub values: Vec<Option<MetricSampleValue>>,
@@ -53,7 +54,8 @@ pub struct QueryResultSeries {
 pub struct LatestSeriesValue {
     /// Labels of the series.
     pub key: TimeSeriesKey,
-    /// The latest value or, for a difference query, the change.
+    /// The latest value of the series. If the query asks for the change over a period, the amount of that
+    /// change.
     pub value: MetricSampleValue,
     /// Time of the latest sample.
     pub time: UnixTime,
@@ -85,7 +87,7 @@ pub enum MetricQueryResult {
         times: Vec<UnixTime>,
         /// The matching series, in unspecified order.
         series: Vec<QueryResultSeries>,
-        /// Whether the query summed all matches into at most one series.
+        /// Whether the query added up all matching series. If so, the result has at most one series.
         #[serde(skip)]
         is_sum: bool,
     },
@@ -94,7 +96,7 @@ pub enum MetricQueryResult {
         /// The values, in unspecified order.
         tips: Vec<LatestSeriesValue>,
     },
-    /// The matching application states.
+    /// The matching state metrics, which are strings in which applications report their current activity.
     States {
         /// The states, in unspecified order.
         states: Vec<LatestStateMetricValue>,
@@ -134,8 +136,9 @@ impl MetricSampleValue {
 
     /// Returns the change since the earlier sample `before`.
     ///
-    /// A counter that dropped sharply was reset, so its increase is its current value. A counter that dropped
-    /// by less than an eighth was only corrected, so its increase is unknown and reported as zero.
+    /// If a counter dropped by an eighth or more, it is assumed to have been reset to zero, and the change is
+    /// its current value. A smaller drop is treated as a correction of the earlier value, and the change is
+    /// reported as zero.
     pub fn change_since(self, before: MetricSampleValue) -> MetricSampleValue {
         match (self, before) {
             (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) if new >= old => {
@@ -156,7 +159,7 @@ impl MetricSampleValue {
 }
 
 impl LatestStateMetricValue {
-    /// Converts a state stored in the history.
+    /// Creates a query result item from a state metric that is stored in the history.
     pub fn new(key: TimeSeriesKey, state: &StateMetricSample, now: ClockReading) -> LatestStateMetricValue {
         LatestStateMetricValue {
             key,
@@ -232,8 +235,8 @@ impl ParsedMetricQuery {
         budget: &MetricQueryBudget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
-        // Check the time budget only periodically, because reading the clock costs more than a simple
-        // condition.
+        // Check the CPU time limit only every few items, because reading the clock costs more than evaluating
+        // a simple filter condition.
         let check_interval = (1024 / self.condition.cost()).max(1);
         for (number, item) in items.enumerate() {
             if number % check_interval == 0 {
@@ -319,7 +322,8 @@ impl ParsedMetricQuery {
 }
 
 impl QuerySampleSelector {
-    /// Returns how many of `times`, counted from the newest, the query selects.
+    /// Returns the number of most recent samples that this selector takes. `times` holds the sample
+    /// timestamps, newest first.
     fn sample_count(self, times: &[UnixTime]) -> usize {
         match self {
             QuerySampleSelector::Latest | QuerySampleSelector::Difference(_) => 0,
@@ -426,8 +430,8 @@ fn derivative(times: Vec<UnixTime>, series: Vec<QueryResultSeries>) -> Timestamp
     )
 }
 
-/// Sums the series sample by sample, skipping missing and non-finite values. A sum is missing only if all its
-/// inputs are skipped.
+/// Adds up the series at each timestamp, skipping missing and non-finite values. The result has no value at a
+/// timestamp only if all input values at that timestamp were skipped.
 fn sum(series: &[&QueryResultSeries], key: TimeSeriesKey) -> QueryResultSeries {
     let max_len = series.iter().map(|input| input.values.len()).max().unwrap_or(0);
     let at = |index: usize| {

@@ -21,7 +21,7 @@ pub struct MetricNameSeriesSummary {
     names: BTreeSet<String>,
 }
 
-/// Returns a summary of each metric of the last hour, by metric name.
+/// Returns a summary of each metric that was recorded in the last hour, by metric name.
 pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricNameSeriesSummary> {
     let mut summaries: BTreeMap<String, MetricNameSeriesSummary> = BTreeMap::new();
     for view in history.series() {

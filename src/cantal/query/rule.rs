@@ -15,7 +15,8 @@ use serde_json::{json, Value as Json};
 use super::MetricQueryBudget;
 use crate::cantal::history::{GaugeBucketStatistic, TimeSeriesKey};
 
-/// Memory limit for a compiled regular expression. Any client can submit one.
+/// Memory limit for a compiled regular expression. The limit is needed because any client can submit a
+/// regular expression in a query.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A parsed query against the metric history.
@@ -36,13 +37,14 @@ pub struct ParsedMetricQuery {
 pub enum QueriedMetricDataset {
     /// Full-resolution metrics of the last hour.
     Fine,
-    /// State metrics of applications.
+    /// State metrics, which are strings in which applications report their current activity.
     States,
     /// Metrics of the last day, with one value per 30 seconds.
     Day(GaugeBucketStatistic),
 }
 
-/// A filter on the labels of a series. Every comparison with a missing label is false, including `NotEq`.
+/// A filter that selects time series by their labels. If a series lacks a label, every comparison with that
+/// label is false, even `NotEq`.
 #[derive(Debug)]
 pub enum SeriesLabelFilter {
     Eq(String, String),
@@ -74,7 +76,8 @@ pub enum SeriesTransformFunction {
     Derivative,
     /// The sum of all series.
     Sum,
-    /// One sum for each value of the given label. If the flag is `true`, a grand total is added.
+    /// One sum of series for each distinct value of the given label. If the flag is `true`, the result also
+    /// contains the sum of all series.
     SumBy(String, bool),
 }
 
@@ -145,7 +148,8 @@ fn parse_condition(json: &Json, budget: &MetricQueryBudget) -> Result<SeriesLabe
             budget.check_deadline()?;
             let built = RegexBuilder::new(&expression).size_limit(MAX_REGEX_BYTES).build();
             let invalid_regex = |e: regex::Error| {
-                // Use only the last line of the error, because the earlier lines repeat the expression.
+                // Use only the last line of the regex error, because the earlier lines repeat the regular
+                // expression.
                 let reason = e.to_string();
                 let reason = reason
                     .lines()

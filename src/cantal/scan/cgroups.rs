@@ -13,15 +13,16 @@ use crate::sys::cgroup::layout::{
 use crate::sys::cgroup::CgroupVersion;
 use crate::sys::proc::{find_field, parse_number, OpenProcFile};
 
-/// Number of scans without a process after which a cgroup is dropped.
+/// A cgroup is no longer tracked after it has contained no process for this many metric scans.
 const EXPIRY_SCANS: u64 = 2;
-/// Number of scans between searches for files that a cgroup lacks. Controllers can be enabled at runtime.
+/// Number of metric scans between checks for statistics files that a cgroup did not have before. Such files
+/// appear when a controller is enabled at runtime.
 const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 
 /// Number of scans between two reads of the files in `SLOW_FILES`.
 const SLOW_READ_INTERVAL_SCANS: u64 = 8;
-/// Files that are not read on every scan. Limits rarely change, and `memory.stat` is expensive for the kernel
-/// to compute.
+/// The cgroup files that are not read on every metric scan. Resource limits rarely change, and `memory.stat`
+/// is expensive for the kernel to compute.
 const SLOW_FILES: [&str; 5] = [
     "memory.stat",
     "memory.max",
@@ -29,8 +30,8 @@ const SLOW_FILES: [&str; 5] = [
     "memory.events",
     "pids.max",
 ];
-/// `memory.stat` is reread ahead of schedule if a cgroup's memory usage has changed by more than a threshold.
-/// The threshold is this amount plus one sixteenth of the usage.
+/// A cgroup's `memory.stat` file is normally read only every few scans. It is read earlier if the cgroup's
+/// memory usage has changed by more than this many bytes plus one sixteenth of the usage.
 const MEMORY_CHANGE_THRESHOLD_BYTES: u64 = 4 << 20;
 /// A cgroup limit of at least this value means "no limit". cgroup v1 reports "no limit" as a huge number
 /// rounded down to whole pages.
@@ -49,7 +50,8 @@ enum CgroupFileValueLocation {
     Line(&'static str),
     /// The value is on the line with the first key or, on older kernels, with the second key.
     Either(&'static str, &'static str),
-    /// The value is the sum over all devices of `key 123` or `key=123`.
+    /// The file has a value for each block device, written as `key 123` or `key=123`. The metric is the sum
+    /// over all devices.
     DeviceSum(&'static str),
     /// The value is the `total` of the PSI line `some avg10=0.00 … total=123`.
     Pressure,
@@ -141,8 +143,9 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
         found.map(|m| m.path.as_str())
     };
     let is_named = |m: &CgroupMembership| m.controllers.iter().any(|c| c.starts_with("name="));
-    // Prefer the named or unified hierarchy, which systemd manages. Fall back to the controller hierarchies,
-    // because container managers that do not use systemd create their cgroups only there.
+    // Prefer the cgroup path in the hierarchy that systemd manages: `name=systemd` in cgroup v1, or the
+    // unified v2 hierarchy. Fall back to the v1 controller hierarchies, because container managers that do
+    // not use systemd create their cgroups only there.
     let has_unit = all.iter().any(|m| is_named(m) || m.controllers.is_empty());
     let found = path(&is_named)
         .or_else(|| path(&|m| m.controllers.is_empty()))
@@ -155,8 +158,8 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
     };
     let last = parts.last()?;
     let is_unlisted = last.ends_with(".swap") || last.ends_with(".mount");
-    // Long-running user services, such as rootless containers, are below the user's service manager
-    // (`user@UID`).
+    // A cgroup below systemd's per-user service manager (`user@UID`) is not a login session. It holds a
+    // long-running user service, such as a rootless container.
     let is_login = stem(parts.first()?) == "user" && !parts.iter().any(|part| part.starts_with("user@"));
     // A path that contains `..` is outside the agent's cgroup namespace.
     if parts.contains(&"..") || is_login || is_unlisted {
@@ -170,11 +173,11 @@ struct CgroupStatsReader {
     files: Vec<CgroupStatFile>,
     /// Memory usage in bytes when `memory.stat` was last read.
     memory_at_last_stat: u64,
-    /// History slot of `cgroup.memory.working_set`.
+    /// Cached index of this cgroup's `cgroup.memory.working_set` series in the metric history.
     working_set: CachedSeriesIndex,
     /// The last scan in which the cgroup contained a process.
     last_seen_scan: u64,
-    /// The last scan in which missing files were searched for.
+    /// Number of the last metric scan that checked for statistics files that this cgroup did not have before.
     last_discovery_scan: u64,
 }
 
@@ -241,7 +244,7 @@ impl CgroupCollector {
     }
 
     /// Records that the cgroup `name` contains a process in this scan. `text` is the contents of that
-    /// process's `/proc/PID/cgroup`, which must be given if the cgroup may be new.
+    /// process's `/proc/PID/cgroup`. It may be `None` only if the collector already tracks the cgroup.
     pub fn mark_seen(&mut self, name: &str, text: Option<&[u8]>, scan_number: u64) {
         if let Some(group) = self.cgroups.get_mut(name) {
             group.last_seen_scan = scan_number;
@@ -277,7 +280,8 @@ impl CgroupCollector {
         self.cgroups.insert(name.to_string(), group);
     }
 
-    /// Returns the file that holds a metric, from the first hierarchy in which it exists.
+    /// Returns the path of the cgroup file that holds a metric, and the location of the value in that file.
+    /// Uses the first cgroup hierarchy in which the file exists.
     fn find_file(
         &self,
         metric_spec: &CgroupMetricSpec,
@@ -305,8 +309,9 @@ impl CgroupCollector {
             .retain(|_, group| scan_number - group.last_seen_scan < EXPIRY_SCANS);
         for (index, (name, group)) in self.cgroups.iter_mut().enumerate() {
             let (mut memory, mut cache) = (None, 0);
-            // Read all files of a cgroup that has become empty. Its last process may have been OOM-killed,
-            // and that is reported only in a file that is not read on every scan.
+            // When a cgroup has become empty, read all of its files, including those that most scans skip.
+            // The cgroup's last process may have been OOM-killed, and only one of the skipped files reports
+            // that.
             let mut read_all = group.last_seen_scan != scan_number
                 || (scan_number + index as u64) % SLOW_READ_INTERVAL_SCANS == 0;
             for file in &mut group.files {
@@ -347,8 +352,8 @@ impl CgroupCollector {
     }
 }
 
-/// Extracts `metric` from the contents of a cgroup v1 or v2 file, for tests. For line-based files, `line`
-/// must be the key of the metric.
+/// Extracts `metric` from `text`, the contents of the cgroup v1 or v2 file named `file`. For tests only. If
+/// the file has one `key value` pair per line, `line` must be the key that holds the metric.
 #[cfg(test)]
 pub fn extract_metric(metric: &str, file: &str, line: &str, text: &[u8]) -> Option<u64> {
     let (_, _, (_, v1, old), (v2, new)) = CGROUP_METRICS.iter().find(|(name, ..)| *name == metric)?;

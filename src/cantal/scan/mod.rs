@@ -52,8 +52,8 @@ use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcfsReader};
 
-/// Amount by which the maximum number of tracked processes is reduced. Each tracked process uses file
-/// descriptors, and this reserve leaves descriptors for everything else.
+/// Each monitored process uses up file descriptors of the agent. The maximum number of monitored processes is
+/// lowered by this amount, to leave descriptors for sockets and other files.
 const RESERVED_PROCESS_SLOTS: usize = 1000;
 /// Time that a scan waits for the helper process. Later responses are handled by the next scan.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(50);
@@ -147,7 +147,8 @@ impl MetricScanner {
             } else {
                 HELPER_TIMEOUT
             };
-        // First find the processes that publish metrics, then open their files. Sensors may be slow, so they
+        // The order of requests to the helper process matters. First read process environments to find the
+        // processes that publish metrics, then open their metric files. Hardware sensors may be slow, so they
         // come last.
         self.processes.send_requests(&mut self.helper);
         self.receive_helper_responses(deadline);
@@ -184,8 +185,8 @@ impl MetricScanner {
             .scan(&mut self.proc, self.scan_number, &mut self.buffer, record_file);
         self.warnings.extend(warnings);
         self.degraded_arrays = degraded;
-        // Ignore changes of one second. The kernel derives the boot time from two clocks, so it jitters on
-        // some hosts, and other nodes would mistake that for a reboot.
+        // Ignore a change of the boot time by one second. The kernel derives the boot time from two clocks,
+        // so the value jitters on some hosts. Other nodes would mistake the jitter for a reboot.
         let has_changed =
             |boot_time: &u64| self.scan_number == 1 || boot_time.abs_diff(self.units.boot_time) > 1;
         if let Some(boot_time) = boot_time.filter(has_changed) {
@@ -247,13 +248,14 @@ impl MetricScanner {
         self.scan_number
     }
 
-    /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
+    /// Returns the value of the `chip` label that Prometheus' node_exporter uses for the hwmon sensor chip
+    /// `chip`.
     pub fn chip_label(&self, chip: &str) -> Option<&str> {
         self.attributes.chip_label(chip)
     }
 
-    /// Reads the current system-wide metrics from the kernel, for clients such as Prometheus that compute
-    /// rates from their own request times.
+    /// Reads the current system-wide metrics from the kernel, without waiting for the next scan. Clients such
+    /// as Prometheus need fresh values, because they use the time of their request to compute rates.
     pub fn read_live_metrics(&self) -> HashMap<TimeSeriesKey, f64> {
         let mut values = HashMap::new();
         self.sources.read_live(|(_, parse), text| {
@@ -320,7 +322,8 @@ impl MetricScanner {
         TcpConnectionReport::read(&self.proc)
     }
 
-    /// Returns the number of processes that are not tracked because of the file descriptor limit.
+    /// Returns the number of processes that are not monitored because the agent's file descriptor limit is
+    /// too low.
     pub fn untracked_process_count(&self) -> usize {
         self.processes.untracked_count
     }
@@ -334,8 +337,8 @@ impl MetricScanner {
         self.units.boot_time
     }
 
-    /// Drains the pending warnings about unreadable metric files and unresponsive sources, as pairs of log
-    /// subject and message.
+    /// Removes and returns the pending warnings about unreadable metric files and unresponsive metric
+    /// sources. Each warning is a pair of a subject, by which log messages are rate-limited, and the message.
     pub fn take_warnings(&mut self) -> Vec<(&'static str, String)> {
         let files = self
             .applications
@@ -349,8 +352,8 @@ impl MetricScanner {
         files.chain(unresponsive).collect()
     }
 
-    /// Returns the number of processes with readable metric files, and the total number of values rejected by
-    /// the per-user limit.
+    /// Returns the number of processes with readable metric files, and the total number of metric values that
+    /// were dropped because one user's processes published too many.
     pub fn application_stats(&self) -> (usize, u64) {
         (
             self.applications.readable_count,

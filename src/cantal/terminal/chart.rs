@@ -22,7 +22,8 @@ pub fn format_number(value: f64) -> String {
     text + unit
 }
 
-/// Formats a metric value as a size. A value can be fractional or negative, such as a rate of change.
+/// Formats a metric value as a size in bytes. The value may be fractional or negative, for example if it is a
+/// rate of change.
 pub fn format_bytes(value: f64) -> String {
     let sign = if value.round() < 0.0 { "-" } else { "" };
     format!("{sign}{}", units::size(value.abs().round() as u64))
@@ -35,8 +36,8 @@ pub fn sanitize_text(text: &str) -> String {
         .collect()
 }
 
-/// Downsamples `values` to at most `width` columns by averaging. Also returns the minimum and maximum of the
-/// scale, which always includes 0.
+/// Downsamples `values` to at most `width` chart columns by averaging. Also returns the minimum and maximum
+/// of the chart's vertical axis, which always includes 0.
 fn downsample(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f64) {
     let width = width.min(values.len()).max(1);
     let column_mean = |column: usize| {
@@ -57,7 +58,8 @@ fn downsample(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f
     (means, low, high)
 }
 
-/// Returns the height of each column in eighths of a row, and the minimum and maximum of the scale.
+/// Returns the height of each chart column in eighths of a text row, and the minimum and maximum of the
+/// vertical axis.
 fn column_heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usize>>, f64, f64) {
     let (means, low, high) = downsample(values, width);
     let span = if high > low { high - low } else { 1.0 };

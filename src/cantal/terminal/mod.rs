@@ -260,7 +260,8 @@ fn json_line(response: &Json) -> String {
     format!("{response}\n")
 }
 
-/// Prints the output of `render` once. On a terminal, and unless `json` is set, redraws it until interrupted.
+/// Prints the output of `render`. If stdout is a terminal and `json` is false, redraws the output
+/// periodically until the user interrupts the program. Otherwise prints it once.
 fn print_or_refresh(json: bool, render: impl Fn() -> Result<String, String>) -> Result<i32, String> {
     if json || !tty::is_terminal(std::io::stdout().as_fd()) {
         return render().and_then(|text| print_output(&text));
@@ -324,8 +325,8 @@ fn render_table(response: &Json) -> String {
         ));
     }
     for state in json_array(response, "states") {
-        // A `since` of 0 means that the application has no current state, although the text of its previous
-        // state may still be present.
+        // For a state metric, a `since` timestamp of 0 means that the application currently reports no state.
+        // The text of its previous state may still be present and must be ignored.
         let text = state["text"].as_str().filter(|_| state["since"] != 0);
         lines.push(format!(
             "{:>10}  {}",
@@ -402,8 +403,8 @@ fn render_peers(response: &Json) -> String {
     aligned_table([Left, Right, Left, Left], &rows)
 }
 
-/// Prints a summary line with the worst severity, followed by one line per alert. Returns the Nagios exit
-/// code for that severity.
+/// Prints a summary line with the highest alert severity, followed by one line per alert. Returns the exit
+/// code that a Nagios plugin would use for that severity.
 fn print_alerts(response: &Json, json: bool) -> Result<i32, String> {
     let firing = json_array(response, "alerts");
     let is_critical = firing.iter().any(|alert| alert["severity"] == "critical");

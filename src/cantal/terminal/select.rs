@@ -1,4 +1,5 @@
-//! Translates the command-line arguments of `cantal query` and `cantal watch` into a rule for `/query.json`.
+//! Translates the command-line arguments of `cantal query` and `cantal watch` into a metric query for the
+//! agent's `/query.json` endpoint.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::sys::time::millis;
 const FULL_RESOLUTION: Duration = Duration::from_secs(3600);
 /// Default time range of a chart.
 const DEFAULT_RANGE: Duration = Duration::from_secs(300);
-/// A series without a sample in this many scans is considered ended.
+/// A time series that has had no sample for this many metric scans is considered to have ended.
 const MAX_SAMPLE_AGE_SCANS: u64 = 3;
 
 /// A metric query built from command-line arguments.
@@ -90,7 +91,8 @@ impl CliMetricQuery {
             "/query.json",
             &json!({"rules": {"it": self.rule(), "scans": scans}}),
         );
-        // Remove the internal rule name from errors, because it means nothing to the user.
+        // The agent prefixes errors with the query's name in the request, which is `it`. Remove that prefix,
+        // because it means nothing to the user.
         let mut response = response.map_err(|message| message.trim_start_matches("it: ").to_string())?;
         let oldest = response["values"]["scans"]["times"]
             .as_array()

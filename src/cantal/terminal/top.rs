@@ -77,8 +77,8 @@ pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String
     Ok(text)
 }
 
-/// Returns one table row per process in `busiest`, plus one summary row for the exited processes. The summary
-/// row is sorted among the others by its CPU usage.
+/// Returns one table row for each process in `busiest`, plus one row that summarizes the recently exited
+/// processes. All rows, including the summary, are ordered by CPU usage.
 fn process_rows<'a>(busiest: &'a [(f64, &Json)], exited: &Json) -> impl Iterator<Item = [String; 4]> + 'a {
     let row = move |(percent, process): &(f64, &Json)| {
         let line = sanitize_text(
@@ -159,8 +159,8 @@ fn render_summary(status: &Json, metrics: &Json) -> String {
         memory("MemTotal"),
         memory("available").max(memory("MemAvailable")),
     );
-    // Estimate the available memory if necessary. Older agents only pass on `MemAvailable`, which kernels
-    // before 3.14 lack.
+    // Estimate the available memory if the agent does not report it. Older agents only forward the kernel's
+    // `MemAvailable` value, which kernels before 3.14 lack.
     let estimate = memory("MemFree") + memory("Buffers") + memory("Cached");
     let free = if free > 0.0 { free } else { estimate.min(total) };
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);

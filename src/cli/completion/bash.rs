@@ -29,7 +29,8 @@ fn all_flags<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> impl Iterator<Ite
     tool.flags.iter().chain(command_flags)
 }
 
-/// Writes the code that completes the value of the preceding option.
+/// Appends bash code to `text` that completes an option's value, for the case that the word before the cursor
+/// is an option.
 fn write_value_completion<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSpec<K>) {
     let mut seen: Vec<&str> = Vec::new();
     let mut arms = String::new();

@@ -8,7 +8,8 @@ pub struct BlockScalarHeader {
     pub indent: Option<usize>,
     /// The handling of trailing newlines.
     pub chomp: BlockScalarChomping,
-    /// Whether the header has no indicators or comment, so that only whitespace follows the `|` or `>`.
+    /// Whether only whitespace follows the `|` or `>`, with no indentation indicator, chomping indicator or
+    /// comment.
     pub bare: bool,
 }
 
@@ -61,7 +62,8 @@ pub fn header(rest: &str) -> Option<BlockScalarHeader> {
 /// Finds the body of a block scalar at the start of `text`. `parent` is the column of the parent key or dash,
 /// or `None` at the top level.
 ///
-/// Fails with the zero-based index of a line that is indented less than the content but more than the parent.
+/// Fails if a line is indented less than the scalar's content but more than the parent. The error is the
+/// zero-based index of that line.
 pub fn body(
     text: &str,
     header: BlockScalarHeader,
@@ -99,8 +101,8 @@ pub fn body(
 }
 
 impl BlockScalarBody<'_> {
-    /// Returns whether the blank lines at the start of the block scalar contain no spaces. quire would
-    /// mistake such spaces for the indentation of the content.
+    /// Returns whether the blank lines at the start of the block scalar contain no spaces. The `quire` YAML
+    /// parser would mistake such spaces for the indentation of the content.
     pub fn leading_blank_lines_are_empty(&self) -> bool {
         let mut blank = self
             .lines

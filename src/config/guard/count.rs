@@ -1,7 +1,8 @@
 //! Computes upper bounds on the size and depth of a YAML document with all aliases expanded, using only its
 //! tokens.
 //!
-//! quire copies a node once at its anchor and again at each alias.
+//! The `quire` YAML parser copies an anchored node once at its anchor and again at each alias, so a small
+//! file can expand to a huge tree.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,8 @@ use super::token::{YamlToken, YamlTokenKind};
 use super::{precheck_error, YamlPrecheckError, MAX_DEPTH, MAX_NODES};
 use crate::config::problem::ConfigErrorStage;
 
-/// Long tokens are charged extra against the node limit: one additional node for every this many bytes of the
-/// token.
+/// For the limit on the number of YAML nodes, a long token counts as one additional node for every this many
+/// bytes of its text.
 const BYTES_PER_NODE: usize = 100;
 
 /// Upper bounds on the size and depth of a YAML document with all aliases expanded.
@@ -22,7 +23,7 @@ pub struct ExpandedYamlSize {
     pub depth: usize,
 }
 
-/// The condition that ends an anchored YAML node.
+/// The condition that marks the end of a YAML node that has an anchor (`&name`).
 #[derive(Debug, Clone, Copy)]
 enum YamlAnchorEndCondition {
     /// The node ends after the token with this index.
@@ -31,8 +32,9 @@ enum YamlAnchorEndCondition {
     Brackets(usize),
     /// The node ends when the indentation level drops below this value.
     Level(usize),
-    /// The node is a list whose dashes are not indented further than its key. It ends when the indentation
-    /// level drops below this value, or at a token on this level that is not a dash.
+    /// The anchored node is a block sequence whose dashes have the same indentation as its parent key. The
+    /// sequence ends when the indentation level drops below this value, or at the first token on this level
+    /// that is not a dash.
     Dashes(usize),
 }
 
@@ -60,7 +62,7 @@ struct YamlNodeCounter<'a> {
     tokens: &'a [YamlToken],
     /// Number of tree nodes counted so far.
     nodes: usize,
-    /// Number of nodes in the copies that quire keeps for anchors.
+    /// Number of YAML nodes in the copies that the `quire` parser keeps of anchored nodes.
     copies: usize,
     depth: usize,
     /// Number of colons that are not the first colon on their line. Each such colon, as in `a: b: c`, nests a
@@ -72,7 +74,8 @@ struct YamlNodeCounter<'a> {
 
 /// Returns upper bounds on the node count and depth of a document.
 ///
-/// Fails if the document is too deep or too large, or has a duplicate key that quire would not detect.
+/// Fails if the document is too deep or too large, or if it has a duplicate key that the `quire` YAML parser
+/// would not detect.
 pub fn count(text: &str, tokens: &[YamlToken]) -> Result<ExpandedYamlSize, YamlPrecheckError> {
     let mut counter = YamlNodeCounter {
         text,
@@ -90,8 +93,8 @@ pub fn count(text: &str, tokens: &[YamlToken]) -> Result<ExpandedYamlSize, YamlP
         counter.visit(index, token)?;
         counter.check(token)?;
     }
-    // Mappings nested on one line share an indentation level, so their keys cannot be checked for duplicates
-    // here.
+    // Skip the check for duplicate keys if mappings are nested on one line, as in `a: b: c`. Such mappings
+    // share an indentation level, so the check could not tell their keys apart.
     if counter.inline_colons == 0 {
         check_last_keys(text, tokens)?;
     }
@@ -174,7 +177,7 @@ impl<'a> YamlNodeCounter<'a> {
         same.any(|t| t.kind == YamlTokenKind::Colon && t.flow_depth == 0)
     }
 
-    /// Closes anchors whose nodes end before the token at `index`.
+    /// Finishes counting each anchored YAML node that ends before the token at `index`.
     fn close_anchors(&mut self, index: usize) {
         while let Some(anchor) = self.open_anchors.last() {
             let has_ended = match (anchor.end, self.tokens.get(index)) {
@@ -207,8 +210,8 @@ impl<'a> YamlNodeCounter<'a> {
         }
     }
 
-    /// Returns the index of the first token of the node that is anchored at `index`, and the condition that
-    /// ends the node.
+    /// For the anchor token at `index`, returns the index of the first token of the anchored node, and the
+    /// condition that marks the end of that node.
     fn end_of(&self, index: usize) -> (usize, YamlAnchorEndCondition) {
         let content = |t: &(usize, &YamlToken)| {
             !matches!(
@@ -238,8 +241,8 @@ impl<'a> YamlNodeCounter<'a> {
     }
 }
 
-/// Fails if the last key of a mapping has no value and duplicates an earlier key. quire does not report this
-/// kind of duplicate.
+/// Fails if the last key of a mapping has no value and duplicates an earlier key. The `quire` YAML parser
+/// does not report this kind of duplicate.
 fn check_last_keys(text: &str, tokens: &[YamlToken]) -> Result<(), YamlPrecheckError> {
     let significant: Vec<&YamlToken> = tokens
         .iter()

@@ -1,4 +1,5 @@
-//! A character reader for YAML text that tracks the same per-line state as quire's tokenizer.
+//! A character reader for YAML text. It tracks the line, column and indentation in the same way as the
+//! tokenizer of the `quire` YAML parser.
 
 /// A position in YAML text, with the indentation state of its line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,7 +10,8 @@ pub struct YamlScanPosition {
     pub line: usize,
     /// Zero-based column, in characters.
     pub column: usize,
-    /// Number of leading spaces on the line. After a sequence dash, the column of the item.
+    /// Number of leading spaces on the line. After the `-` of a sequence item, the column at which the item's
+    /// content starts.
     pub indent: usize,
     /// Whether the line has contained only spaces so far.
     pub line_start: bool,

@@ -1,5 +1,5 @@
-//! Preprocesses YAML text for the quire parser. Rejects input that would crash quire and rewrites syntax that
-//! quire does not support.
+//! Preprocesses YAML text for the parser of the `quire` crate. Rejects input that would crash the parser, and
+//! rewrites syntax that the parser does not support.
 //!
 //! quire recurses into nested nodes, copies a node for every anchor and alias, and panics on some malformed
 //! input, such as an unclosed bracket or an under-indented line in a literal block. `scan` therefore mirrors
@@ -35,7 +35,7 @@ pub const MAX_NODES: usize = 300_000;
 /// An error that rejects YAML text before it reaches the parser.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct YamlPrecheckError {
-    /// The processing stage named in the error message.
+    /// The processing stage that the error message names, such as tokenizing or parsing.
     pub stage: ConfigErrorStage,
     /// One-based line number in the original text.
     pub line: usize,
@@ -45,13 +45,13 @@ pub struct YamlPrecheckError {
     pub text: String,
 }
 
-/// The result of preprocessing YAML: text that quire can parse safely, or an error.
+/// The result of preprocessing YAML: either text that the `quire` parser can parse safely, or an error.
 #[derive(Debug)]
 pub struct PreprocessedYaml {
     /// The user's original text, with line endings normalized to `\n`.
     pub original: String,
-    /// The rewritten text to pass to quire, with the same line numbers as the original. Empty if the input
-    /// was rejected.
+    /// The rewritten text to pass to the `quire` YAML parser. It has the same line numbers as the original.
+    /// Empty if the input was rejected.
     pub text: String,
     /// Corrections that map columns of the rewritten text to the original.
     pub shifts: Vec<YamlColumnShift>,
@@ -59,11 +59,12 @@ pub struct PreprocessedYaml {
     pub nodes: usize,
     /// Upper bound on the nesting depth.
     pub depth: usize,
-    /// The error, if the text was rejected and must not be passed to quire.
+    /// The error, if the text was rejected and must not be passed to the YAML parser.
     pub rejection: Option<YamlPrecheckError>,
 }
 
-/// Checks the contents of a YAML file and rewrites them for quire. Stores the values of any placeholders in
+/// Checks the contents of a YAML file and rewrites them into a form that the `quire` parser supports. Scalars
+/// that the parser cannot handle are replaced with placeholders, and their real values are stored in
 /// `scalars`.
 pub fn guard(bytes: &[u8], scalars: &mut YamlPlaceholderTable) -> PreprocessedYaml {
     let (original, rejection) = normalize(bytes);
@@ -129,8 +130,8 @@ fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
     (text.replace("\r\n", "\n").replace('\r', "\n"), rejection)
 }
 
-/// Returns an error for the first character that YAML does not allow. The noncharacter that marks
-/// placeholders is also rejected.
+/// Returns an error for the first character in `text` that YAML does not allow. Also rejects the Unicode
+/// noncharacter U+FDD0, which the preprocessor reserves as the prefix of its placeholders.
 fn find_forbidden_char(text: &str) -> Option<YamlPrecheckError> {
     // Fast path for ASCII. The loop has no early exit so that the compiler can vectorize it.
     let plain = |b: &u8| (b' '..=b'~').contains(b) | (*b == b'\n') | (*b == b'\t');

@@ -1,11 +1,12 @@
-//! Placeholders for scalars that quire cannot parse correctly. The real values are restored in the tree after
-//! parsing.
+//! Placeholders for scalars that the `quire` YAML parser cannot parse correctly. The real values are restored
+//! in the tree after parsing.
 
 use std::collections::BTreeMap;
 
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
-/// First character of every placeholder. It is a Unicode noncharacter that is rejected in user input.
+/// The first character of every placeholder that replaces a YAML scalar during parsing. It is a Unicode
+/// noncharacter that is rejected in user input, so a placeholder cannot collide with real text.
 pub const PLACEHOLDER_PREFIX: char = '\u{fdd0}';
 
 /// The value that a placeholder in rewritten YAML represents.
@@ -15,7 +16,7 @@ pub enum YamlPlaceholderValue {
     Quoted(String),
     /// An unquoted string.
     Plain(String),
-    /// An empty value in a position where quire requires a value.
+    /// An empty value in a position where the `quire` YAML parser requires a value.
     Null,
 }
 
@@ -23,14 +24,14 @@ pub enum YamlPlaceholderValue {
 #[derive(Debug, Clone, Default)]
 pub struct YamlPlaceholderTable {
     list: Vec<YamlPlaceholderValue>,
-    /// Index of each value in `list`. Equal scalars share a placeholder, so that quire still sees equal keys
-    /// as equal.
+    /// Index of each value in `list`. Equal scalars get the same placeholder, so that the YAML parser still
+    /// recognizes equal mapping keys.
     indices: BTreeMap<YamlPlaceholderValue, usize>,
 }
 
 impl YamlPlaceholderTable {
-    /// Returns the YAML text to write for `scalar`: a double-quoted string if quire parses that correctly, or
-    /// else a placeholder.
+    /// Returns the text that replaces `scalar` in the rewritten YAML. This is a double-quoted string if the
+    /// `quire` parser would parse that string correctly, and a placeholder otherwise.
     pub fn write(&mut self, scalar: YamlPlaceholderValue) -> String {
         let special = |c: char| c.is_control() || c == '"' || c == '\\';
         match &scalar {

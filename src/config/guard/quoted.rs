@@ -7,8 +7,8 @@ pub fn single(inner: &str) -> String {
     while let Some(c) = chars.next() {
         match c {
             '\'' => {
-                // Skip the second quote. Every quote in `inner` is doubled, because a single one would end
-                // the scalar.
+                // Skip the second quote of a `''` pair. Quotes in `inner` always come in pairs, because a
+                // lone quote would have ended the scalar.
                 chars.next();
                 value.push('\'');
             }
@@ -19,8 +19,9 @@ pub fn single(inner: &str) -> String {
     value
 }
 
-/// Decodes a plain scalar. Trailing spaces can occur only at the end of a file. They are kept, because
-/// removing them would change the version hashes of existing containers.
+/// Decodes a plain (unquoted) YAML scalar. The scalar can have trailing spaces only at the end of a file.
+/// They are kept, because removing them would change the configuration hashes by which vagga identifies
+/// already built containers.
 pub fn plain(text: &str) -> String {
     if !text.contains('\n') {
         return text.to_string();

@@ -1,11 +1,12 @@
-//! Produces the text that is passed to quire: the original YAML with unsupported scalars replaced.
+//! Produces the text that is passed to the `quire` YAML parser: the original YAML, with replacements for the
+//! scalars that the parser does not support.
 
 use super::cursor::YamlScanPosition;
 use super::placeholders::{YamlPlaceholderTable, YamlPlaceholderValue};
 use super::token::YamlToken;
 use crate::config::source::YamlColumnShift;
 
-/// A change to apply to YAML text before quire parses it.
+/// A change to apply to YAML text before the `quire` parser reads it.
 #[derive(Debug)]
 pub enum YamlTextEdit {
     /// Replaces a scalar with its already decoded value.
@@ -17,12 +18,13 @@ pub enum YamlTextEdit {
         /// The decoded value.
         value: YamlPlaceholderValue,
     },
-    /// Inserts a null placeholder after the token.
+    /// Inserts a placeholder for a null value after the token, where the YAML parser would reject an omitted
+    /// value.
     Null(YamlToken),
 }
 
-/// Applies `edits` to `text` and returns the result with its column corrections. Stores the values of any
-/// placeholders in `scalars`.
+/// Applies `edits` to the YAML `text`. Returns the rewritten text, and the corrections that map its columns
+/// back to the original. If an edit inserts a placeholder, its real value is stored in `scalars`.
 pub fn rewrite(
     text: &str,
     edits: Vec<YamlTextEdit>,
@@ -46,7 +48,7 @@ pub fn rewrite(
     (out.result, out.shifts)
 }
 
-/// Builds the rewritten YAML text for quire.
+/// Builds the rewritten YAML text that is passed to the `quire` parser.
 struct YamlRewriter<'a, 's> {
     text: &'a str,
     /// Byte offset up to which the original text has been consumed.

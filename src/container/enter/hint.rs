@@ -18,7 +18,8 @@ pub(super) fn for_error(
     if !is_mount_op(op) {
         return None;
     }
-    // Match on the error kind. An error from copying a snapshot wraps the file name, so it has no errno.
+    // Match on the error kind instead of the errno. An error from copying files into a snapshot volume is
+    // wrapped to add the file name, so it has no errno.
     if matches!(op, MountOperation::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
         return Some(
             "the path belongs to a user that is not mapped into this container; check the container's \
@@ -59,8 +60,8 @@ fn missing_mount_point_hint(parent_mount: Option<&Path>) -> String {
     }
 }
 
-/// Returns the mount point that contains `target`, taken from the last such mount in `previous_ops`. Returns
-/// `None` if `target` is in the image itself.
+/// Returns the mount point of the last mount in `previous_ops` that contains the path `target`. Returns
+/// `None` if there is no such mount, which means that `target` is in the container image itself.
 fn find_parent_mount<'a>(previous_ops: &'a [MountOperation], target: &Path) -> Option<&'a Path> {
     let mount_points = previous_ops
         .iter()

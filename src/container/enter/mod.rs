@@ -33,8 +33,8 @@ pub struct MountOpError {
     pub error: io::Error,
     /// A suggestion that helps the user fix the error.
     pub hint: Option<String>,
-    /// True if mounting the base file system failed. Nothing has been mounted yet, so the caller can try
-    /// another base.
+    /// True if the error occurred while mounting the base file system, which becomes the container's `/`.
+    /// Nothing has been mounted yet, so the caller can retry with a different base file system.
     pub is_base_failure: bool,
 }
 
@@ -60,9 +60,10 @@ impl std::error::Error for MountOpError {}
 #[derive(Debug)]
 enum MountSourceHandle {
     Nothing,
-    /// A detached mount.
+    /// A detached mount: a mount that is not attached to any mount point yet (see open_tree(2)).
     DetachedMount(OwnedFd),
-    /// A path to bind-mount, or the root directory from which a snapshot is copied.
+    /// An opened host path. It is either the source of a bind mount, or the root file system from which a
+    /// snapshot volume is copied.
     Path(OwnedFd),
 }
 
@@ -103,7 +104,8 @@ impl MountPlan {
         for (n, input) in inputs.iter().enumerate() {
             self.run_op(&mut builder, n, input)?;
         }
-        // There are many descriptors, so leave them to be closed all at once by `exec` or by the caller.
+        // Do not close the descriptors of the mount sources one by one, because there are many. `exec` or the
+        // caller closes them all at once.
         std::mem::forget(inputs);
         mount::pivot_root(builder.root.as_fd()).map_err(|e| MountOpError {
             is_base_failure: false,
@@ -172,7 +174,8 @@ fn open_source(source: &BindMountSource) -> Result<OwnedFd, PathAndError> {
         BindMountSource::Beneath { dir, path } => ConfinedRootDir::open(dir)
             .and_then(|root| root.open_with(path, OFlag::O_PATH, 0))
             .map_err(with_path(dir.join(path.strip_prefix("/").unwrap_or(path)))),
-        // A path inside the new root cannot be the base of that root.
+        // The source is a path inside the new root file system. That root does not exist yet, so it cannot
+        // provide its own base mount.
         BindMountSource::Root(path) => Err((path.clone(), io::ErrorKind::InvalidInput.into())),
         // A detached mount has no path that could be opened.
         BindMountSource::Detached(_) => Err(("/".into(), io::ErrorKind::InvalidInput.into())),
@@ -193,9 +196,9 @@ fn open_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> {
             let fd = open_source(source)?;
             match mount::detached_private_bind(fd.as_fd(), access_flags(*write)) {
                 Ok(tree) => MountSourceHandle::DetachedMount(tree),
-                // Before Linux 5.12, a detached mount cannot be created. If the source is the host's `/`,
-                // fall back to a plain bind mount. Everything except the host's `/dev` is still usable in
-                // that mount.
+                // Detached mounts require Linux 5.12. On older kernels, fall back to a plain bind mount if
+                // the source is the host's `/`. That bind mount still provides all host files except for
+                // those in `/dev`.
                 Err(_) if path == Path::new("/") => MountSourceHandle::Path(fd),
                 Err(e) => return Err((path.clone(), e)),
             }
@@ -232,7 +235,8 @@ fn open_device(path: &Path) -> Result<MountSourceHandle, PathAndError> {
     }
 }
 
-/// Mounts the base file system at `STAGING_DIR` and opens it.
+/// Mounts the file system that will become the container's `/` at the temporary location `STAGING_DIR`, and
+/// opens it.
 fn attach_base(base: &RootfsBaseFilesystem) -> Result<ConfinedRootDir, PathAndError> {
     let host = ConfinedRootDir::open("/").map_err(with_path("/"))?;
     match base {
@@ -271,14 +275,17 @@ fn access_flags(write: bool) -> MountFlags {
 /// Builds a root file system by executing mount operations one by one.
 struct RootfsBuilder {
     root: ConfinedRootDir,
-    /// The most recently used parent directory. It stays open because consecutive entries often share a
-    /// parent, as in `/dev`.
+    /// The parent directory of the previous operation's target. It stays open because consecutive operations
+    /// often have the same parent directory, such as `/dev`.
     cached_parent: Option<(PathBuf, ConfinedRootDir)>,
-    /// True if the image is untrusted and the host must not be exposed. See `PreparedMountPlan`.
+    /// True if the container image is untrusted. Mount points are then validated, and there is no fallback to
+    /// the host's procfs. See `PreparedMountPlan`.
     strict: bool,
-    /// A mount of `/dev/null` for masking files, and whether that mount is already attached.
+    /// A mount of `/dev/null`, which is mounted over files to hide them. The flag is true once this mount has
+    /// been attached to a mount point.
     null_mount: Option<(OwnedFd, bool)>,
-    /// The first directory that was masked. Its empty tmpfs is reused to mask other directories.
+    /// The first directory that was hidden by mounting an empty tmpfs over it. The same tmpfs is reused to
+    /// hide other directories.
     first_masked_dir: Option<PathBuf>,
 }
 
@@ -421,9 +428,9 @@ impl RootfsBuilder {
 
     fn mount_proc(&mut self, target: &Path, guard: bool) -> io::Result<()> {
         match mount::proc(&self.root, target) {
-            // This process is itself in a container whose procfs has masked paths. The kernel refuses a new
-            // procfs, which would expose those paths. Fall back to the existing procfs, which works but shows
-            // more processes.
+            // The kernel refuses to mount a new procfs if this process already runs in a container that hides
+            // parts of `/proc`, because the new mount would expose them. Fall back to the existing procfs,
+            // which works but also shows processes outside the new container.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) && !self.strict => {
                 log::info!("mounting a new procfs is not permitted; using the host's /proc");
                 let outer = open_host(Path::new("/proc")).map_err(|(_, e)| e)?;
@@ -503,7 +510,7 @@ impl RootfsBuilder {
     }
 
     /// Opens the parent directory of `path`, and returns it together with the file name of `path`. The caller
-    /// must ensure that the parent is not a symlink in an image.
+    /// must ensure that the parent directory is not a symlink that a container image supplied.
     fn open_parent<'a>(&'a mut self, path: &'a Path) -> io::Result<(&'a ConfinedRootDir, &'a Path)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::ErrorKind::InvalidInput.into());

@@ -1,5 +1,5 @@
-//! Executes a mount plan in two phases. This is for untrusted images, and for container processes that have
-//! fewer privileges than their parent.
+//! Executes a mount plan in two phases. Use this for untrusted container images, and for container processes
+//! that have fewer privileges than their parent process.
 //!
 //! `MountPlan::prepare` runs in a host process and opens every source as a detached mount with its
 //! restrictions applied. `PreparedMountPlan::enter` runs in the container's user and mount namespaces and
@@ -34,23 +34,23 @@ pub const CGROUP_MOUNT_POINT: &str = "/sys/fs/cgroup";
 /// Major and minor device number of `/dev/null`. See null(4).
 const NULL_DEVICE: (u32, u32) = (1, 3);
 
-/// A mount plan whose sources are open. The file descriptors are close-on-exec and are inherited by forked
-/// children.
+/// A mount plan whose mount sources on the host have been opened. The file descriptors are close-on-exec and
+/// are inherited by forked children.
 #[derive(Debug)]
 pub struct PreparedMountPlan<'a> {
     plan: &'a MountPlan,
     base: OwnedFd,
     inputs: Vec<MountSourceHandle>,
-    /// A detached mount of `/dev/null`, shared by all mask operations.
+    /// A detached mount of `/dev/null`, shared by all operations that hide a file by mounting over it.
     null_mount: Option<OwnedFd>,
 }
 
 impl MountPlan {
     /// Opens the sources of all operations on the host as detached mounts.
     ///
-    /// The plan's base must be a bind mount. The caller passes the source of that bind mount in `base`, as a
-    /// detached mount. `base` and its submounts are made `nosuid,nodev`. Overlays, snapshots and bind mounts
-    /// other than `MountOperation::Volume` are not supported.
+    /// The plan's root file system (`MountPlan::base`) must be a bind mount. The caller passes the source of
+    /// that bind mount in `base`, as a detached mount. `base` and its submounts are made `nosuid,nodev`. The
+    /// plan must not contain overlays, snapshot volumes, or bind mounts other than `MountOperation::Volume`.
     ///
     /// Errors are reported as in `MountPlan::enter`. Fails with `ENOSYS` if the kernel lacks the mount system
     /// calls of Linux 5.12.
@@ -78,7 +78,8 @@ impl MountPlan {
 }
 
 impl PreparedMountPlan<'_> {
-    /// Opens `/dev/null` for reading. Only available if the plan has mask operations.
+    /// Opens `/dev/null` for reading. Only available if the mount plan contains a `MountOperation::Mask`,
+    /// because only then is the device prepared.
     ///
     /// The device is opened through a read-only mount. A process that holds the descriptor therefore cannot
     /// change the owner or mode of the host's device, even as the host's root user.
@@ -114,7 +115,8 @@ impl PreparedMountPlan<'_> {
         for (n, input) in self.inputs.iter().enumerate() {
             self.plan.run_op(&mut builder, n, input)?;
         }
-        // There are many descriptors, so leave them to be closed all at once by the caller.
+        // Do not close the descriptors of the mount sources one by one, because there are many. The caller
+        // closes them all at once.
         std::mem::forget(self.inputs);
         mount::pivot_root(builder.root.as_fd()).map_err(|e| self.plan.base_error(("/".into(), e)))
     }
@@ -138,7 +140,8 @@ fn restrict_base(base: &RootfsBaseFilesystem, tree: BorrowedFd<'_>) -> io::Resul
 
 fn attach_base(tree: OwnedFd) -> Result<ConfinedRootDir, PathAndError> {
     mount::attach_to_path(tree.as_fd(), STAGING_DIR).map_err(with_path(STAGING_DIR))?;
-    // Now that it is attached, the descriptor `tree` refers to the mounted root.
+    // The detached mount `tree` is now attached, so its descriptor refers to the root directory of the new
+    // file system.
     Ok(ConfinedRootDir::from_fd(tree, STAGING_DIR.into()))
 }
 
@@ -166,8 +169,8 @@ fn detach_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> 
         .map_err(with_path(op.target()))
 }
 
-/// Returns a read-only detached mount of the host's `/dev/null`. The `/dev/null` of the image or of a devfs
-/// cannot be trusted (CVE-2025-31133).
+/// Returns a read-only detached mount of the host's `/dev/null`. A `/dev/null` in the container image or in
+/// the container's `/dev` mount cannot be trusted (CVE-2025-31133).
 fn detach_dev_null() -> io::Result<OwnedFd> {
     let source = open_host(Path::new(DEV_NULL_PATH)).map_err(|(_, e)| e)?;
     let stat = crate::sys::at::fstat(source.as_fd())?;
@@ -182,8 +185,8 @@ fn detach_dev_null() -> io::Result<OwnedFd> {
 }
 
 impl RootfsBuilder {
-    /// Rejects `/proc`, `/sys` and `/dev` targets that are not real directories. An image could otherwise use
-    /// a symlink to redirect the mounts that confine it.
+    /// Fails if `op` mounts on `/proc`, `/sys` or `/dev` and that path is not a real directory. A container
+    /// image could otherwise use a symlink to redirect the mounts that confine the container.
     pub(super) fn validate_target(&self, op: &MountOperation) -> io::Result<()> {
         let target = op.target();
         match op {
@@ -221,8 +224,8 @@ impl RootfsBuilder {
         Ok(mount_point)
     }
 
-    /// Attaches the detached mount `input` at `target`. `is_trusted` means that neither the source nor the
-    /// target was chosen by an image.
+    /// Attaches the detached mount `input` at `target`. `is_trusted` means that the container image had no
+    /// influence on the source or the target, so the mount point needs no validation.
     pub(super) fn attach(
         &self,
         input: &MountSourceHandle,
@@ -241,8 +244,8 @@ impl RootfsBuilder {
         mount::attach(tree.as_fd(), mount_point.as_fd())
     }
 
-    /// Masks `target` with `/dev/null` or an empty directory. The target is opened only once, so it cannot be
-    /// swapped between the type check and the mount.
+    /// Hides `target` by mounting `/dev/null` over a file, or an empty directory over a directory. The target
+    /// is opened only once, so it cannot be swapped between the file type check and the mount.
     pub(super) fn mask(&mut self, target: &Path) -> io::Result<()> {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
         // Most masked paths share a parent directory. Reusing the open parent saves much of the path lookup
@@ -260,7 +263,8 @@ impl RootfsBuilder {
         match &mut self.null_mount {
             None => Err(io::ErrorKind::Unsupported.into()),
             Some((tree, true)) => {
-                // The mount is now attached in this namespace, so it can be cloned together with its flags.
+                // The `/dev/null` mount was already attached in this mount namespace to hide an earlier file.
+                // It can therefore be cloned, and the clone keeps its mount flags.
                 let copy = mount::detached_bind(tree.as_fd())?;
                 mount::attach(copy.as_fd(), mount_point.as_fd())
             }
@@ -271,7 +275,8 @@ impl RootfsBuilder {
         }
     }
 
-    /// Masks a directory. All masked directories share one empty read-only tmpfs.
+    /// Hides a directory by mounting an empty read-only tmpfs over it. All hidden directories share one
+    /// tmpfs.
     fn mask_directory(&mut self, target: &Path, mount_point: OwnedFd) -> io::Result<()> {
         let Some(first) = &self.first_masked_dir else {
             self.first_masked_dir = Some(target.to_path_buf());

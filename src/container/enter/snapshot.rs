@@ -19,13 +19,14 @@ use crate::sys::path::ConfinedRootDir;
 /// Name of the overlay's upper directory in the tmpfs.
 const UPPER_DIR: &str = "upper";
 const WORK_DIR: &str = "work";
-/// The extended attribute that is set to test whether a tmpfs supports `user.overlay.*` attributes (Linux 6.6
-/// and later). An overlay needs these attributes for whiteouts, and does not show them to its users.
+/// An extended attribute that is set on a tmpfs to test whether it supports `user.overlay.*` attributes
+/// (Linux 6.6 and later). overlayfs needs such attributes to record deleted files, and hides them from the
+/// programs that use the overlay.
 const PROBE_XATTR: &str = "user.overlay.vagga";
 
-/// Mounts a snapshot volume of at most `size` bytes at `target`. If `input` is an opened directory, the
-/// snapshot shows the path `target` below that directory. Otherwise, it shows the current contents of
-/// `target`.
+/// Mounts a snapshot volume (a private, writable, in-memory copy of a directory) of at most `size` bytes at
+/// `target`. If `input` is an opened root directory, the copied directory is the path `target` below that
+/// root. Otherwise, the volume is a copy of the current contents of `target`.
 pub(super) fn mount(
     root: &ConfinedRootDir,
     target: &Path,
@@ -43,8 +44,8 @@ pub(super) fn mount(
     let (uid, gid) = (owner.uid.unwrap_or(stat.uid), owner.gid.unwrap_or(stat.gid));
     mount::tmpfs(root, target, Some(size), stat.mode & 0o7777, Some(uid), Some(gid))?;
     let tmpfs_root = root.subroot(target)?;
-    // Use an overlay only if no owner is set. Setting the owner changes every file, so an overlay would have
-    // to copy all of them anyway.
+    // Use an overlay only if the volume does not override the owner of its files. Changing the owner modifies
+    // every file, so an overlay would have to copy all of them anyway.
     if owner == FileOwnerOverride::default()
         && mount_overlay(root, target, &source, &tmpfs_root, &stat).is_ok()
     {
@@ -96,8 +97,8 @@ pub fn overlay_in_memory(root: &ConfinedRootDir, target: &Path, submounts: &[&Pa
         .try_for_each(|(path, fd)| mount::bind(fd.as_fd(), root, path, true, MountFlags::empty()))
 }
 
-/// Mounts an overlay on top of the tmpfs at `target`. The overlay's root shows the mode and owner of the
-/// upper directory, so these are copied from the source.
+/// Mounts an overlay on top of the tmpfs at `target`. overlayfs takes the mode and owner of its root
+/// directory from the upper directory, so the upper directory is given the mode and owner of `source`.
 fn mount_overlay(
     root: &ConfinedRootDir,
     target: &Path,

@@ -191,7 +191,8 @@ fn check_missing_base() {
     let Some(dir) = create_fixture() else { return };
     let e = plan(&dir.join("nosuch"), Vec::new()).enter().unwrap_err();
     assert!(e.is_base_failure, "{e}");
-    // The process still has its original root and can try another base.
+    // After the failure, the process still has its original root and can retry with a different base file
+    // system.
     plan(&dir, Vec::new()).enter().unwrap();
 }
 
@@ -227,8 +228,8 @@ fn creates_mount_point_behind_dangling_symlink() {
     );
 }
 
-/// Checks three prepared plans. A valid plan must succeed. A plan whose `/sys` is a symlink and a plan with a
-/// volume that a symlink redirects into procfs must fail.
+/// Checks the two-phase execution (`prepare`, then `enter`) of three mount plans. A valid plan must succeed.
+/// A plan must fail if the image's `/sys` is a symlink, or if a symlink redirects a volume into procfs.
 fn check_prepared_plans() {
     let Some(dir) = create_fixture() else { return };
     let root = dir.join("root");

@@ -30,31 +30,33 @@ const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Schedules rotation and reopening of the container logs and the supervisor's own log.
 #[derive(Debug, Default)]
 pub struct LogMaintenanceScheduler {
-    /// The logs whose sandbox configures rotation.
+    /// The rotation state of the logs that have a rotation rule in their sandbox file (an application's
+    /// security and logging settings).
     rotation: LogRotationScheduler,
     /// The time of the next rotation check, or `None` if no log has a rotation rule.
     next_rotation_check: Option<Instant>,
     /// The logs without a rotation rule, which are subject to the default size limit.
     limits: LogSizeLimiter,
-    /// Detects when the logs in `limits` may have grown and need a size check.
+    /// Detects writes to the logs that have no rotation rule. After a write, their sizes must be checked
+    /// against the default limit.
     pub growth: LogWriteWatcher,
     /// Whether the next check must reopen logs, because containers may be writing to deleted or renamed
     /// files.
     needs_reopen: bool,
-    /// The running helper process, if any.
+    /// The forked helper process that is currently rotating or reopening logs, if any.
     helper: Option<ForkedWorkerProcess>,
-    /// Whether the helper's output has been read completely.
+    /// Whether the supervisor has read all output of the log maintenance helper process.
     helper_output_complete: bool,
 }
 
-/// The result that the log maintenance helper sends to the supervisor.
+/// The result that the forked log maintenance process sends to the supervisor.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LogMaintenanceReport {
     /// Error messages for the supervisor's log.
     problems: Vec<String>,
     #[serde(rename = "remarks")]
     warnings: Vec<String>,
-    /// The rotation state, updated with the helper's observations.
+    /// The log rotation state, as updated by the helper process after it examined the log files.
     rotation: LogRotationScheduler,
     limits: LogSizeLimiter,
     /// Whether some log directories could not be watched, so that logs may grow unnoticed.
@@ -66,7 +68,8 @@ struct LogMaintenanceReport {
 }
 
 impl LogMaintenanceScheduler {
-    /// Sets the logs and their rotation rules after a reload, and schedules the recreation of missing logs.
+    /// Sets the log files and their rotation rules after a configuration reload, and schedules the recreation
+    /// of missing log files.
     pub fn configure(&mut self, rules: RotationRulesBySandbox, master: &LithosMasterConfig) {
         let (limited, rotated): (BTreeMap<_, _>, BTreeMap<_, _>) =
             (rules.into_values().flatten()).partition(|(_, rule)| *rule == LogRotationRule::NONE);
@@ -85,7 +88,8 @@ impl LogMaintenanceScheduler {
         self.next_rotation_check.into_iter().chain(growth).min()
     }
 
-    /// Returns a descriptor that becomes readable when `run_due_tasks` should be called before the deadline.
+    /// Returns a file descriptor for the event loop to poll. When it is readable, call `run_due_tasks`
+    /// without waiting for the time that `deadline` returns.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         match &self.helper {
             Some(helper) => (!self.helper_output_complete).then(|| helper.fd()),
@@ -93,8 +97,8 @@ impl LogMaintenanceScheduler {
         }
     }
 
-    /// Starts a helper process if any log maintenance is due. If a helper is already running, reads its
-    /// output instead.
+    /// Forks a helper process if any log must be rotated or reopened. If a helper process is already running,
+    /// reads its output instead.
     pub fn run_due_tasks(
         &mut self,
         containers: &ContainerManager,
@@ -189,7 +193,8 @@ impl LogMaintenanceScheduler {
     }
 }
 
-/// Rotates and reopens logs. This function runs in the helper process.
+/// Rotates and reopens log files. This function runs in a forked helper process, not in the supervisor
+/// itself.
 fn maintain_logs(
     due: &[PendingLogRotation],
     large: &[OversizedLog],

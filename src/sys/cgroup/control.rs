@@ -1,5 +1,5 @@
-//! Reads and writes cgroup control files through the descriptor of the cgroup's directory. Paths are never
-//! resolved from the root, and files are never created.
+//! Reads and writes cgroup control files relative to an open descriptor of the cgroup's directory. Absolute
+//! paths are never used, and files are never created.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! Selects the cgroup hierarchies to use, and locates and creates the lithos slice in each of them.
+//! Selects the cgroup hierarchies to use. In each of them, locates and creates the lithos slice, the parent
+//! cgroup of all containers.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -15,7 +16,8 @@ use crate::sys::path::ConfinedRootDir;
 /// Permissions of newly created cgroup directories.
 const CGROUP_DIR_MODE: u32 = 0o755;
 
-/// A mounted cgroup hierarchy and the location of the lithos slice in it.
+/// A mounted cgroup hierarchy and the location in it of the lithos slice (the parent cgroup of all
+/// containers).
 #[derive(Debug)]
 pub struct CgroupHierarchy {
     pub version: CgroupVersion,
@@ -26,7 +28,8 @@ pub struct CgroupHierarchy {
     pub tracks_resources: bool,
     /// The directory on which the hierarchy is mounted.
     mount_root: ConfinedRootDir,
-    /// The slice's parent cgroup, relative to `mount_root`. Empty if the parent is `mount_root` itself.
+    /// The cgroup that contains the lithos slice (the parent cgroup of all containers), relative to
+    /// `mount_root`. Empty if that cgroup is `mount_root` itself.
     base: PathBuf,
     slice_name: String,
 }
@@ -165,11 +168,13 @@ impl CgroupHierarchy {
         Ok(branch)
     }
 
-    /// Returns the cgroup in which the lithos slice is created on cgroup v2. The first matching rule applies:
+    /// Returns the v2 cgroup in which to create the lithos slice (the parent cgroup of all containers). The
+    /// first matching rule applies:
     ///
-    /// 1. If the process is already in the slice or in a `supervisor` cgroup, the cgroup that contains them.
-    /// 2. If the process is alone in its cgroup and PID 1 is not systemd, that cgroup.
-    /// 3. The root cgroup of the host or container.
+    /// 1. If the process is already in the slice or in a cgroup named `supervisor`, return the cgroup that
+    ///    contains the slice or the `supervisor` cgroup.
+    /// 2. If the process is alone in its cgroup and PID 1 is not systemd, return the process's cgroup.
+    /// 3. Return the root cgroup of the host or container.
     fn base_v2(&self, mount: &CgroupMount, sources: &ProcfsCgroupFileContents) -> io::Result<PathBuf> {
         let path = layout::cgroup_path_in(&sources.process_cgroups, mount).unwrap_or("/");
         let process_cgroup =
@@ -181,17 +186,18 @@ impl CgroupHierarchy {
         let init_cgroup = layout::relative_to_mount(mount, path).unwrap_or_default();
         let root = layout::without_init_scope(&init_cgroup);
         let members = control::member_pids(self.open_cgroup(&process_cgroup)?.as_fd());
-        // Under systemd, do not create the slice in the cgroup that the process started in, even if the unit
-        // is delegated. systemd could not start a new `lithos_tree` in that cgroup while containers run below
-        // it. To keep the slice inside its unit, `lithos_tree` must start in the unit's `supervisor`
-        // subgroup, which is handled above.
+        // Under systemd, do not create the containers' parent cgroup inside the unit's own cgroup, even if
+        // the unit is delegated. While containers run below the unit's cgroup, systemd could not start a new
+        // `lithos_tree` in it. To keep the containers inside the unit, `lithos_tree` must start in the unit's
+        // child cgroup `supervisor`. That case is handled above.
         if members.is_ok_and(|pids| pids == [sources.pid]) && root == init_cgroup {
             return Ok(process_cgroup);
         }
         Ok(layout::base(root, &self.slice_name).unwrap_or(root).to_path_buf())
     }
 
-    /// Returns the path of the slice relative to the hierarchy's mount point.
+    /// Returns the path of the lithos slice (the parent cgroup of all containers), relative to the
+    /// hierarchy's mount point.
     fn slice_path(&self) -> PathBuf {
         self.base.join(&self.slice_name)
     }
@@ -202,12 +208,12 @@ impl CgroupHierarchy {
         name.to_string_lossy().into_owned()
     }
 
-    /// Returns the full path of `scope`, for messages and records.
+    /// Returns the full path of the container cgroup named `scope`, for use in error messages.
     pub fn scope_path(&self, scope: &str) -> PathBuf {
         self.mount_root.path().join(self.slice_path()).join(scope)
     }
 
-    /// Creates the cgroup `name` inside `slice`. Returns `false` if it already exists.
+    /// Creates the cgroup `name` inside the parent cgroup `slice`. Returns `false` if it already exists.
     pub fn create_child(&self, slice: &ConfinedRootDir, name: &str) -> io::Result<bool> {
         match slice.mkdir(name, CGROUP_DIR_MODE) {
             Ok(()) => Ok(true),
@@ -216,8 +222,8 @@ impl CgroupHierarchy {
         }
     }
 
-    /// Copies the CPUs and memory nodes from `parent` to `group` if they are unset. A v1 cpuset accepts no
-    /// processes until both are set (`cgroup-v1/cpusets.rst`).
+    /// Copies the allowed CPUs and NUMA memory nodes from the cgroup `parent` to its child `group`, if the
+    /// child has none. A v1 cpuset accepts no processes until both are set (`cgroup-v1/cpusets.rst`).
     pub fn inherit_cpuset(&self, parent: &ConfinedRootDir, group: &ConfinedRootDir) -> io::Result<()> {
         if self.version == CgroupVersion::V2 || !self.controllers.iter().any(|c| c == "cpuset") {
             return Ok(());
@@ -243,12 +249,13 @@ impl CgroupHierarchy {
         qos.is_ok_and(|text| text.contains("enable=1"))
     }
 
-    /// Opens the slice directory.
+    /// Opens the directory of the lithos slice (the parent cgroup of all containers).
     pub fn open_slice(&self) -> io::Result<ConfinedRootDir> {
         self.mount_root.subroot(self.slice_path())
     }
 
-    /// Returns the names of the slice's child cgroups, or an empty list if the slice does not exist.
+    /// Returns the names of the cgroups directly inside the lithos slice (the parent cgroup of all
+    /// containers). Returns an empty list if the slice does not exist.
     pub fn child_names(&self) -> io::Result<Vec<String>> {
         let slice = match self.open_slice() {
             Err(e) if control::is_not_found(&e) => return Ok(Vec::new()),
@@ -261,7 +268,8 @@ impl CgroupHierarchy {
             .collect())
     }
 
-    /// Returns the PIDs in the cgroup of `lithos_tree`, excluding processes in container scopes.
+    /// Returns the PIDs in the cgroup of the supervisor `lithos_tree`, excluding processes in the cgroups of
+    /// containers.
     pub fn supervisor_pids(&self) -> io::Result<Vec<i32>> {
         let slice = self.open_slice()?;
         let group = match self.version {
@@ -272,8 +280,8 @@ impl CgroupHierarchy {
         control::member_pids(dir.as_fd())
     }
 
-    /// Creates the lithos slice. On cgroup v2, also enables the controllers in the `cgroup.subtree_control`
-    /// files of the slice and its parent.
+    /// Creates the lithos slice (the parent cgroup of all containers). On cgroup v2, also enables the
+    /// controllers in the `cgroup.subtree_control` files of the slice and its parent.
     pub fn prepare(&self) -> io::Result<()> {
         self.create_slice()?;
         match self.version {
@@ -284,20 +292,21 @@ impl CgroupHierarchy {
         }
     }
 
-    /// Prepares the slice and moves this single-threaded process into it (on v2, into its `supervisor`
-    /// cgroup).
+    /// Creates the lithos slice (the parent cgroup of all containers) and moves this process into it. On
+    /// cgroup v2, the process moves into the slice's child cgroup `supervisor` instead. The process must be
+    /// single-threaded.
     pub fn enter(&self) -> io::Result<()> {
         if self.version == CgroupVersion::V2 {
-            // Recreate the `supervisor` cgroup, because a previous `lithos_tree` may have been killed through
-            // its `cgroup.kill`. The kernel would then kill every process that is spawned from this cgroup
-            // into another one (see the `cgroup` field of `process::ForkOptions`). The removal fails if the
-            // cgroup contains a process.
+            // Remove the `supervisor` cgroup so that it is created anew. A previous `lithos_tree` may have
+            // been killed through this cgroup's `cgroup.kill` file. After that, the kernel kills every
+            // process that is spawned from this cgroup into another one (see the `cgroup` field of
+            // `process::ForkOptions`). The removal fails if the cgroup contains a process.
             let _ = self.mount_root.rmdir(self.slice_path().join(SUPERVISOR_CGROUP));
         }
         self.create_slice()?;
         match self.version {
-            // Move the thread rather than the process. Moving a process blocks all forks on the host while it
-            // is in progress.
+            // Move only the calling thread, through the `tasks` file. Moving a whole process blocks all forks
+            // on the host until the move completes.
             CgroupVersion::V1 => self.write(&self.slice_path(), "tasks", "0"),
             CgroupVersion::V2 => self.move_to_supervisor_cgroup().and_then(|()| self.prepare()),
         }
@@ -374,7 +383,7 @@ impl CgroupHierarchy {
 
 #[cfg(test)]
 impl CgroupHierarchy {
-    /// Removes the slice and all cgroups below it.
+    /// Removes the lithos slice (the parent cgroup of all containers) and all cgroups below it.
     pub fn remove_slice(&self) {
         let base = self.open_cgroup(&self.base).unwrap();
         control::remove(base.as_fd(), std::ffi::OsStr::new(&self.slice_name)).unwrap();

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use super::CgroupVersion;
 use crate::sys::mount::unescape;
 
-/// Name of the child cgroup that holds the `lithos_tree` processes on cgroup v2. They cannot be in the slice
-/// itself, because it enables controllers for its children. The systemd unit uses the same name for
-/// `DelegateSubgroup=`.
+/// Name of the cgroup that holds the `lithos_tree` processes on cgroup v2. It is a sibling of the container
+/// cgroups. The processes cannot be in the common parent cgroup, because a cgroup that enables controllers
+/// for its children cannot contain processes. The systemd unit uses the same name for `DelegateSubgroup=`.
 pub const SUPERVISOR_CGROUP: &str = "supervisor";
 
 /// A mounted cgroup hierarchy, as listed in `mountinfo`.
@@ -130,11 +130,12 @@ pub fn relative_to_mount(mount: &CgroupMount, path: &str) -> Option<PathBuf> {
     plain.then(|| rest.to_path_buf())
 }
 
-/// Returns the cgroup that contains the lithos slice `name`, given the cgroup `path` of a lithos process.
+/// Returns the cgroup that contains the lithos slice (the parent cgroup of all containers). `name` is the
+/// name of the slice, and `path` is the cgroup of a lithos process.
 ///
-/// Removes a trailing `NAME`, `supervisor` or `NAME/supervisor` from `path`. Returns `None` if `path` ends in
-/// none of these. A restarted `lithos_tree` thus finds the existing slice and does not create another one
-/// inside it.
+/// The result is `path` without a trailing `NAME`, `supervisor` or `NAME/supervisor`. Returns `None` if
+/// `path` ends in none of these. A restarted `lithos_tree` thus finds the existing slice and does not create
+/// another one inside it.
 pub fn base<'a>(path: &'a Path, name: &str) -> Option<&'a Path> {
     let (parent, last) = (path.parent(), path.file_name());
     if last.is_some_and(|last| last == name) {
@@ -239,8 +240,8 @@ mod tests {
         assert_eq!(relative_to_mount(&mount, "/docker/123"), None);
     }
 
-    /// `[F33]`: a `lithos_tree` that is PID 1 may already be inside the slice. It must find the slice's
-    /// parent from its own cgroup path.
+    /// A `lithos_tree` that is PID 1 may already be inside the lithos slice (the parent cgroup of all
+    /// containers). It must derive the slice's parent from its own cgroup path (`[F33]`).
     #[test]
     fn base_strips_slice_and_supervisor_components() {
         let base = |path| base(Path::new(path), "lithos.slice").map(|p| p.to_str().unwrap());

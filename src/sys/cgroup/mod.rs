@@ -5,9 +5,13 @@
 //! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
 //! helpers, because a cgroup that enables controllers for its children cannot contain processes.
 //!
-//! On v1 the base is the cgroup of PID 1. On v2 it is the current cgroup, provided that no other process is
-//! in it. If the process started in the `supervisor` subgroup of a systemd unit, the base is that unit.
-//! Otherwise it is the root cgroup. A restart finds the same base, whether or not `lithos_tree` is PID 1.
+//! On v1 the base is the cgroup of PID 1. On v2 it depends on the cgroup in which the process started:
+//!
+//! * In the `supervisor` child cgroup of a systemd unit, the base is that unit's cgroup.
+//! * In a cgroup without other processes, the base is that cgroup, unless PID 1 is systemd.
+//! * Otherwise the base is the root cgroup.
+//!
+//! A restarted `lithos_tree` finds the same base, whether or not it is PID 1.
 //!
 //! All access goes through file descriptors inside the mounted hierarchies. The only file written outside the
 //! slice is the base's `cgroup.subtree_control`. A limit that cannot be set does not stop the container. It
@@ -42,14 +46,15 @@ pub enum CgroupVersion {
     V2,
 }
 
-/// Controllers to use if none are configured, given by their v1 names. `name` stands for the named hierarchy
-/// without controllers, which systemd and other tools use to group processes.
+/// Controllers to use if none are configured, given by their cgroup v1 names. The entry `"name"` is not a
+/// controller. It selects a named hierarchy such as `name=systemd`, which only groups processes.
 pub const DEFAULT_CONTROLLERS: [&str; 6] = ["name", "cpu", "cpuacct", "memory", "blkio", "pids"];
 
-/// Options that select the slice and the controllers for `CgroupManager::detect`.
+/// Options for `CgroupManager::detect`: the parent cgroup of all containers and the controllers to use.
 #[derive(Debug, Clone, Copy)]
 pub struct CgroupDetectionOptions<'a> {
-    /// Name of the slice cgroup, a single path component.
+    /// Name of the parent cgroup of all containers, such as `lithos.slice`. It must be a single path
+    /// component.
     pub name: &'a str,
     /// Controllers by their v1 names, such as `name`, `name=systemd`, `cpu`, `cpuacct`, `memory`, `blkio` and
     /// `pids`. If the list is empty, the available [`DEFAULT_CONTROLLERS`] are used.
@@ -59,7 +64,8 @@ pub struct CgroupDetectionOptions<'a> {
     pub tree_pid: Option<i32>,
 }
 
-/// The data from `/proc` that is needed to locate the cgroup hierarchies and the slice.
+/// The data from `/proc` that is needed to locate the cgroup hierarchies and the parent cgroup of all
+/// containers.
 struct ProcfsCgroupFileContents {
     mountinfo: Vec<u8>,
     process_cgroups: Vec<CgroupMembership>,
@@ -102,15 +108,16 @@ impl CgroupManager {
         })
     }
 
-    /// Returns the default controllers that this host lacks. Their limits cannot be enforced.
+    /// Returns the controllers in [`DEFAULT_CONTROLLERS`] that this host lacks. Resource limits that need
+    /// them cannot be enforced.
     #[cfg(test)]
     pub fn missing_controllers(&self) -> &[String] {
         &self.missing_controllers
     }
 
-    /// Creates the lithos slice if it is missing and enables controllers for its children. On v2, a cgroup
-    /// that enables controllers cannot contain processes, so this process moves into the `supervisor` cgroup
-    /// if necessary.
+    /// Creates the lithos slice (the parent cgroup of all containers) if it is missing, and enables
+    /// controllers for its children. On v2, a cgroup that enables controllers cannot contain processes, so
+    /// this process moves into a child cgroup named `supervisor` if necessary.
     ///
     /// This is for programs other than `lithos_tree` that create container cgroups. `lithos_tree` calls
     /// `enter` instead.
@@ -121,14 +128,15 @@ impl CgroupManager {
         self.hierarchies.iter().try_for_each(CgroupHierarchy::prepare)
     }
 
-    /// Prepares the slice like `prepare` and moves this process into it. The process must be single-threaded.
+    /// Creates the parent cgroup of all containers like `prepare`, and moves this process into it. The
+    /// process must be single-threaded.
     pub fn enter(&self) -> io::Result<()> {
         self.hierarchies.iter().try_for_each(CgroupHierarchy::enter)
     }
 
-    /// Creates or reuses the cgroup of `container` (`SANDBOX/PROCESS.N`) and applies `limits`. The slice must
-    /// already exist (see `prepare`). Limits that cannot be set are reported through
-    /// `ContainerCgroup::limit_warnings`.
+    /// Creates or reuses the cgroup of `container`, an instance name of the form `SANDBOX/PROCESS.N`, and
+    /// applies `limits`. The parent cgroup must already exist (see `prepare`). Limits that cannot be set are
+    /// reported through `ContainerCgroup::limit_warnings`.
     pub fn create(&self, container: &str, limits: &CgroupLimits) -> io::Result<ContainerCgroup> {
         let mut scope = ContainerCgroup::create(&self.hierarchies, container)?;
         scope.apply_limits(limits, &self.missing_controllers);
@@ -158,9 +166,9 @@ impl CgroupManager {
         self.hierarchies.iter().flat_map(members).collect()
     }
 
-    /// Lists the child cgroups of the lithos slice across all hierarchies, as two sorted lists. The first has
-    /// the names of the containers that have a cgroup. The second has the names of all other cgroups, except
-    /// `supervisor`.
+    /// Lists the cgroups inside the lithos slice (the parent cgroup of all containers) across all
+    /// hierarchies. Returns two sorted lists: the names of the containers that have a cgroup, and the names
+    /// of all other cgroups except `supervisor`.
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
         for branch in &self.hierarchies {

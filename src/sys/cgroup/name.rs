@@ -1,5 +1,5 @@
-//! Converts between container names (`SANDBOX/PROCESS.N`) and cgroup scope names (`SANDBOX:PROCESS.N.scope`).
-//! Scope names are a public interface that monitoring tools rely on.
+//! Converts between container names (`SANDBOX/PROCESS.N`) and the names of their cgroups
+//! (`SANDBOX:PROCESS.N.scope`). The cgroup names are a public interface that monitoring tools rely on.
 
 use std::io;
 
@@ -17,8 +17,8 @@ pub fn scope_name(container: &str) -> io::Result<String> {
     Ok(name)
 }
 
-/// Returns the container name for the cgroup `scope`, or `None` if the cgroup is not a lithos container
-/// scope.
+/// Returns the name of the container that owns the cgroup named `scope`, or `None` if that is not the name of
+/// a lithos container's cgroup.
 pub fn container_name(scope: &str) -> Option<String> {
     let (sandbox, rest) = scope.strip_suffix(".scope")?.split_once(':')?;
     let (process, number) = rest.rsplit_once('.')?;

@@ -18,8 +18,9 @@ const ACL_MASK: u16 = 0x10;
 const ACL_OTHER: u16 = 0x20;
 const ACL_UNDEFINED_ID: u32 = u32::MAX;
 
-/// Sets an ACL that gives the UIDs in `users` read, write and execute permission, and applies `mode` to
-/// everyone else. Afterwards the group bits of the file mode show the ACL mask, `rwx`.
+/// Sets an ACL that gives the UIDs in `users` read, write and execute permission. The permission bits `mode`
+/// apply to everyone else. Afterwards, `stat` reports the group bits as `rwx`, because these bits show the
+/// ACL mask.
 ///
 /// Fails with `EOPNOTSUPP` if the file system does not support ACLs.
 pub fn grant_full_access(fd: BorrowedFd<'_>, mode: u32, users: &[u32]) -> io::Result<()> {

@@ -9,8 +9,8 @@ use nix::fcntl::OFlag;
 
 use crate::sys::at;
 
-/// Number of innermost directories that stay open. Higher directories are closed, and reopened through `..`
-/// when the traversal returns to them.
+/// Number of directories at the deepest end of the current path that stay open. Their ancestors are closed,
+/// and are reopened through `..` when the traversal returns to them.
 const MAX_OPEN_LEVELS: usize = 32;
 
 /// The directories from the root of a traversal down to the current directory.
@@ -25,8 +25,9 @@ struct DirStackFrame {
     fd: Option<OwnedFd>,
     /// Device and inode, used to verify that `..` leads back to this directory.
     id: (u64, u64),
-    /// Whether this directory's descriptor must never be closed to save descriptors. This is set for the
-    /// root, and for a directory that cannot be reopened through the `..` of the next directory on the stack.
+    /// Whether this directory's descriptor must stay open however deep the traversal goes. This is set for
+    /// the root of the traversal. It is also set if the traversal left this directory through a symlink,
+    /// because `..` would not lead back to it.
     pinned: bool,
 }
 

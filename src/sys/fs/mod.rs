@@ -202,8 +202,8 @@ fn fallocate(
     })
 }
 
-/// Prefixes `error` with the operation `verb` and `path`, keeping its kind. A very long path is shortened to
-/// its end.
+/// Prefixes the message of `error` with `verb` (the failed operation) and `path`. The `ErrorKind` is
+/// preserved. Of a very long path, only the end is shown.
 pub(crate) fn with_path_context(error: io::Error, verb: &str, path: &Path) -> io::Error {
     const MAX_SHOWN_PATH_BYTES: usize = 300;
     let bytes = path.as_os_str().as_bytes();
@@ -225,8 +225,9 @@ pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     let mut file = std::fs::File::open(path)?;
     let first = file.read(&mut data)?;
     data.truncate(first);
-    // Read on only if the first read filled more than half the buffer. A short read alone does not prove the
-    // end of the file, because kernel files stop early when the next line does not fit.
+    // Continue reading only if the first read filled more than half the buffer. A short read alone does not
+    // prove the end of the file, because files in `/proc` and `/sys` return less data when the next line does
+    // not fit.
     if first > BUFFER_BYTES / 2 {
         file.read_to_end(&mut data)?;
     }

@@ -48,8 +48,8 @@ pub fn force_remove_at(dir: BorrowedFd<'_>, name: &OsStr, deadline: Option<Insta
     )
 }
 
-/// Size of the largest directory that is listed when a deadline is set. This corresponds to a few thousand
-/// entries.
+/// When a removal has a deadline, a directory whose own size (`st_size`) exceeds this limit is not listed,
+/// because listing it could take too long. The limit corresponds to a few thousand entries.
 const MAX_DIR_BYTES_WITH_DEADLINE: u64 = 64 << 10;
 
 /// Options for removing a directory tree.
@@ -199,8 +199,8 @@ fn unlink_files(dir: BorrowedFd<'_>, options: &DirTreeRemovalOptions) -> io::Res
 /// Lists `dir`. If permission is denied, changes the directory's mode to 0700 and retries.
 ///
 /// The retry is needed on FUSE and NFS. Their servers ignore the privileges of root in a user namespace, and
-/// may check permissions only when the directory is listed. The case occurs because overlayfs leaves behind a
-/// directory that no user can read.
+/// may check permissions only when the directory is listed. Unreadable directories do occur: overlayfs leaves
+/// one behind.
 fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<at::TypedDirEntry>> {
     let dot = OsStr::new(".");
     match at::list(dir) {

@@ -14,8 +14,8 @@ use nix::fcntl::OFlag;
 use crate::sys::at;
 use crate::sys::path::ConfinedRootDir;
 
-/// Maximum number of temporary file names to try. If all of them exist, another process is assumed to be
-/// occupying them deliberately.
+/// Maximum number of temporary file names to try. If all of them already exist, another process is assumed to
+/// be creating them deliberately, and the operation fails.
 const MAX_NAME_ATTEMPTS: u32 = 100;
 
 /// Atomically replaces `path` with a file that contains `bytes` and has exactly the permissions `mode`. An
@@ -24,8 +24,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     replace_owned(path, bytes, mode, None)
 }
 
-/// Atomically replaces a file like [`replace`], and sets its UID and GID to `owner` as far as the process has
-/// permission.
+/// Atomically replaces a file like [`replace`], and tries to set its UID and GID to `owner`. An ID that the
+/// process has no permission to set is left unchanged.
 pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
     let (dir, name) = super::open_parent(path)?;
     replace_and_sync(&dir, name, |dir, temporary| {
@@ -56,7 +56,8 @@ pub fn replace_symlink_at(dir: BorrowedFd<'_>, name: &OsStr, target: &OsStr) -> 
     create_and_rename(dir, name, |dir, temporary| at::symlink(target, dir, temporary))
 }
 
-/// Calls `create` with a temporary name, renames the new entry to `name`, and syncs the directory.
+/// Atomically replaces the entry `name` of `dir`. Calls `create` to create the new entry under a temporary
+/// name, renames it to `name`, and syncs the directory.
 fn replace_and_sync(
     dir: &ConfinedRootDir,
     name: &OsStr,
@@ -94,8 +95,9 @@ fn discard_on_error(dir: BorrowedFd<'_>, name: &OsStr, result: io::Result<()>) -
     result
 }
 
-/// Returns a unique hidden file name. The counter distinguishes calls within this process. The PID and the
-/// time distinguish processes, since PIDs can be equal across namespaces.
+/// Returns a unique hidden file name that consists of a counter, the PID and the current time. The counter
+/// distinguishes calls within this process. The time is included because processes in different PID
+/// namespaces can have the same PID.
 fn temporary_name() -> OsString {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

@@ -1,5 +1,5 @@
-//! Private temporary directories inside a parent that several processes share. A directory left behind by a
-//! killed process is removed when the next one is created.
+//! Private temporary directories inside a parent directory that several processes share. A temporary
+//! directory left behind by a killed process is removed when the next temporary directory is created.
 
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use super::{remove_tree, try_lock_file, FileLock};
 use crate::sys::random;
 
-/// Maximum number of random directory names to try. If all of them exist, another process is assumed to be
-/// occupying them deliberately.
+/// Maximum number of random directory names to try. If all of them already exist, another process is assumed
+/// to be creating them deliberately, and the operation fails.
 const MAX_NAME_ATTEMPTS: u32 = 100;
 
 /// A temporary directory with mode 0700 that is locked with flock(2) while in use and removed on drop. Its
-/// name is random rather than based on the PID, because every build is PID 1 in its own namespace.
+/// name is random rather than based on the PID, because every container build runs as PID 1 in its own PID
+/// namespace.
 #[derive(Debug)]
 pub struct LockedTempDir {
     path: PathBuf,
@@ -24,8 +25,8 @@ pub struct LockedTempDir {
 }
 
 impl LockedTempDir {
-    /// Creates the directory `PARENT/PREFIX.RANDOM`. First removes unlocked directories with the same prefix,
-    /// as far as permissions allow.
+    /// Creates the directory `PARENT/PREFIX.RANDOM`. First removes stale directories with the same prefix, as
+    /// far as permissions allow. A directory is stale if no process has locked it.
     pub fn new(parent: &Path, prefix: &str) -> io::Result<LockedTempDir> {
         remove_stale_dirs(parent, prefix)?;
         for _ in 0..MAX_NAME_ATTEMPTS {

@@ -35,8 +35,8 @@ pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
     if std::env::var(ISOLATED_TEST_ENV).is_ok_and(|value| value == test) {
         return body();
     }
-    // Use a private `TMPDIR`. The child cannot remove directories that are mount points in its own namespace,
-    // so the parent cleans them up.
+    // Give the child process its own `TMPDIR`, which the parent removes afterwards. The child cannot clean up
+    // itself, because some of its directories are mount points in its mount namespace.
     let t = TestTempDir::new();
     let output = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &test, "--test-threads=1", "--nocapture"])

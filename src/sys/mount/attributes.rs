@@ -1,4 +1,5 @@
-//! Reads and changes the flags and IDs of existing mounts. Falls back to `/proc` on older kernels.
+//! Reads the IDs and flags of existing mounts, and adds flags to them. Falls back to `/proc` on older
+//! kernels.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -34,8 +35,8 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: MountFlags) -> io::
     Ok(())
 }
 
-/// Returns whether the kernel has mount_setattr(2) (Linux 5.12), which can restrict a mount tree before it is
-/// attached.
+/// Returns whether the kernel has mount_setattr(2) (Linux 5.12), which can set flags such as read-only on a
+/// mount tree before the tree is attached.
 pub fn has_mount_setattr() -> bool {
     // Probe with an empty set of flags. Such a call changes nothing, so it needs no privileges.
     let probe = ConfinedRootDir::open("/")
@@ -134,8 +135,8 @@ fn descendants(mountinfo: &[u8], top_id: u64) -> Vec<(u64, OsString)> {
     let lines: Vec<(u64, u64, &[u8])> = mountinfo.split(|b| *b == b'\n').filter_map(parse_line).collect();
     let mut below = HashSet::from([top_id]);
     let mut submounts = Vec::new();
-    // A mount can be listed before its parent if the parent was moved, so repeat until no more mounts are
-    // added.
+    // `mountinfo` can list a mount before its parent if the parent was moved. Repeat the scan until it finds
+    // no further submounts.
     loop {
         let before = submounts.len();
         for (id, parent, path) in &lines {

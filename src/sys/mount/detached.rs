@@ -15,15 +15,15 @@ use crate::sys::namespace::unshare;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
-/// The directory on which the helper process of `clone_tree` creates its temporary bind mount. `/proc` is
-/// known to exist, because mounting with `mount(2)` needs `/proc/self/fd` anyway.
+/// The directory on which the child process forked by `clone_tree` creates a temporary bind mount. `/proc` is
+/// known to exist, because the fallback to `mount(2)` needs `/proc/self/fd` anyway.
 const TEMP_MOUNT_POINT: &str = "/proc";
 
 /// Creates a detached bind mount of the directory `source` without its submounts. Returns `None` if the
 /// process lacks permission to mount.
 ///
-/// Fails with `EINVAL` if a submount was inherited from outside the current user namespace, because the
-/// kernel does not allow revealing the files under it.
+/// Fails with `EINVAL` if `source` contains a submount that was inherited from outside the current user
+/// namespace. The kernel does not allow revealing the files that such a submount hides.
 pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     match syscalls::open_tree(source, false) {
         Err(e) if is_syscall_unavailable(&e) => clone_tree_in_child(source),
@@ -32,7 +32,7 @@ pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
 }
 
 /// Creates a detached, recursive bind mount of `source`, and sets private propagation and `flags` on every
-/// mount in it. The result is fully configured before [`attach`] is called, so it can be attached in a less
+/// mount in it. The mount needs no further changes after [`attach`], so it can be attached in a less
 /// privileged namespace.
 ///
 /// Private propagation is needed because systemd makes the host's mounts shared. Otherwise mounts that a

@@ -10,9 +10,9 @@ use crate::sys::process::{
     self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkParentOrChild, NamespaceFlags,
 };
 
-/// Locks all current mounts by entering a nested user and mount namespace in which every ID maps to itself.
-/// `uid` and `gid` are the ID maps of the current user namespace. `method` is the method by which those maps
-/// were written.
+/// Makes the current mounts impossible to unmount by entering a nested user and mount namespace in which
+/// every ID maps to itself. `uid` and `gid` are the ID maps of the current user namespace. `method` specifies
+/// how those maps were written, for example directly or with newuidmap(1).
 ///
 /// The kernel locks mounts that are inherited from outside a user namespace (mount_namespaces(7)). Root in
 /// the nested namespace keeps all capabilities and can create mounts, but cannot unmount the existing mounts
@@ -29,8 +29,9 @@ pub fn lock(uid: &UserNamespaceIdMap, gid: &UserNamespaceIdMap, method: &IdMapWr
         namespace::unshare(NamespaceFlags::USER | NamespaceFlags::MOUNT)?;
         return namespace::write_maps(std::process::id() as i32, &uid, &gid, method);
     }
-    // A map with several IDs can only be written from outside the namespace. A helper process keeps the
-    // namespace alive until this process has opened it.
+    // An ID map with more than one ID can only be written from outside its user namespace. So fork a helper
+    // process into the new namespace. The helper keeps the namespace alive until this process has written the
+    // maps and opened it.
     let (read_end, write_end) = process::pipe()?;
     match process::fork(NamespaceFlags::USER)? {
         ForkParentOrChild::Child => {
@@ -66,8 +67,8 @@ pub fn start_locked(
     plan.start_in_namespaces(&uid.identity(), &gid.identity())
 }
 
-/// Locks all current mounts by entering the existing user namespace `user` and creating a new mount
-/// namespace.
+/// Makes the current mounts impossible to unmount by entering the existing user namespace `user` and creating
+/// a new mount namespace.
 pub fn lock_in(user: BorrowedFd<'_>) -> io::Result<()> {
     namespace::setns(user, NamespaceFlags::USER)?;
     namespace::unshare(NamespaceFlags::MOUNT)

@@ -33,7 +33,8 @@ pub use detached::{
 };
 pub use lock::{lock, lock_in, start_locked};
 
-/// A set of mount flags. All of them are restrictions, so adding them to a mount is always permitted.
+/// A set of mount flags such as read-only and `nosuid`. Each flag only restricts access, so the kernel always
+/// permits adding it to a mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MountFlags(u64);
 
@@ -135,7 +136,7 @@ pub fn bind(
 /// if the required system calls are unavailable, in which case [`bind_device`] can be used.
 ///
 /// The device itself remains writable, because open(2) ignores the mount's read-only flag for devices. The
-/// flag prevents the container from changing the host device's mode and owner.
+/// read-only flag only prevents a container from changing the mode and owner of the host's device file.
 pub fn detached_device(path: &Path) -> io::Result<Option<OwnedFd>> {
     let tree = syscalls::open_tree_by_path(path.as_os_str())
         .and_then(|tree| syscalls::mount_setattr(tree.as_fd(), false, MountFlags::READ_ONLY).map(|()| tree));
@@ -150,8 +151,8 @@ pub fn attach_at(tree: BorrowedFd<'_>, dir: &ConfinedRootDir, name: &Path) -> io
     syscalls::move_mount_at(tree, dir.as_fd(), name.as_os_str())
 }
 
-/// Bind-mounts the device `source` read-only onto the file `target`. The device itself stays writable, but
-/// its mode and owner cannot be changed. `target` must be the entry `name` of `dir`.
+/// Bind-mounts the device file `source` read-only onto the file `target`. The device itself stays writable,
+/// but its mode and owner cannot be changed. `target` must be an open descriptor of the file `name` in `dir`.
 pub fn bind_device(
     source: BorrowedFd<'_>,
     dir: &ConfinedRootDir,
@@ -176,7 +177,8 @@ pub fn bind_device(
     }
 }
 
-/// Recursively bind-mounts the entry `name` of `dir` onto itself with the additional restrictions `flags`.
+/// Recursively bind-mounts the entry `name` of `dir` onto itself and adds `flags`, such as read-only, to the
+/// new mounts.
 pub fn restrict_subtree(dir: &ConfinedRootDir, name: &str, flags: MountFlags) -> io::Result<()> {
     let restricted = syscalls::open_subtree(dir.as_fd(), name.as_ref())
         .and_then(|tree| syscalls::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
@@ -215,7 +217,8 @@ pub fn filesystem(
         Some(options),
     );
     match result {
-        // `/proc` is not mounted, so use the descriptor-based mount calls.
+        // The `/proc/self/fd` path for `mount(2)` does not exist because `/proc` is not mounted. Use
+        // fsopen(2) and move_mount(2) instead.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let tree = syscalls::new_filesystem(fs_type, source, flags, options).map_err(|new| {
                 if is_syscall_unavailable(&new) {
@@ -262,8 +265,8 @@ pub fn proc(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> {
     filesystem("proc", root, path, flags, OsStr::new(""))
 }
 
-/// Mounts a new devpts instance. New terminals belong to the group `tty_gid`, which should be given only if
-/// that group exists in the container.
+/// Mounts a new devpts instance. New terminals belong to the group `tty_gid`. Pass `None` if that group does
+/// not exist in the container.
 pub fn devpts(root: &ConfinedRootDir, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
     let mut options = "newinstance,ptmxmode=0666,mode=0620".to_string();
     if let Some(gid) = tty_gid {
@@ -290,8 +293,8 @@ pub fn overlay(
 }
 
 /// Mounts an overlayfs in a user namespace with the `volatile` option (Linux 5.10), so that `fsync` and
-/// unmounting do not flush to disk. Use this if the contents of `upper` are not considered valid until the
-/// writer commits them in a later step.
+/// unmounting do not flush to disk. A crash may then corrupt the upper layer `upper`. Use this only if
+/// `upper` is treated as incomplete until the caller commits it in a later step.
 pub fn overlay_volatile(
     root: &ConfinedRootDir,
     path: impl AsRef<Path>,
@@ -340,8 +343,8 @@ pub fn umount(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> 
     syscalls::umount(&at::proc_fd_path(target.as_fd()))
 }
 
-/// Remounts the file system at `path` inside `root` read-only for all its mounts, so that its on-disk state
-/// is complete. Fails with `EBUSY` if a file is open for writing.
+/// Makes the whole file system at `path` inside `root` read-only, not just this mount of it. This flushes its
+/// data and leaves it consistent on disk. Fails with `EBUSY` if a file is open for writing.
 pub fn remount_read_only(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<()> {
     let target = root.open_with(path, OFlag::O_PATH, 0)?;
     let flags = libc::MS_REMOUNT | libc::MS_RDONLY;
@@ -352,15 +355,15 @@ pub fn remount_read_only(root: &ConfinedRootDir, path: impl AsRef<Path>) -> io::
 /// directory to `/`. `new_root` must be a mount point in the current namespace, such as a bind mount.
 pub fn pivot_root(new_root: BorrowedFd<'_>) -> io::Result<()> {
     nix::unistd::fchdir(new_root)?;
-    // The old root ends up mounted on top of the new one and is unmounted through `.`, so it needs no
-    // separate directory.
+    // `pivot_root(".", ".")` mounts the old root on top of the new one. The old root is then unmounted
+    // through `.`, so no temporary directory is needed for it.
     syscalls::pivot_root()?;
     syscalls::umount(OsStr::new("."))?;
     Ok(nix::unistd::chdir("/")?)
 }
 
-/// Adds `flags` to a mount that `mount(2)` just created. It reopens `path` to get a descriptor for the new
-/// mount.
+/// Adds `flags` to the mount that `mount(2)` has just created at `path`. The path is opened again to get a
+/// descriptor for the new mount.
 fn restrict(root: &ConfinedRootDir, path: &Path, recursive: bool, flags: MountFlags) -> io::Result<()> {
     if flags.is_empty() {
         return Ok(());

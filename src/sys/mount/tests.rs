@@ -129,7 +129,8 @@ fn symlinks_cannot_redirect_mount() {
     });
 }
 
-/// Checks that restricting a mount inherited from another user namespace keeps its locked flags.
+/// Checks that flags can be added to a mount inherited from another user namespace, and that the flags which
+/// the kernel has locked on it are preserved.
 fn check_locked_flags() {
     let Some((t, root)) = setup_mount_namespace() else {
         return;
@@ -272,8 +273,8 @@ fn tree_removal_skips_mount_points() {
     });
 }
 
-/// Checks that writes through `clone_tree` reach the underlying directory rather than its submounts, and that
-/// no new mount becomes visible.
+/// Checks that `clone_tree` omits submounts, so that writes through the cloned mount reach the directories
+/// that the submounts hide. Also checks that no new mount appears in the mount namespace.
 fn check_clone_tree() {
     let Some((t, root)) = setup_mount_namespace() else {
         return;

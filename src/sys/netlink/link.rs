@@ -37,8 +37,8 @@ pub struct NetworkDeviceAttributes {
     pub name: String,
     /// True if the device is administratively up (`IFF_UP`).
     pub up: bool,
-    /// True if the device can carry packets, which means that both it and its peer are up (`IF_OPER_UP`).
-    /// Always false for the loopback device.
+    /// True if the device can carry packets (`IF_OPER_UP`). For a veth device, both ends of the pair must be
+    /// up. Always false for the loopback device.
     pub running: bool,
     /// Interface index of the bridge or other master device that this device is attached to.
     pub master: Option<u32>,
@@ -206,8 +206,8 @@ impl NetlinkSocket {
     }
 }
 
-/// Builds a request for the device `name`. `up` is the desired value of the `IFF_UP` flag and only applies to
-/// `RTM_NEWLINK`.
+/// Builds a netlink request of type `kind` for the network device `name`. `up` is the desired value of the
+/// `IFF_UP` flag and only applies to `RTM_NEWLINK`.
 fn link_message(kind: u16, name: &str, up: u32) -> io::Result<NetlinkMessageBuilder> {
     check_name(name)?;
     let mut family_header = [0; IFINFOMSG_BYTES];

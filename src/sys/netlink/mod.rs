@@ -33,9 +33,11 @@ pub use address::CidrAddress;
 pub use link::{Ipv4DeviceSetting, NetworkDeviceKind};
 pub use route::NetworkRoute;
 
-/// Receive timeout. The kernel responds either immediately or never.
+/// Timeout for receiving a netlink response. Its exact value is unimportant, because the kernel responds
+/// either immediately or never.
 const RECEIVE_TIMEOUT_SECS: i64 = 10;
-/// Maximum number of attempts to read a dump that keeps being interrupted by concurrent changes.
+/// Maximum number of attempts to read a netlink dump (a listing such as all links). A dump is retried if the
+/// listed data changes while it is being read.
 const MAX_DUMP_ATTEMPTS: u32 = 20;
 /// Buffer size for one response datagram. The kernel sends at most 32 KiB per datagram.
 const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
@@ -141,9 +143,9 @@ impl NetlinkSocket {
             .map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))
     }
 
-    /// Sends several messages in one datagram as an nfnetlink transaction. The last message of `batch` is the
-    /// end marker. The message before it must request an acknowledgement, which the kernel sends once all
-    /// messages have succeeded.
+    /// Sends the messages in `batch` in one datagram as an nfnetlink transaction. The last message must be
+    /// the end-of-batch marker. The second to last message must request an acknowledgement, which the kernel
+    /// sends once all messages have succeeded.
     fn transact(&mut self, operation: &str, batch: Vec<NetlinkMessageBuilder>) -> io::Result<()> {
         let first = self.sequence + 1;
         let mut bytes = Vec::new();
@@ -157,8 +159,9 @@ impl NetlinkSocket {
             .map_err(|(e, kernel_message)| operation_error(operation, e, kernel_message))
     }
 
-    /// Sends a request and parses the whole response, which is either a dump or a single message. Retries if
-    /// a concurrent change interrupted the dump, because entries may then be missing.
+    /// Sends a request and parses the whole response, which is either a single message or a dump (a
+    /// multi-message listing). Retries if the data changed during a dump, because entries may then be
+    /// missing.
     fn query<T>(
         &mut self,
         operation: &str,
@@ -193,7 +196,8 @@ impl NetlinkSocket {
         }
     }
 
-    /// Reads responses until sequence number `last` is acknowledged or a request in `first..=last` fails.
+    /// Reads responses until the request with sequence number `last` is acknowledged, or until any request
+    /// with a sequence number in `first..=last` fails.
     fn wait_for_ack(&self, first: u32, last: u32) -> Result<(), (io::Error, String)> {
         let mut buffer = vec![0; RECEIVE_BUFFER_BYTES];
         loop {
@@ -210,8 +214,8 @@ impl NetlinkSocket {
         }
     }
 
-    /// Reads all responses to the current request. Returns `None` if a concurrent change interrupted the
-    /// dump.
+    /// Reads all responses to the current request. Returns `None` if the kernel reports that the listed data
+    /// changed while it was being read.
     fn read_dump<T>(
         &self,
         parse: impl Fn(&[u8]) -> Option<T>,
@@ -248,7 +252,8 @@ impl NetlinkSocket {
 struct NetlinkResponseCollector<T> {
     sequence: u32,
     items: Vec<T>,
-    /// True if any message of the dump had the `NLM_F_DUMP_INTR` flag.
+    /// True if any response message had the `NLM_F_DUMP_INTR` flag, which means that the listed data changed
+    /// while it was being read.
     interrupted: bool,
 }
 
@@ -261,7 +266,8 @@ impl<T> NetlinkResponseCollector<T> {
         }
     }
 
-    /// Adds the messages in `datagram` to the dump. Returns `true` if the dump is complete.
+    /// Parses the messages in `datagram` and adds them to the collected response. Returns `true` if the
+    /// response is complete.
     fn add_datagram(
         &mut self,
         datagram: &[u8],

@@ -1,9 +1,9 @@
 //! Configures nf_tables packet filters over nfnetlink (`linux/netfilter/nf_tables.h`), without the `nft`
 //! program.
 //!
-//! Tables are plain values whose `Display` output uses nft(8) syntax. `replace_table` replaces the table of
-//! the same name in a single transaction, so each packet sees either the old or the new rules. Only the
-//! features that this project needs are supported.
+//! A table is described by an `NftablesTable` value, whose `Display` output uses nft(8) syntax.
+//! `replace_table` replaces the table of the same name in a single transaction, so each packet is filtered by
+//! either the old or the new rules. Only the features that this project needs are supported.
 
 use std::fmt;
 use std::io;
@@ -60,7 +60,8 @@ pub enum NftablesFamily {
     Bridge,
 }
 
-/// The netfilter hook that a chain is attached to. Each hook uses its conventional priority.
+/// The netfilter hook that a chain is attached to. The chain gets the standard nftables priority for its
+/// hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetfilterHook {
     /// Packets addressed to this host (`type filter`).
@@ -112,7 +113,7 @@ pub struct NftablesRule {
     pub verdict: NftablesVerdict,
 }
 
-/// A chain of packet filter rules. The chain is named after its hook.
+/// A chain of packet filter rules. The chain's name is that of the netfilter hook that it is attached to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NftablesChain {
     pub hook: NetfilterHook,
@@ -194,7 +195,8 @@ impl NetlinkSocket {
         )
     }
 
-    /// Terminates `batch` and sends it as one transaction. Only the last command requests an acknowledgement.
+    /// Appends the end-of-batch marker to `batch` and sends it as one nf_tables transaction. Only the last
+    /// command requests an acknowledgement.
     fn commit(&mut self, operation: &str, mut batch: Vec<NetlinkMessageBuilder>) -> io::Result<()> {
         if let Some(last) = batch.last_mut() {
             last.add_flags(libc::NLM_F_ACK as u16);
@@ -209,8 +211,8 @@ fn nftables_message(kind: u16, family: u8, flags: i32) -> NetlinkMessageBuilder 
     NetlinkMessageBuilder::new(kind, (libc::NLM_F_REQUEST | flags) as u16, &[family, 0, 0, 0])
 }
 
-/// Builds the begin or end marker of a transaction. These markers carry the subsystem in the resource ID
-/// field.
+/// Builds the message that begins or ends an nfnetlink batch (a transaction). Its resource ID field holds the
+/// ID of the nf_tables subsystem.
 fn batch_marker(kind: u16) -> NetlinkMessageBuilder {
     NetlinkMessageBuilder::new(
         kind,
@@ -265,7 +267,8 @@ fn add_expression(m: &mut NetlinkMessageBuilder, name: &str, fill: impl FnOnce(&
     m.close_nested(element);
 }
 
-/// Appends an expression that loads the packet metadata `key` into register 1.
+/// Appends an nf_tables expression that loads the packet metadata `key` (an `NFT_META_*` constant) into
+/// register 1.
 fn load_meta(m: &mut NetlinkMessageBuilder, key: u32) {
     add_expression(m, "meta", |m| {
         m.put_be32(1, NFT_REG_1).put_be32(2, key);
@@ -283,7 +286,7 @@ fn load_payload(m: &mut NetlinkMessageBuilder, base: u32, offset: u32, length: u
     });
 }
 
-/// Appends a nested attribute that holds a register value.
+/// Appends a nested netlink attribute of type `kind` that holds `value` as an nf_tables data constant.
 fn put_data(m: &mut NetlinkMessageBuilder, kind: u16, value: &[u8]) {
     let data = m.open_nested(kind);
     m.put(DATA_VALUE, value);

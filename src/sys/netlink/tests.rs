@@ -47,8 +47,8 @@ fn current_netns() -> io::Result<File> {
 }
 
 /// Creates a bridge in the current network namespace and connects it to a new namespace with a veth pair.
-/// Returns a netlink socket and a namespace file for each of the two namespaces. The process is left in the
-/// new namespace.
+/// Returns a netlink socket and a namespace file for each of the two namespaces. The calling process remains
+/// in the new namespace afterwards.
 fn setup_bridged_namespaces() -> io::Result<(NetlinkSocket, NetlinkSocket, File, File)> {
     let first_ns = current_netns()?;
     let mut first = NetlinkSocket::route()?;

@@ -1,9 +1,10 @@
 //! Opens user-supplied paths with the host's normal symlink semantics, and rejects paths that resolve outside
-//! the root.
+//! a given root directory.
 //!
-//! `ConfinedRootDir::open_with` treats the root as `/`, which suits images. A project directory needs different
-//! rules. An absolute symlink to a file in the same project must work. `..` in the top directory must lead to
-//! its real parent, and is then rejected.
+//! `ConfinedRootDir::open_with` treats the root directory as `/`, which suits container images. A user's
+//! project directory needs different rules. An absolute symlink to a file in the same project must work. A
+//! `..` in the project's top directory must resolve to the real parent directory, so that the path is
+//! rejected.
 
 use std::fs::{self, File};
 use std::io;

@@ -2,9 +2,9 @@
 //! accessed only through a `ConfinedRootDir`.
 //!
 //! Paths are resolved relative to a directory descriptor, using `openat2(2)` with `RESOLVE_IN_ROOT |
-//! RESOLVE_NO_MAGICLINKS`. If the kernel or an outer sandbox does not support that call, the path is walked
-//! one component at a time instead. No check relies on the path string, so a concurrently swapped symlink
-//! cannot cause an escape.
+//! RESOLVE_NO_MAGICLINKS`. If the kernel or an enclosing container runtime does not support that call, the
+//! path is resolved one component at a time instead. No check relies on the path string, so a concurrently
+//! swapped symlink cannot cause an escape.
 
 mod containment;
 mod walk;
@@ -28,8 +28,8 @@ pub use containment::is_escape_error;
 
 /// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
 const PATH_MAX: usize = 4096;
-/// Number of `openat2` attempts before falling back to the userspace walk. Concurrent renames make the call
-/// fail with `EAGAIN`.
+/// Maximum number of `openat2` attempts before the path is resolved one component at a time in userspace. The
+/// call is retried because concurrent renames make it fail with `EAGAIN`.
 const MAX_OPENAT2_ATTEMPTS: u32 = 32;
 
 /// A directory that acts as `/` for every path passed to its methods. `/x` and `x` are equivalent, `..`
@@ -67,7 +67,8 @@ impl ParentDirAndName<'_> {
 }
 
 impl ConfinedRootDir {
-    /// Opens the host directory `path` as a root, following symlinks.
+    /// Opens the host directory `path`, following symlinks. All paths passed to the returned value are
+    /// confined to this directory.
     pub fn open(path: impl AsRef<Path>) -> io::Result<ConfinedRootDir> {
         let path = path.as_ref();
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
@@ -82,7 +83,7 @@ impl ConfinedRootDir {
         ConfinedRootDir { fd, path }
     }
 
-    /// Returns the path that the root was opened with, for use in messages.
+    /// Returns the path with which this directory was opened, for use in messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -95,7 +96,7 @@ impl ConfinedRootDir {
         })
     }
 
-    /// Opens a subdirectory as a new root.
+    /// Opens the subdirectory `path` as a new `ConfinedRootDir`, which confines paths to that subdirectory.
     pub fn subroot(&self, path: impl AsRef<Path>) -> io::Result<ConfinedRootDir> {
         let path = path.as_ref();
         Ok(ConfinedRootDir {
@@ -322,7 +323,8 @@ impl ConfinedRootDir {
         self.open_dir(path).map(drop)
     }
 
-    /// Opens `path` with `openat2(2)`. Returns `None` if the caller must fall back to the userspace walk.
+    /// Opens `path` with `openat2(2)`. Returns `None` if the caller must instead resolve the path one
+    /// component at a time in userspace.
     fn openat2(&self, path: &Path, flags: OFlag, mode: u32) -> Option<io::Result<OwnedFd>> {
         static OPENAT2_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
         if OPENAT2_UNSUPPORTED.load(Ordering::Relaxed) || path.as_os_str().len() >= PATH_MAX {
@@ -342,8 +344,8 @@ impl ConfinedRootDir {
                     OPENAT2_UNSUPPORTED.store(true, Ordering::Relaxed);
                     return None;
                 }
-                // Older outer sandboxes return `EPERM` for unknown system calls. If the error is genuine, the
-                // fallback will report it too.
+                // Older container runtimes return `EPERM` for system calls that they do not know. Fall back
+                // to resolving the path in userspace. If permission is really denied, the fallback fails too.
                 Err(Errno::EPERM) => return None,
                 result => return Some(result.map_err(io::Error::from)),
             }
@@ -358,7 +360,7 @@ impl AsFd for ConfinedRootDir {
     }
 }
 
-/// Removes trailing slashes. Returns `.` (the root) if nothing remains.
+/// Removes trailing slashes from `path`. Returns `.` if nothing remains.
 fn trim_trailing_slashes(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     let end = bytes.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);

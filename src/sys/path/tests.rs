@@ -1,5 +1,5 @@
-//! Tests with malicious directory trees. The `openat2` and userspace resolvers must agree and never escape
-//! the root.
+//! Tests path resolution in malicious directory trees. The `openat2` resolver and the userspace fallback must
+//! give the same results and never escape the root directory.
 
 use std::fs;
 use std::io::Write;
@@ -176,7 +176,8 @@ fn works_when_new_syscalls_return_eperm() {
     });
 }
 
-/// An entry of a random tree: its path, its target if it is a symlink, and whether it is a directory.
+/// An entry of a randomly generated directory tree: its path, its target if it is a symlink, and whether it
+/// is a directory.
 type RandomTestTreePath = (String, Option<String>, bool);
 
 fn name() -> impl Strategy<Value = &'static str> {
@@ -200,7 +201,8 @@ fn create_tree(root: &Path, seeds: &[RandomTestTreePath]) {
     fs::create_dir(root).unwrap();
     let root = ConfinedRootDir::open(root).unwrap();
     for (path, link, dir) in seeds {
-        // Errors are expected, because most entries collide with another entry or have no parent.
+        // Errors are expected, because most randomly generated paths already exist or have no parent
+        // directory.
         let _ = match (link, dir) {
             (Some(text), _) => root.symlink(text, path),
             (None, true) => root.mkdir_all(path, 0o755),

@@ -45,7 +45,7 @@ pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::R
 }
 
 struct ConfinedPathResolver {
-    /// Directories from the root to the current one.
+    /// The open directories from the root directory down to the directory that path resolution has reached.
     stack: DirTraversalStack,
     /// Remaining path components in reverse order, so that the next one can be popped.
     remaining: Vec<OsString>,

@@ -1,9 +1,9 @@
-//! Reads and parses `/proc` (see proc(5)) for all four tools.
+//! Reads and parses `/proc` (see proc(5)).
 //!
 //! `ProcfsReader` opens and reads files through one shared buffer. `OpenProcFile` keeps a descriptor open, so
-//! that re-reading a file costs one system call. `ProcPidStatFields`, `find_field` and `parse_number` parse the
-//! resulting bytes. Functions such as `start_time` and `socket_fds` query a single process. This module
-//! contains no policy.
+//! that re-reading a file costs one system call. `ProcPidStatFields`, `find_field` and `parse_number` parse
+//! the resulting bytes. Functions such as `start_time` and `socket_fds` query a single process. This module
+//! only reads data and leaves its interpretation to the callers.
 
 mod fuse_mounts;
 mod process;
@@ -32,7 +32,7 @@ use super::at;
 /// Size of the first read from a `/proc` file. It is enough for files such as `stat` and `status`, which the
 /// kernel returns in one read. Only command lines and environments can need more.
 const INITIAL_READ_BYTES: usize = 8192;
-/// Reading stops once a file has reached this size.
+/// Maximum number of bytes to read from one `/proc` file. The rest of a larger file is ignored.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
 
 /// Reads files from an open `/proc` directory, or from a copy of it in tests.
@@ -143,13 +143,14 @@ impl OpenProcFile {
         Ok(buffer.get(..length).unwrap_or_default())
     }
 
-    /// Reads a single-record file, which the kernel returns in one read. Examples are per-process files,
-    /// `meminfo` and `loadavg`.
+    /// Reads a file whose entire contents the kernel returns in one read(2) call. Examples are the files in
+    /// `/proc/PID`, `meminfo` and `loadavg`.
     pub fn read_record<'a>(&self, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
         self.fill(buffer, false)
     }
 
-    /// Reads until end of file. This is required for multi-record files such as `net/dev`.
+    /// Reads until end of file. This is required for files that the kernel returns in several parts, such as
+    /// `/proc/net/dev`.
     pub fn read_all<'a>(&self, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
         self.fill(buffer, true)
     }

@@ -1,5 +1,5 @@
-//! Queries about a single process by PID, for data that is not collected for all processes. If the process
-//! has exited or access is denied, the functions return `None` or an empty result.
+//! Reads information about a single process from `/proc/PID`. If the process has exited or access is denied,
+//! the functions return `None` or an empty result.
 
 use std::fs;
 use std::io;
@@ -106,8 +106,8 @@ pub fn socket_fds(pid: i32) -> Vec<i32> {
         .collect()
 }
 
-/// Returns the number of open descriptors of the current process. Since Linux 6.2 this is the size of
-/// `/proc/self/fd`, which avoids a slow directory listing.
+/// Returns the number of open descriptors of the current process. Since Linux 6.2, stat(2) reports this
+/// number as the size of `/proc/self/fd`, which avoids a slow directory listing.
 pub fn open_fd_count() -> u64 {
     let dir = "/proc/self/fd";
     match fs::metadata(dir).map_or(0, |metadata| metadata.len()) {
@@ -150,7 +150,8 @@ mod tests {
         assert!(socket_fds(me).contains(&std::os::fd::AsRawFd::as_raw_fd(&listener)));
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let id = child.id() as i32;
-        // Check the parent PID instead of `children`, which lists only the children of the main thread.
+        // Check the child's parent PID instead of calling `children`. That function lists only the children
+        // of the main thread, and tests run on other threads.
         let parent = with_stat(id, |stat| Some(stat.parent_pid)).unwrap();
         assert_eq!(parent, std::process::id());
         child.kill().unwrap();

@@ -67,7 +67,7 @@ impl<'a> ProcPidStatFields<'a> {
             };
             count = index;
         }
-        // All fields up to the resident set size (24) have existed since Linux 2.6.
+        // Require all fields up to field 24, the resident set size. They have existed since Linux 2.6.
         (count >= 24).then_some(ProcPidStatFields {
             pid,
             name,

@@ -45,7 +45,8 @@ pub(super) fn reset_handlers_and(ignored: u64) -> io::Result<()> {
 
 /// Reads `/proc/self/status` and passes its contents to `parse`.
 fn mask_from_proc_status(parse: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
-    // Use a single read, because this runs every time a program is started.
+    // Read the file with a single system call for speed, because this code runs every time a program is
+    // started.
     let mut status = [0u8; 4096];
     let (path, flags) = (c"/proc/self/status", libc::O_RDONLY | libc::O_CLOEXEC);
     // SAFETY: `path` is NUL-terminated, `status` is writable for its length, and only this block uses the new

@@ -38,8 +38,8 @@ pub struct ForkOptions<'a> {
     /// Open directory of the cgroup v2 in which the child starts (`CLONE_INTO_CGROUP`, Linux 5.7). A new
     /// cgroup namespace is rooted at the caller's cgroup.
     ///
-    /// Moving the child into the cgroup afterwards would stall every fork on the host for several
-    /// milliseconds.
+    /// The alternative, moving the child into the cgroup after the fork, would stall every fork on the host
+    /// for several milliseconds.
     ///
     /// A cgroup that was ever emptied with `cgroup.kill` must be removed and recreated before it is used
     /// here. To detect forks that race with a kill, newer kernels (observed on 6.18 and Debian's 6.1.0-48)
@@ -60,7 +60,7 @@ impl From<NamespaceFlags> for ForkOptions<'_> {
     }
 }
 
-/// Set once the kernel or an outer sandbox has rejected clone3(2) with `ENOSYS`.
+/// Set once the kernel or an enclosing container runtime has rejected clone3(2) with `ENOSYS`.
 static CLONE3_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
 /// True once `SIGCHLD` has been reset to its default action in this process.
 static SIGCHLD_IS_DEFAULT: AtomicBool = AtomicBool::new(false);
@@ -140,8 +140,9 @@ fn clone_process(options: &ForkOptions<'_>) -> io::Result<ForkParentOrChild> {
     }
     if !CLONE3_UNSUPPORTED.load(Ordering::Relaxed) {
         match clone3(options) {
-            // Fall back to clone(2) only on `ENOSYS`, which Docker's seccomp profile returns for this
-            // purpose. A few other sandboxes return `EPERM`, but that can also be a real permission error.
+            // Fall back to clone(2) only on `ENOSYS`, which Docker's seccomp profile returns to trigger such
+            // a fallback. A few other container runtimes block clone3 with `EPERM`, but that can also be a
+            // real permission error.
             Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => {
                 CLONE3_UNSUPPORTED.store(true, Ordering::Relaxed)
             }

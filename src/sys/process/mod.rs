@@ -84,8 +84,8 @@ impl BitOr for NamespaceFlags {
 pub struct ChildProcess {
     /// PID of the child in the caller's PID namespace.
     pub pid: i32,
-    /// A pidfd that becomes readable when the child exits. `None` if the kernel or sandbox does not support
-    /// pidfds.
+    /// A pidfd that becomes readable when the child exits. `None` if the kernel or an enclosing container
+    /// runtime does not support pidfds.
     pub pidfd: Option<OwnedFd>,
 }
 
@@ -234,9 +234,9 @@ pub fn set_process_group(pid: i32, pgid: i32) -> io::Result<()> {
 
 /// Sets the supplementary groups, then the GID, then the UID (real, effective and saved).
 ///
-/// If `groups` is `None`, the supplementary groups are unchanged. A user namespace with a single mapped ID
-/// denies `setgroups`. An empty `groups` is then not an error: the process keeps its supplementary groups,
-/// none of which is mapped in the namespace.
+/// If `groups` is `None`, the supplementary groups are unchanged. In a user namespace with a single mapped
+/// ID, the kernel denies `setgroups`. That failure is ignored if `groups` is empty. The process then keeps
+/// its supplementary groups, none of which is mapped in the namespace.
 ///
 /// Fails with `EINVAL` if an ID is not mapped, or with `EPERM`.
 pub fn set_ids(uid: u32, gid: u32, groups: Option<&[u32]>) -> io::Result<()> {

@@ -8,19 +8,20 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use super::{check_errno, exit_now, pipe};
 use crate::sys::pidfd;
 
-/// In a child, the PID of the parent, or 0 if the parent is in another PID namespace.
+/// In a forked child process, holds the PID of the parent, or 0 if the parent is in another PID namespace.
 static PARENT_PID: AtomicI32 = AtomicI32::new(0);
-/// In a child in a new PID namespace, a descriptor that becomes ready when the parent exits. Otherwise -1.
+/// In a child process that was forked into a new PID namespace, holds a descriptor that poll(2) reports as
+/// ready when the parent exits. In all other processes it is -1.
 static PARENT_EXIT_FD: AtomicI32 = AtomicI32::new(-1);
-/// Write end of the liveness pipe, through which children detect the exit of this process if pidfds are
-/// unavailable. It stays open until this process exits.
+/// Write end of a pipe through which child processes detect the exit of this process if pidfds are
+/// unavailable. It stays open until this process exits, and the children then see a hang-up on the read end.
 static LIVENESS_PIPE_WRITE_FD: AtomicI32 = AtomicI32::new(-1);
-/// Read end of the liveness pipe, which reports a hang-up when this process exits. Every child receives a
-/// duplicate of it.
+/// Read end of a pipe through which child processes detect the exit of this process if pidfds are
+/// unavailable. Every child receives a duplicate of it, which reports a hang-up when this process exits.
 static LIVENESS_PIPE_READ_FD: AtomicI32 = AtomicI32::new(-1);
 
-/// Initializes the process-wide state of a newly forked child. `parent` is 0 if the parent is in another PID
-/// namespace. `watch` becomes ready when the parent exits.
+/// Initializes the static variables of a newly forked child process. `parent` is the parent's PID, or 0 if
+/// the parent is in another PID namespace. `watch` is a descriptor that becomes ready when the parent exits.
 pub(super) fn init_child_state(parent: i32, watch: Option<OwnedFd>) {
     PARENT_PID.store(parent, Ordering::Relaxed);
     PARENT_EXIT_FD.store(watch.map_or(-1, OwnedFd::into_raw_fd), Ordering::Relaxed);
@@ -43,14 +44,15 @@ pub(super) fn open_self_exit_fd(pid: i32) -> io::Result<OwnedFd> {
     end.try_clone_to_owned()
 }
 
-/// Closes the liveness pipe that a new child has inherited. The pipe signals the parent's exit by a hang-up,
-/// which would never happen while a child holds the write end.
+/// In a new child process, closes the inherited pipe that signals the parent's exit. The signal is a hang-up
+/// on the pipe, which would never occur while a child holds the write end.
 fn close_liveness_pipe() {
     close_owned(LIVENESS_PIPE_WRITE_FD.swap(-1, Ordering::Relaxed));
     close_owned(LIVENESS_PIPE_READ_FD.swap(-1, Ordering::Relaxed));
 }
 
-/// Closes a descriptor that was taken out of one of this module's statics. Does nothing for -1.
+/// Closes a descriptor that the caller has removed from one of this module's static variables. Does nothing
+/// if `fd` is -1.
 fn close_owned(fd: i32) {
     if fd >= 0 {
         // SAFETY: a static of this module owned the descriptor, and the caller has just removed it from that

@@ -10,9 +10,9 @@ use super::{
 };
 use crate::sys::namespace;
 
-/// `SIGRTMIN` and `SIGRTMAX` as defined by glibc (see signal(7)), which most images use. These values apply
-/// regardless of the libc that this program is linked with. For example, systemd halts on `SIGRTMIN+3`, which
-/// must be 37.
+/// The values of `SIGRTMIN` and `SIGRTMAX` in glibc (see signal(7)), which most container images use. These
+/// values apply regardless of the libc that this program is linked with. For example, systemd in a container
+/// halts on `SIGRTMIN+3`, which must therefore mean signal 37.
 const REALTIME_SIGNAL_RANGE: (i32, i32) = (34, 64);
 
 /// Parses a signal name or number such as `TERM`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
@@ -75,7 +75,7 @@ pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
 }
 
 /// Sends a signal to every other process in the current PID namespace. Fails with `EPERM` unless the caller
-/// is PID 1, because the call would otherwise reach all of the user's processes.
+/// is PID 1. This check prevents a call outside a container from signalling all of the user's processes.
 pub fn kill_namespace(signal: i32) -> io::Result<()> {
     if std::process::id() != 1 {
         return Err(io::Error::from_raw_os_error(libc::EPERM));
@@ -86,9 +86,9 @@ pub fn kill_namespace(signal: i32) -> io::Result<()> {
 /// Sends a signal to every process in the PID namespace except PID 1 and the caller.
 fn send_to_others(signal: i32) -> io::Result<()> {
     match send(-1, signal) {
-        // The kernel also returns `ESRCH` if the last process that it visited was exiting, even though all
-        // other processes received the signal. Check again with signal 0, which succeeds for exiting
-        // processes too.
+        // kill(2) returns `ESRCH` not only if there are no processes, but also if the last process that it
+        // tried to signal was exiting. All other processes have then received the signal. To tell the cases
+        // apart, repeat the call with signal 0, which succeeds for exiting processes too.
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) && signal != 0 => send(-1, 0),
         result => result,
     }
@@ -149,8 +149,8 @@ fn send(pid: i32, signal: i32) -> io::Result<()> {
 /// with `EPERM`.
 pub fn kill_group(pgid: i32, signal: i32) -> io::Result<()> {
     if pgid <= 1 {
-        // Reject these IDs, because kill(2) would treat group 0 as the caller's own group and group 1 as all
-        // processes.
+        // Reject process group IDs of 1 and below. kill(2) would treat group 0 as the caller's own group and
+        // group 1 as all processes.
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
     }
     send(-pgid, signal)

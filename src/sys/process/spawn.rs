@@ -57,7 +57,8 @@ mod tests {
             program: Path::new(program),
             argv: &argv,
             env: &env,
-            // Map one descriptor to stderr and also over a number that is already open in the parent.
+            // Pass the same descriptor to the child twice: as stderr, and under a number that is already in
+            // use in the parent.
             descriptors: &[(write.as_fd(), 2), (write.as_fd(), other.as_raw_fd())],
             signals_to_reset: 1 << (libc::SIGPIPE - 1),
         })?;

@@ -150,8 +150,8 @@ fn close_from_keeps_lower_descriptors() {
     assert_eq!(status, ChildWaitStatus::Exited(0));
 }
 
-/// Tests `set_parent_death_signal` in an orphan. A child of the test runs `prepare`, forks and exits. The
-/// orphaned grandchild then calls `set_parent_death_signal`.
+/// Tests `set_parent_death_signal` in a process whose parent has already exited. A child of the test runs
+/// `prepare`, forks and exits. The orphaned grandchild then calls `set_parent_death_signal`.
 ///
 /// Returns the grandchild's output, or `None` if the namespaces `ns` cannot be created.
 fn orphan_output(ns: NamespaceFlags, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
@@ -239,7 +239,8 @@ fn rejects_truncated_signal_mask() {
 
 #[test]
 fn clone_parent_child_is_reaped_by_callers_parent() {
-    // Use a separate process, because this test waits for any child and other tests run in parallel.
+    // Run the test in a separate process. It waits for any child, so it could otherwise reap the children of
+    // tests that run in parallel.
     let ForkParentOrChild::Parent(outer) = fork(NamespaceFlags::empty()).unwrap() else {
         let Ok(ForkParentOrChild::Parent(_)) = fork(NamespaceFlags::empty()).inspect(|side| {
             if matches!(side, ForkParentOrChild::Child) {

@@ -80,10 +80,11 @@ fn with_child_stack(start: impl FnOnce(&VforkStack) -> io::Result<ChildProcess>)
     child
 }
 
-/// Waits until the futex `word` is zero, without modifying any memory that the running child shares.
+/// Waits until the futex `word` is zero. The running child shares this process's memory, so this function
+/// must not modify any of it, not even `errno`.
 ///
-/// That memory includes `errno`. All signals are blocked, so the futex call fails and sets `errno` only if
-/// `word` is already zero.
+/// All signals are blocked, so the futex call can fail and set `errno` only if `word` is already zero. The
+/// child has then stopped using the memory.
 fn wait_until_cleared(word: &AtomicU32) {
     while word.load(Ordering::Acquire) != 0 {
         let forever = ptr::null::<libc::timespec>();
@@ -147,9 +148,10 @@ extern "C" fn child_main(task: *mut libc::c_void) -> libc::c_int {
     exit_now(127)
 }
 
-/// Blocks until the parent writes a byte to the start pipe. Returns `false` if the parent has died.
+/// Blocks the child until the parent writes a byte to the pipe. Returns `false` if the parent has died.
 ///
-/// The parent runs concurrently and shares `errno` with the child, so none of these calls may fail.
+/// The parent runs concurrently and shares `errno` with the child. None of the system calls in this function
+/// may fail, because that would overwrite the parent's `errno`.
 fn wait_for_start([read_fd, write_fd]: [libc::c_int; 2]) -> bool {
     let mut byte = 0u8;
     // SAFETY: the descriptors are the child's own copies, and `byte` has space for one byte.

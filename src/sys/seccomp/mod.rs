@@ -16,8 +16,8 @@ pub use program::{SeccompRule, SyscallArgCondition};
 /// Operation code from `linux/seccomp.h`.
 const SECCOMP_SET_MODE_FILTER: u32 = 1;
 
-/// System calls added since Linux 5.1 for which this project has a fallback. Older kernels and some outer
-/// sandboxes reject them.
+/// System calls added since Linux 5.1 for which this project has a fallback. Older kernels and some container
+/// runtimes reject them.
 #[cfg(any(test, feature = "test-tools"))]
 pub const RECENT_SYSCALLS: &[(&str, i64)] = &[
     ("openat2", libc::SYS_openat2),
@@ -60,8 +60,8 @@ const OWNERSHIP_SYSCALLS: &[i64] = &[
 ];
 
 /// System call number of `ioctl` on 32-bit x86 and ARM. On x86-64, the same number means `setsockopt`.
-/// Filtering it there is harmless, because the second argument of `setsockopt` never matches
-/// `TTY_INJECTION_IOCTLS`.
+/// Applying the `ioctl` filter to `setsockopt` is harmless, because its second argument never equals one of
+/// the blocked requests in `TTY_INJECTION_IOCTLS`.
 const IOCTL_32: i64 = 54;
 /// System call number of `ioctl` in the x32 ABI, without [`X32_BIT`].
 const IOCTL_X32: i64 = 514;
@@ -74,11 +74,12 @@ pub const TTY_INJECTION_IOCTLS: [SyscallArgCondition; 2] = [
     SyscallArgCondition::equals(1, 0x541c),
 ];
 
-/// Installs a filter that allows only the system calls in `calls`. `exceptions` take precedence and may name
-/// listed or unlisted calls.
+/// Installs a filter that allows only the system calls in `calls`. The rules in `exceptions` take precedence,
+/// whether or not their system call is in `calls`.
 ///
-/// Other calls fail with `EPERM`. Calls numbered above all listed ones fail with `ENOSYS`, so that programs
-/// assume an older kernel. Calls from other ABIs (32-bit, x32) also fail with `ENOSYS`.
+/// Other system calls fail with `EPERM`. Those with a higher number than every call in `calls` fail with
+/// `ENOSYS` instead, so that programs assume an older kernel. Calls from other ABIs (32-bit, x32) also fail
+/// with `ENOSYS`.
 pub fn allow_only(calls: &[&[i64]], exceptions: &[SeccompRule]) -> io::Result<()> {
     install(&allowlist_filter(calls, exceptions))
 }
@@ -116,8 +117,8 @@ pub fn fake_ownership() -> io::Result<()> {
 }
 
 /// Blocks terminal input injection (`TIOCSTI`, see ioctl_tty(2)) in this process and its descendants, for all
-/// architectures. Otherwise a program that shares the controlling terminal of the user's shell could make
-/// that shell run commands outside the sandbox.
+/// architectures. Otherwise a containerized program that shares a terminal with the user's shell could make
+/// that shell run commands outside the container.
 pub fn deny_tty_injection() -> io::Result<()> {
     install(&tty_injection_filter())
 }
@@ -131,8 +132,9 @@ fn fake_ownership_filter() -> Vec<libc::sock_filter> {
     denylist_filter(&faked, ForeignArchPolicy::Allow)
 }
 
-/// Returns rules that make the `mknod` system call `call` succeed without creating a character or block
-/// device. Nodes with device number 0 are still created, because that needs no privileges.
+/// Returns seccomp rules that make requests for character and block devices succeed without creating
+/// anything. `call` is the number of `mknod` or `mknodat`. Nodes with device number 0 are still created,
+/// because that needs no privileges.
 ///
 /// `mode_arg` is the index of the call's mode argument. The device number is the next argument.
 fn fake_mknod_rules(call: i64, mode_arg: u32) -> [SeccompRule; 2] {
@@ -155,8 +157,8 @@ fn tty_injection_filter() -> Vec<libc::sock_filter> {
     denylist_filter(&refused, ForeignArchPolicy::SameRules)
 }
 
-/// Installs `program`. Sets `no_new_privs` only if the kernel requires it, so that setuid programs keep
-/// working where possible.
+/// Installs the seccomp BPF filter `program`. Sets `no_new_privs` only if the kernel requires it, so that
+/// setuid programs keep working where possible.
 fn install(program: &[libc::sock_filter]) -> io::Result<()> {
     match set_filter(program) {
         Err(e) if e.raw_os_error() == Some(libc::EACCES) => {

@@ -11,11 +11,11 @@ const JUMP: u16 = 0x05;
 const JUMP_EQ: u16 = 0x15;
 const JUMP_GT: u16 = 0x25;
 const JUMP_GE: u16 = 0x35;
-/// Maximum number of instructions that the assembler lets a conditional jump skip. BPF allows 255, but one is
-/// reserved for an additional jump that may be inserted in between.
+/// Maximum number of instructions that a conditional jump may skip. BPF allows 255. The limit is one less
+/// because the assembler may still insert an unconditional jump between the conditional jump and its target.
 const MAX_CONDITIONAL_JUMP: usize = 254;
-/// If the instructions for an action have already been emitted, the assembler jumps to them instead of
-/// emitting them again, provided that they are fewer than this many instructions away.
+/// Maximum distance, in BPF instructions, at which code is reused. If identical code for handling a system
+/// call has already been emitted closer than this, the assembler jumps to it instead of emitting a copy.
 const MAX_REUSE_DISTANCE: usize = 120;
 const SECCOMP_RET_ALLOW: u32 = 0x7fff_0000;
 const SECCOMP_RET_ERRNO: u32 = 0x0005_0000;
@@ -91,8 +91,8 @@ pub struct SeccompRule {
     check: SyscallArgCheck,
 }
 
-/// A check on the arguments of a system call. If both of its conditions hold, the call returns `errno`. An
-/// errno of 0 makes the call succeed without being executed.
+/// A seccomp check that consists of two conditions on the arguments of a system call. If both hold, the call
+/// returns `errno`. An errno of 0 makes the call succeed without being executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SyscallArgCheck {
     conditions: [SyscallArgCondition; 2],
@@ -122,8 +122,8 @@ impl SyscallArgCheck {
         self.conditions == [SyscallArgCondition::ALWAYS; 2]
     }
 
-    /// Compiles the check to BPF instructions in reverse order. The code may overwrite the accumulator,
-    /// because the system call number is no longer needed.
+    /// Compiles the check to BPF instructions in reverse order. The instructions may overwrite the system
+    /// call number in the BPF accumulator register, because it is no longer needed at that point.
     fn compile_reversed(&self) -> Vec<libc::sock_filter> {
         let mut program = vec![return_errno(self.errno)];
         for condition in self.conditions.iter().rev() {
@@ -147,8 +147,9 @@ pub enum ForeignArchPolicy {
     SameRules,
 }
 
-/// Builds a filter that allows the system calls in `calls`. Other calls fail with `EPERM`. Calls numbered
-/// above all listed ones fail with `ENOSYS`, so that programs assume an older kernel.
+/// Builds a filter that allows the system calls in `calls`. Other system calls fail with `EPERM`. Those with
+/// a higher number than every call in `calls` fail with `ENOSYS` instead, so that programs assume an older
+/// kernel.
 pub fn allowlist_filter(calls: &[&[i64]], exceptions: &[SeccompRule]) -> Vec<libc::sock_filter> {
     build_filter(&merge_into_ranges(calls), exceptions, ForeignArchPolicy::Deny)
 }
@@ -203,7 +204,8 @@ fn build_filter(
 /// The filter's action for a range of system call numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SeccompFilterAction {
-    /// Argument checks, which are evaluated first.
+    /// Checks on the system call's arguments. They are evaluated before the default result in `errno`
+    /// applies.
     checks: Vec<SyscallArgCheck>,
     /// The errno to return if no check matches. `None` allows the call.
     errno: Option<i32>,
@@ -211,20 +213,21 @@ struct SeccompFilterAction {
 
 /// Assembles a BPF program backwards, from its last instruction to its first.
 ///
-/// BPF jumps only go forward. In this order, a jump can target instructions that were already emitted, so
-/// identical actions share their code. Program size matters because the kernel compiles the filter on every
-/// container start.
+/// BPF jumps only go forward. When assembling backwards, every jump target has already been emitted, so
+/// system calls that are handled identically can share their instructions. Program size matters because the
+/// kernel compiles the filter on every container start.
 #[derive(Default)]
 struct ReverseBpfAssembler {
     reversed: Vec<libc::sock_filter>,
-    /// Emitted actions, nearest last, each with the index of its first instruction in `reversed`.
+    /// The filter actions whose code has been emitted, in emission order. Each is paired with the index of
+    /// its first instruction in `reversed`.
     actions: Vec<(SeccompFilterAction, usize)>,
 }
 
 impl ReverseBpfAssembler {
-    /// Emits a binary search that dispatches the system call number in the accumulator to its action. Returns
-    /// the index of the entry point, which is the last emitted instruction unless an existing action was
-    /// reused.
+    /// Emits BPF code that does a binary search for the system call number in the accumulator and jumps to
+    /// the matching action in `segments`. Returns the index of the code's entry point. That is the last
+    /// emitted instruction, unless the code of an earlier action was reused.
     ///
     /// When the kernel installs a filter, it runs the filter once for every system call number. With a linear
     /// search, that would take longer than the rest of the container start.
@@ -257,8 +260,8 @@ impl ReverseBpfAssembler {
         index
     }
 
-    /// Returns `index` if a conditional jump can reach it. Otherwise emits an unconditional jump to `index`
-    /// and returns the index of that jump.
+    /// Returns the instruction index `index` if it is within the range of a conditional jump. Otherwise emits
+    /// an unconditional jump to `index` and returns the index of that jump.
     fn within_reach(&mut self, index: usize) -> usize {
         match self.distance(index) {
             // `MAX_CONDITIONAL_JUMP` leaves space for one more jump that may be inserted before the target.
@@ -267,7 +270,8 @@ impl ReverseBpfAssembler {
         }
     }
 
-    /// Returns the number of instructions between `index` and the next instruction to be pushed.
+    /// Returns the number of BPF instructions between the instruction at `index` and the next instruction to
+    /// be emitted.
     fn distance(&self, index: usize) -> usize {
         self.reversed.len().saturating_sub(index + 1)
     }
@@ -278,8 +282,8 @@ impl ReverseBpfAssembler {
     }
 }
 
-/// Partitions all system call numbers into ascending segments. Returns the first number and the action of
-/// each segment.
+/// Partitions all system call numbers into ascending ranges whose calls the filter handles in the same way.
+/// Returns the first number and the filter action of each range.
 fn action_segments(ranges: &[(u32, u32)], exceptions: &[SeccompRule]) -> Vec<(u32, SeccompFilterAction)> {
     let first_unlisted = ranges.last().map_or(0, |(_, last)| last.saturating_add(1));
     let mut boundaries = Vec::with_capacity(2 + 2 * (ranges.len() + exceptions.len()));

@@ -74,12 +74,12 @@ fn zstd<R: Read + Send + 'static>(input: R) -> io::Result<impl Read + Send> {
     Ok(decoder)
 }
 
-/// A decoder for gzip streams with one or more members.
+/// A decoder for gzip files that consist of one or more concatenated gzip streams (members).
 ///
-/// Zeros after the last member are accepted as tape padding. Any other trailing data is an error, because
-/// data may have been lost. gzip(1) also warns and exits with code 2 in that case.
+/// Zeros after the last member are accepted as padding. Any other trailing data is an error, because it may
+/// be a damaged member. gzip(1) also warns and exits with code 2 in that case.
 struct MultiMemberGzipDecoder<R> {
-    /// The decoder of the current member, or `None` at EOF.
+    /// The decoder of the current gzip member (one of the concatenated streams), or `None` at EOF.
     member: Option<GzDecoder<R>>,
 }
 
@@ -90,7 +90,8 @@ impl<R: BufRead> MultiMemberGzipDecoder<R> {
         }
     }
 
-    /// Returns a decoder for the next member, or `None` if only padding remains.
+    /// Returns a decoder for the next gzip member (concatenated stream) in `input`, or `None` if only zero
+    /// padding remains.
     fn next_member(mut input: R) -> io::Result<Option<GzDecoder<R>>> {
         if input.fill_buf()?.first() == Some(&0x1f) {
             return Ok(Some(GzDecoder::new(input)));

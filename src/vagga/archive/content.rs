@@ -10,9 +10,9 @@ pub const COPY_BUFFER_BYTES: usize = 128 * 1024;
 /// Minimum file size at which all-zero chunks are written as holes.
 const MIN_SPARSE_FILE_BYTES: u64 = 1 << 20;
 
-/// Copies `data` to `file` through `buffer`, and returns the number of bytes written. `size` is the size
-/// declared by the archive. In large files, all-zero chunks become holes, which use no disk space and are not
-/// counted.
+/// Copies `data` to `file` through `buffer`, and returns the number of bytes written. `size` is the file size
+/// declared by the archive. A large file is written as a sparse file: all-zero chunks become holes, which use
+/// no disk space and do not count as written.
 ///
 /// Fails with `QuotaExceeded` if more than `limit` bytes would be written.
 pub fn copy(
@@ -58,10 +58,12 @@ fn size_limit_error() -> io::Error {
     )
 }
 
-/// Rejects a file that is larger than its whole file system, before any data is read.
+/// Fails if the declared file `size` exceeds the capacity of the file system that holds `file`. This is
+/// checked before any data is read.
 ///
-/// Holes take no space in an archive, so a tiny archive can declare a file whose zeros would take years to
-/// process. Some file systems, such as tmpfs, have no file size limit that would prevent this.
+/// The holes of a sparse file take no space in an archive, so a tiny archive can declare a file whose zeros
+/// would take years to process. Some file systems, such as tmpfs, have no file size limit that would prevent
+/// this.
 fn check_capacity(file: &mut File, size: u64) -> io::Result<()> {
     file.set_len(size)?;
     file.set_len(0)?;

@@ -26,9 +26,9 @@ pub trait ArchiveEntryHook {
 pub enum ArchiveEntryKind {
     Dir,
     File,
-    /// A symbolic link with this target.
+    /// A symbolic link. The path is the link's target.
     Symlink(PathBuf),
-    /// A hard link to the entry with this name.
+    /// A hard link. The path is the name of the archive entry that it links to.
     HardLink(PathBuf),
     /// A FIFO or a device node.
     Special,

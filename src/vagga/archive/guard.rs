@@ -1,8 +1,8 @@
 //! A reader for tar streams that rejects oversized extension headers before they are loaded into memory.
 //!
-//! The `tar` crate reads long names and pax records completely, and an archive of a few kilobytes can declare
-//! gigabytes of them. This reader parses the stream block by block (POSIX pax and GNU tar) and returns an
-//! error for such headers.
+//! The `tar` crate loads long file names and pax records completely into memory, and a compressed archive of
+//! a few kilobytes can declare gigabytes of them. This reader parses the stream block by block (POSIX pax and
+//! GNU tar) and returns an error for such headers.
 
 use std::io::{self, Read};
 
@@ -16,7 +16,7 @@ const MAX_SPARSE_MAP_BLOCKS: u32 = 1 << 14;
 enum TarStreamSection {
     /// A header block, which may be partly read.
     Header,
-    /// The GNU sparse map extension block with this index.
+    /// A continuation block of a GNU sparse file's map of data segments. The number is the block's index.
     SparseMap(u32),
     /// Entry contents and padding. If `pax` is true, the contents are pax records, which are buffered because
     /// they may set the next file's size.

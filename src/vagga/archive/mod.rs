@@ -78,6 +78,7 @@ pub struct ArchiveUnpackSummary {
     /// All paths of a Debian package in archive order, in dpkg's list format: one per line, each starting
     /// with `/`.
     pub package_file_list: String,
-    /// The first path components of the unpacked entries, sorted. At most 64 names are recorded.
+    /// The sorted names of the top-level files and directories that were unpacked. At most 64 names are
+    /// recorded.
     pub top_level_names: Vec<PathBuf>,
 }

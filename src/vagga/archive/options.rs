@@ -11,7 +11,7 @@ pub enum UnpackedFileOwnership {
     /// Files keep the UID and GID from the archive.
     Keep,
     /// Files keep the UID and GID from the archive if the user namespace maps those IDs. Otherwise they are
-    /// owned by root. Used when the container has only a single mapped ID.
+    /// owned by root. Used when the container's user namespace maps only a single ID.
     KeepWherePossible,
 }
 
@@ -24,17 +24,17 @@ pub struct ArchiveUnpackOptions {
     pub subdir: PathBuf,
     /// Archive paths to skip, including everything below them.
     pub skip: Vec<PathBuf>,
-    /// Set if the archive is a Debian package.
+    /// The rules for unpacking a Debian package, or `None` if the archive is not one.
     pub package: Option<DebUnpackOptions>,
     /// Whether the archive is an OCI image layer that is applied over existing files. A layer can replace a
     /// directory with another file type and vice versa, and it sets the mode and owner of existing
     /// directories. Whiteout entries, which mark deleted files, are not unpacked.
     pub is_layer: bool,
-    /// Whether to apply the mode, owner, time and attributes of the archive's root entry to the destination
-    /// directory.
+    /// Whether to apply the mode, owner, modification time and extended attributes of the archive's top
+    /// directory entry (`./`) to the destination directory.
     pub apply_root_metadata: bool,
-    /// Maximum number of content bytes to write, excluding holes. Exceeding it is an error, because an
-    /// archive of a few megabytes can fill a disk.
+    /// Maximum number of bytes of file data to write, excluding the holes of sparse files. Exceeding it is an
+    /// error. The limit exists because a compressed archive of a few megabytes can fill a disk.
     pub max_bytes: u64,
 }
 
@@ -59,7 +59,7 @@ impl Default for ArchiveUnpackOptions {
 ///
 /// An existing directory is not replaced by a symlink. Configuration files get the suffix `.dpkg-new` until
 /// the package is configured. Directory timestamps are not restored, and packages cannot contain devices or
-/// FIFOs. All paths are listed in the `package_file_list` of the summary.
+/// FIFOs. All paths are listed in `ArchiveUnpackSummary::package_file_list`.
 #[derive(Debug, Clone, Default)]
 pub struct DebUnpackOptions {
     /// Paths of the package's configuration files, relative to the destination.

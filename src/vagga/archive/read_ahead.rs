@@ -1,9 +1,9 @@
-//! Decompresses in a background thread that stays a few chunks ahead of the writer, as `tar --zstd` does with
-//! a separate process.
+//! Decompresses an archive in a background thread, a few chunks ahead of the code that writes the files. `tar
+//! --zstd` does the same with a separate process.
 //!
-//! This is the only thread that the tools spawn, and measurements justify it. Unpacking 1 GB of zstd into
-//! memory on two idle cores takes 0.96 s without the thread, 0.60 s with it, and 0.82 s with `tar --zstd -x`
-//! (medians of 9 runs, see `benches/bulk`).
+//! This is the only thread that any program in this crate spawns, and measurements justify it. Unpacking 1 GB
+//! of zstd into memory on two idle cores takes 0.96 s without the thread, 0.60 s with it, and 0.82 s with
+//! `tar --zstd -x` (medians of 9 runs, see `benches/bulk`).
 //!
 //! The thread only reads one stream and never forks. It is joined when the [`ReadAheadReader`] is dropped, so
 //! the process is single-threaded again for later forks. The process must not fork while a `ReadAheadReader`
@@ -23,9 +23,9 @@ type DecompressedChunkResult = io::Result<(Vec<u8>, usize)>;
 
 /// A reader that receives its data from a background decompression thread.
 pub struct ReadAheadReader {
-    /// The channel from the thread, or `None` after EOF or an error.
+    /// The channel that delivers chunks from the decompression thread, or `None` after EOF or an error.
     messages: Option<Receiver<DecompressedChunkResult>>,
-    /// Returns consumed buffers to the thread for reuse.
+    /// The channel that returns consumed buffers to the decompression thread for reuse.
     recycled_sender: Sender<Vec<u8>>,
     chunk: Vec<u8>,
     position: usize,
@@ -57,7 +57,8 @@ impl ReadAheadReader {
         };
         let chunk = std::mem::take(&mut self.chunk);
         if !chunk.is_empty() {
-            // Sending fails if the thread has already finished, which is harmless.
+            // Return the buffer to the decompression thread for reuse. Sending fails if the thread has
+            // already finished, which is harmless.
             let _ = self.recycled_sender.send(chunk);
         }
         let message = messages.recv().unwrap_or_else(|_| {

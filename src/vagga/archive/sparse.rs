@@ -1,8 +1,9 @@
 //! Reads sparse files in pax archives, as written by GNU tar (sparse format 1.0) and bsdtar.
 //!
-//! Pax records hold the real name and size. The contents start with a map of decimal lines, padded to a
-//! 512-byte block: the number of segments, then the offset and length of each. The segment data follows the
-//! map.
+//! Pax records hold the file's real name and size. The entry's contents start with a sparse map, which lists
+//! the segments of the file that contain data. The map has one decimal number per line: the number of
+//! segments, then the offset and length of each. It is padded to a 512-byte block and followed by the
+//! segments' data.
 
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -10,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 const BLOCK_BYTES: usize = 512;
-/// Maximum number of segments in a sparse file.
+/// Maximum number of data segments (ranges that are not holes) in a sparse file.
 const MAX_SEGMENTS: u64 = 1 << 18;
 /// Maximum number of decimal digits in a `u64`.
 const MAX_DIGITS: usize = 20;
@@ -46,8 +47,8 @@ impl SparsePaxRecords {
         }
     }
 
-    /// Returns the sparse file's name and size, or `None` if there were no records. Fails for format versions
-    /// other than 1.0.
+    /// Returns the sparse file's name and size, or `None` if the entry had no `GNU.sparse.*` records. Fails
+    /// for sparse format versions other than 1.0.
     pub fn finish(self) -> io::Result<Option<SparseFileHeader>> {
         match (self.major, self.name, self.size) {
             (Some(1), Some(name), Some(size)) => Ok(Some(SparseFileHeader { name, size })),
@@ -62,14 +63,16 @@ impl SparsePaxRecords {
 /// A reader for the contents of a sparse file that fills holes with zeros.
 pub struct SparseFileReader<R> {
     inner: R,
-    /// Start and end offsets of the remaining segments, in reverse order.
+    /// Start and end offsets of the data segments (ranges that are not holes) that have not been read yet, in
+    /// reverse order.
     segments: Vec<(u64, u64)>,
     position: u64,
     size: u64,
 }
 
 impl<R: Read> SparseFileReader<R> {
-    /// Reads the sparse map from `inner`. Fails if segments overlap or extend past `size`.
+    /// Reads the list of the file's data segments from the start of `inner`. Fails if segments overlap or
+    /// extend past the file size `size`.
     pub fn new(mut inner: R, size: u64) -> io::Result<SparseFileReader<R>> {
         let mut map = SparseMapParser {
             inner: &mut inner,
@@ -136,7 +139,8 @@ impl<R: Read> Read for SparseFileReader<R> {
     }
 }
 
-/// A block-wise parser for the sparse map at the start of an entry's contents.
+/// Parses the list of data segments at the start of a sparse file's tar entry, reading one 512-byte block at
+/// a time.
 struct SparseMapParser<'a, R> {
     inner: &'a mut R,
     block: Vec<u8>,

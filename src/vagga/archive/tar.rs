@@ -190,7 +190,8 @@ fn classify_entry(kind: EntryType, link: Option<&Path>, dir_like: bool) -> Archi
 
 /// GNU tar entry type for the archive's label, which is not a file.
 const VOLUME_LABEL: u8 = b'V';
-/// GNU tar entry type for a directory whose contents are a list of names.
+/// GNU tar entry type for a directory in an incremental backup. The entry's data is a list of the file names
+/// in the directory.
 const DUMP_DIR: u8 = b'D';
 /// GNU tar entry type for the continuation of a file from a previous volume.
 const MULTI_VOLUME_CONTINUATION: u8 = b'M';

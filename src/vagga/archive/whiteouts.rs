@@ -65,7 +65,8 @@ impl OciLayerWhiteouts {
         Ok(())
     }
 
-    /// Deletes the whited-out paths from `root`, ignoring paths that do not exist.
+    /// Deletes the paths that this OCI layer marks as deleted from `root`. Paths that do not exist are
+    /// ignored.
     ///
     /// A symlink in the last path component is not followed, and other symlinks are resolved inside `root`.
     /// Filesystems mounted below `root` are not affected.

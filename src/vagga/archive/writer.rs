@@ -18,7 +18,7 @@ use crate::sys::fs::{FileKind, FileTimestamp};
 use crate::sys::mount::clone_tree;
 use crate::sys::path::ConfinedRootDir;
 
-/// Maximum number of top-level names recorded in the unpack summary.
+/// Maximum number of top-level file names recorded in `ArchiveUnpackSummary::top_level_names`.
 const MAX_TOP_LEVEL_NAMES: usize = 64;
 
 /// The permissions, owner and modification time of an archive entry.
@@ -68,8 +68,8 @@ impl OpenParentDir {
 pub struct ArchiveEntryWriter<'a> {
     dest: ConfinedRootDir,
     options: &'a ArchiveUnpackOptions,
-    /// The parent directory of the previous entry. It stays open because archives list the files of a
-    /// directory together.
+    /// The parent directory of the previously written archive entry. It stays open because archives usually
+    /// list the files of a directory consecutively.
     cached_parent: Option<OpenParentDir>,
     /// Directories that this writer created.
     created_dirs: HashSet<PathBuf>,
@@ -117,8 +117,8 @@ impl<'a> ArchiveEntryWriter<'a> {
         self.destination_path(path)
     }
 
-    /// Appends `path` to the package's dpkg file list. The list is line-based text, so the path must be UTF-8
-    /// without newlines.
+    /// Appends `path` to the dpkg file list of the Debian package being unpacked. The list is line-based
+    /// text, so the path must be UTF-8 without newlines.
     fn add_to_file_list(&mut self, path: &Path) -> Result<(), ArchiveError> {
         let line =
             match path.to_str() {
@@ -236,8 +236,8 @@ impl<'a> ArchiveEntryWriter<'a> {
         let parent = OpenParentDir {
             path: PathBuf::new(),
             root: self.dest.try_clone()?,
-            // Set this flag so that `set_owner` never skips the `chown`. The current owner of the destination
-            // is unknown.
+            // `set_owner` skips the `chown` to root unless `setgid` is true. Force the `chown`, because the
+            // destination directory already exists and may have any owner.
             setgid: true,
         };
         parent.set_owner(self.options.owners, meta.owner, |uid, gid| {
@@ -269,8 +269,9 @@ impl<'a> ArchiveEntryWriter<'a> {
         Ok(())
     }
 
-    /// Replaces the existing file at `path` with a directory if necessary. Returns whether the entry's
-    /// metadata should be applied to it.
+    /// Handles a directory entry whose `path` already exists. If the existing file is not a directory,
+    /// replaces it with one. Returns whether the caller should apply the entry's mode and owner to the
+    /// directory.
     fn ensure_existing_is_dir(&mut self, path: &Path, meta: ArchiveEntryMetadata) -> io::Result<bool> {
         let layer = self.options.is_layer;
         let (parent, name) = self.open_parent(path)?;
@@ -278,8 +279,8 @@ impl<'a> ArchiveEntryWriter<'a> {
             // An OCI layer overrides the metadata of directories in lower layers.
             FileKind::Dir if layer => return Ok(true),
             FileKind::Dir => true,
-            // Resolve the symlink from the destination root and not from its parent directory, because it may
-            // point above that directory.
+            // Check whether the symlink points to a directory. Resolve it relative to the destination
+            // directory and not to the symlink's parent, because its target may be outside that parent.
             FileKind::Symlink if !layer => self
                 .dest
                 .stat(path)
@@ -443,9 +444,9 @@ impl<'a> ArchiveEntryWriter<'a> {
         }
     }
 
-    /// Creates the hard links and sets the modification times of directories.
+    /// Finishes unpacking by creating the hard links and setting the modification times of directories.
     ///
-    /// Also fails if the requested `subdir` is not in the archive.
+    /// Fails if the `subdir` option names a directory that was not in the archive.
     pub fn finish(mut self) -> Result<ArchiveUnpackSummary, ArchiveError> {
         let subdir = &self.options.subdir;
         if self.summary.entries == 0 && !normalize(subdir)?.as_os_str().is_empty() {
@@ -516,15 +517,15 @@ fn with_dpkg_new_suffix(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Opens `dir` without the file systems that are mounted below it. Writes through the result therefore cannot
-/// reach the project directory or a cache that is mounted in the container.
+/// Returns a view of `dir` that excludes the file systems mounted below it. Unpacking into this view
+/// therefore cannot modify the user's project directory or a cache that is mounted in the container.
 pub(super) fn without_mounts(dir: &ConfinedRootDir) -> io::Result<ConfinedRootDir> {
     match clone_tree(dir.as_fd()) {
         Ok(Some(fd)) => Ok(ConfinedRootDir::from_fd(fd, dir.path().to_owned())),
         // This process lacks permission to mount, so it cannot have mounted anything below `dir`.
         Ok(None) => dir.try_clone(),
-        // Use `dir` as it is. It has submounts that were inherited from outside the user namespace, and the
-        // kernel does not allow leaving those out.
+        // Fall back to `dir` itself, including its submounts. Some of them were inherited from outside the
+        // user namespace, and the kernel does not allow a bind mount that omits those.
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => dir.try_clone(),
         Err(e) => Err(e),
     }

@@ -23,8 +23,8 @@ const S_IFLNK: u32 = 0o120000;
 /// the zip specification.
 const HOST_SYSTEM_FAT: u8 = 0;
 
-/// Unpacks a zip file through `writer`. The writer's `subdir` option is compared literally with the entry
-/// names.
+/// Unpacks a zip file through `writer`. The `subdir` option, which selects the directory to unpack, must
+/// match the entry names exactly, without path normalization.
 ///
 /// Fails if the archive is corrupt or encrypted, uses an unsupported compression method, or has paths that
 /// escape the destination.
@@ -139,7 +139,7 @@ fn unpack_entry<R: Read>(
     writer: &mut ArchiveEntryWriter,
 ) -> Result<(), ArchiveError> {
     let is_link = entry.unix_mode().is_some_and(|mode| mode & S_IFMT == S_IFLNK);
-    // Archivers that do not support Unix modes store zero.
+    // Zip programs that do not support Unix permissions store a mode of zero. Treat that as no mode.
     let mode = entry.unix_mode().filter(|mode| mode & 0o777 != 0);
     let mtime = mtime(&entry);
     let meta = |default| ArchiveEntryMetadata {

@@ -4,9 +4,10 @@
 //! The host filesystem stays visible, so the project, the cache and host programs are available at their
 //! usual paths.
 //!
-//! Steps write to the new root filesystem only through the `root` field, which confines every path to it.
-//! `/work`, the caches and the kernel filesystems are mounted there. Programs from the new root filesystem
-//! run only through the `run` method, which confines them to it.
+//! Build steps write to the new root filesystem only through the `root` field, which confines every path to
+//! that filesystem. The project directory (`/work`), the caches and the kernel filesystems are mounted inside
+//! it. Programs from the new root filesystem are started only through the `run` method, which confines them
+//! to it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,29 +52,32 @@ pub struct ImageBuilder<'a> {
     pub state: AccumulatedBuildSettings,
     /// The progress display.
     pub progress: BuildProgressReporter,
-    /// Images of the containers that this container is built from, by container name.
+    /// The images of the other containers that this build uses as a base or copies files from, by container
+    /// name.
     pub(super) images: BTreeMap<String, ContainerImage>,
     /// Caches and temporary mounts in the root filesystem, in mount order.
     pub(super) mounted: Vec<BuildTimeMount>,
-    /// The caches and temporary mounts that existed at the last checkpoint. `ImageBuilder::undo` restores
-    /// them.
+    /// The caches and temporary mounts that existed when `set_checkpoint` was last called.
+    /// `ImageBuilder::undo` restores them when it reverts the changes made since then.
     pub(super) checkpoint_mounts: Option<Vec<BuildTimeMount>>,
     /// Directories that were created only to serve as mount points.
     pub(super) created_mount_points: Vec<PathBuf>,
     /// The environment variables as they were before the first step.
     pub(super) initial_environ: BTreeMap<String, String>,
-    /// The overlay layers that form the root filesystem, or `None` if it is a plain directory.
+    /// The overlayfs layers that form the root filesystem being built, or `None` if it is a plain directory.
     pub(super) stack: Option<BuildOverlayLayerStack>,
-    /// The state of the container's version hash before each build step and after the last one. Contains only
-    /// the states computed so far.
+    /// The container's version is a running hash of the inputs of its build steps. This list holds the
+    /// hasher's state before each step and after the last one, as far as it has been computed.
     pub(super) step_digests: Vec<ContainerVersionHasher>,
-    /// Whether the build's input files have changed since they were hashed into `step_digests`.
+    /// Whether the project files that the build reads have changed since the container's version hash was
+    /// computed from them.
     pub(super) input_state: BuildInputChangeTiming,
-    /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
+    /// Whether any later build step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     force_rebuild: bool,
-    /// Network namespace for commands with network isolation, created on first use.
+    /// The network namespace for build commands that must run without network access. It is created on first
+    /// use.
     pub(super) network: Option<OwnedFd>,
     /// HTTP client for downloads, created on first use.
     client: Option<fetch::DownloadClient>,
@@ -142,7 +146,7 @@ impl<'a> ImageBuilder<'a> {
         Ok(b)
     }
 
-    /// Runs `call` while the directory `hidden` is covered by an empty temporary in-memory directory.
+    /// Runs `call` while an empty tmpfs is mounted over the directory `hidden`.
     pub fn with_hidden_dir<T>(
         &mut self,
         hidden: &Path,
@@ -165,8 +169,9 @@ impl<'a> ImageBuilder<'a> {
         result
     }
 
-    /// Returns the host path of a source file. A local source (`./x`, `/volumes/NAME/x`) is used in place,
-    /// and a remote one is downloaded to the cache. The `urls` are tried in order.
+    /// Returns the host path of a file that a build step downloads or reads. A local file (`./x`,
+    /// `/volumes/NAME/x`) is used in place, and a remote one is downloaded to the cache. The `urls` are tried
+    /// in order.
     ///
     /// In a forced rebuild, a remote file that has no checksum is downloaded again even if it is cached. If
     /// that download fails, the cached file is used.
@@ -195,8 +200,8 @@ impl<'a> ImageBuilder<'a> {
         fetch::fetch(&mut self.client, &request, client, &mut on_progress).map_err(to_failure)
     }
 
-    /// Returns the host directory that a local source (`./x`, `/volumes/NAME/x`) refers to, or `None` if
-    /// `url` is not a local directory.
+    /// Returns the host directory that `url` refers to if it is a local path (`./x`, `/volumes/NAME/x`).
+    /// Returns `None` if `url` is not a local directory.
     pub fn local_source_dir(&self, url: &str) -> Result<Option<PathBuf>, VaggaError> {
         let volumes = &self.project.settings.external_volumes;
         match fetch::local_path(url, &self.project.root, volumes) {
@@ -208,13 +213,13 @@ impl<'a> ImageBuilder<'a> {
         }
     }
 
-    /// Returns the host directory of a named cache, creating it if necessary.
+    /// Returns the host path of the persistent build cache `name`, creating the directory if necessary.
     pub fn cache_dir(&self, name: &Path) -> Result<PathBuf, VaggaError> {
         self.storage.make_cache_dir(name)
     }
 
-    /// Mounts a named cache at `mount_point` for the rest of the build, deleting any existing contents of
-    /// that directory. Does nothing if something is already mounted there.
+    /// Mounts the persistent build cache `name` at `mount_point` for the rest of the build. Any existing
+    /// contents of `mount_point` are deleted. Does nothing if something is already mounted there.
     pub fn mount_cache(&mut self, mount_point: &Path, name: &Path) -> Result<(), VaggaError> {
         if self.mounted.iter().any(|m| m.mount_point == mount_point) {
             return Ok(());
@@ -258,7 +263,8 @@ impl<'a> ImageBuilder<'a> {
         self.mount_dir(host, host, true)
     }
 
-    /// Runs `call` with the active distribution. Fails if the container has no base system yet.
+    /// Runs `call` with the package manager of the image's Linux distribution. Fails if no distribution has
+    /// been installed in the image yet.
     pub fn with_distribution<T>(
         &mut self,
         call: impl FnOnce(&mut dyn DistroPackageManager, &mut Self) -> Result<T, VaggaError>,
@@ -318,8 +324,8 @@ fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRootDir, VaggaErro
     Ok(root)
 }
 
-/// Sets up the root filesystem as an overlay of the layers cached by earlier builds. Also returns the builder
-/// state saved with those layers.
+/// Sets up the root filesystem as an overlayfs of the image layers cached by earlier builds. Also returns the
+/// builder state that was saved with those layers, from which this build resumes.
 fn open_layered_root(
     job: &ContainerBuildJob,
 ) -> Result<

@@ -1,4 +1,4 @@
-//! Runs guest commands, which are programs executed inside the root filesystem being built.
+//! Runs build commands, which are programs executed inside the root filesystem being built.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -32,12 +32,13 @@ pub struct InContainerBuildCommand {
     /// GID inside the container.
     pub group_id: u32,
     pub supplementary_gids: Vec<u32>,
-    /// If set, the command runs in a nested user namespace in which `user_id` maps to this container UID.
+    /// If set, the command runs in a nested user namespace. Inside that namespace its UID is `user_id`, which
+    /// maps to this UID of the container.
     pub external_user_id: Option<u32>,
     /// Whether to run in the build's isolated network namespace, which has only a loopback interface.
     pub isolate_network: bool,
-    /// Whether the command runs without the project directory mounted, as Dockerfile commands do. No project
-    /// files need to be hidden from the command in that case.
+    /// Whether the command runs without the project directory mounted at `/work`, as Dockerfile commands do.
+    /// In that case, no mounts are needed to hide protected project files from the command.
     pub without_project: bool,
     /// Whether `fsync` and related calls are turned into no-ops. An interrupted build is discarded anyway, so
     /// package managers need not wait for the disk.
@@ -195,7 +196,8 @@ impl ImageBuilder<'_> {
         }
         .run(capture, &mut self.progress);
         guest::make_blocking();
-        // Suggest a base system only if the shell is missing. Another missing program may just be a typo.
+        // Suggest installing a Linux distribution in the image only if `/bin/sh` is missing. If the shell
+        // exists, the name of the missing program may just be a typo.
         let has_shell = || self.root.stat(SHELL).is_ok();
         outcome.map_err(|e| {
             let failure = VaggaError::new(format!("{}{}", e.message, self.environ_note(c)));

@@ -1,4 +1,5 @@
-//! Defines the interface that each base system implements for distribution-independent build steps.
+//! Defines the package management interface through which build steps install packages without depending on
+//! the image's Linux distribution.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -7,8 +8,8 @@ use crate::vagga::build::alpine::system::{AlpinePackageManager, AlpinePackageMan
 use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::failure::VaggaError;
 
-/// A tool or runtime that a language build step needs from the base system, independent of the distribution's
-/// package names.
+/// A tool or runtime from the image's Linux distribution, such as Python or a compiler, that a build step for
+/// pip, npm or a similar package manager needs. It is independent of the distribution's package names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RequiredDistroTool {
     /// A C compiler, make and the C library headers. Build-time only.
@@ -50,7 +51,8 @@ pub enum RequiredDistroTool {
 }
 
 impl RequiredDistroTool {
-    /// Returns whether the feature's packages are removed at the end of the build.
+    /// Returns whether the packages that provide this tool are needed only during the build and are removed
+    /// at its end.
     pub fn is_build_only(self) -> bool {
         use RequiredDistroTool::*;
         matches!(
@@ -72,8 +74,8 @@ impl RequiredDistroTool {
 
 /// The package management operations of a base system (Debian, Ubuntu or Alpine).
 ///
-/// Call these methods through `ImageBuilder::with_distribution`, which moves the distribution out of the build
-/// state for the duration of the call.
+/// Call these methods through `ImageBuilder::with_distribution`. It temporarily takes the package manager out
+/// of the `ImageBuilder`, so that both can be borrowed mutably.
 pub trait DistroPackageManager {
     /// Returns a name for messages, such as `Debian bookworm`.
     fn name(&self) -> String;
@@ -84,7 +86,7 @@ pub trait DistroPackageManager {
     fn build_deps(&mut self, b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaError>;
     /// Implements `!Repo`. `repo` has the form `[suite-or-branch/]component`.
     fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError>;
-    /// Installs the packages that provide `feature`.
+    /// Installs the packages that provide `feature`, a tool such as Python or a compiler.
     fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: RequiredDistroTool)
         -> Result<(), VaggaError>;
     /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
@@ -97,11 +99,11 @@ pub trait DistroPackageManager {
     }
     /// Finishes the build by removing build dependencies, writing the package list and cleaning up.
     fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError>;
-    /// Records the packages of an `!Install` step without installing them. This is for a container that is
-    /// derived from another one and therefore already has the packages.
+    /// Records the packages of an `!Install` step without installing them. This is used when a container is
+    /// based on another container's image, which already has the packages.
     fn replay_install(&mut self, _packages: &[String]) {}
-    /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
-    /// not possible.
+    /// Returns the package management state that a later build needs to resume after the current build step,
+    /// or `None` if resuming is not possible.
     fn save(&self) -> Option<DistroPackageManagerSnapshot> {
         None
     }
@@ -115,7 +117,8 @@ pub trait DistroPackageManager {
     }
 }
 
-/// The state of a base system that is stored with a cached layer.
+/// The state of a distribution's package manager, stored with a cached image layer so that a later build can
+/// resume from that layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum DistroPackageManagerSnapshot {
     /// Debian or Ubuntu.
@@ -124,10 +127,11 @@ pub enum DistroPackageManagerSnapshot {
 }
 
 impl DistroPackageManagerSnapshot {
-    /// Reactivates the saved base system.
+    /// Recreates the package manager from its saved state when a build resumes from a cached image layer.
     ///
-    /// At this point the root filesystem has all of the system's files and its caches are mounted. However,
-    /// `/run` is empty, host directories are not mounted, and previously downloaded data may be stale.
+    /// When this is called, the root filesystem has all of the distribution's files, and the caches are
+    /// mounted. However, `/run` is empty, host directories are not mounted, and previously downloaded package
+    /// indexes may be outdated.
     pub fn restore(self, b: &mut ImageBuilder) -> Result<Box<dyn DistroPackageManager>, VaggaError> {
         match self {
             DistroPackageManagerSnapshot::Apt(system) => Ok(Box::new(system.resume(b)?)),

@@ -17,7 +17,8 @@ pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "
 /// Directories that are emptied at the end of a build.
 const EMPTY_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 
-/// Runs all finalization tasks after the last step, in the documented order.
+/// Finalizes the image after the last build step, for example by removing temporary files and creating
+/// required directories. The tasks run in the order that the user documentation describes.
 pub fn finish(b: &mut ImageBuilder, config: &VaggaContainerConfig) -> Result<(), VaggaError> {
     step::finish(b)?;
     if b.state.distribution.is_some() {
@@ -47,8 +48,8 @@ pub fn finish(b: &mut ImageBuilder, config: &VaggaContainerConfig) -> Result<(),
     {
         ensure_dir(&b.root, path)?;
     }
-    // Create the mount points now, because the root filesystem is read-only later. A `VOLUME` path that is a
-    // file is skipped.
+    // Create the mount points for the image's volumes now, because the root filesystem is read-only when the
+    // container runs. A `VOLUME` path that is a file is skipped.
     for path in &b.state.startup.volumes {
         if let Err(e) = ensure_dir(&b.root, path) {
             log::info!("cannot create the mount point of VOLUME {path:?}: {e}");

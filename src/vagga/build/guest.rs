@@ -1,11 +1,11 @@
 //! Runs one command inside the root filesystem being built.
 //!
-//! The builder forks an init process, which is PID 1 in new PID and mount namespaces. Init enters the root
-//! filesystem, forks the command and waits for it. When the command exits, init exits too, and the kernel
-//! kills any remaining processes.
+//! The builder forks an init process, which is PID 1 in new PID and mount namespaces. The init process enters
+//! the root filesystem, forks the command and waits for it. When the command exits, the init process exits
+//! too, and the kernel kills any remaining processes.
 //!
-//! The command cannot reach the host: init uses `pivot_root`, holds no host file descriptors, and its memory
-//! is not readable.
+//! The command cannot reach the host through the init process. That process calls `pivot_root`, holds no host
+//! file descriptors, and does not allow the command to read its memory.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -37,8 +37,9 @@ use crate::vagga::sandbox;
 /// sent through a pipe.
 const EXIT_NOT_STARTED: i32 = 127;
 
-/// Exit codes caused by SIGHUP, SIGINT, SIGQUIT and SIGTERM. When a build is interrupted, the command may
-/// exit before init receives the signal itself.
+/// The exit codes of a command that was killed by SIGHUP, SIGINT, SIGQUIT or SIGTERM. They identify an
+/// interrupted build, because the command may exit before the container's init process receives the signal
+/// itself.
 const INTERRUPT_EXIT_CODES: [i32; 4] = [129, 130, 131, 143];
 
 /// System calls that `InContainerBuildCommand::skip_sync` turns into successful no-ops.
@@ -57,7 +58,7 @@ pub(super) struct BuildCommandLauncher<'a> {
     pub program: PathBuf,
     /// The command's complete set of environment variables.
     pub environ: Vec<(OsString, OsString)>,
-    /// The mount plan for the command's root filesystem.
+    /// The list of mounts that make up the command's root filesystem.
     pub plan: MountPlan,
     /// The project being built. Its version control repository may be outside the project directory.
     pub project: &'a VaggaProject,
@@ -153,7 +154,8 @@ impl BuildCommandLauncher<'_> {
             ))?;
         }
         let mut plan = self.plan.clone();
-        // `repository` must stay alive until its file descriptors have been mounted.
+        // Keep `repository` alive until the mounts are made. It owns the file descriptors through which the
+        // project's Git repository is mounted.
         let (ops, repository) = if self.command.without_project {
             host_integration::add_certificates(&mut plan.ops);
             (Vec::new(), None)
@@ -183,7 +185,8 @@ impl BuildCommandLauncher<'_> {
         }
     }
 
-    /// Returns the mount operations that hide protected parts of the project from the command.
+    /// Returns the mount operations that hide protected directories of the project, such as `.vagga`, from
+    /// the build command.
     fn masking_ops(&self) -> Vec<MountOperation> {
         let (command, work) = (self.command, Path::new("/work"));
         let allow_reading = command.argv.iter().any(|word| masking::mentions_vagga_dir(word))
@@ -256,8 +259,8 @@ fn wait_for(command: i32) -> i32 {
     }
 }
 
-/// Gives the remaining processes of an interrupted build a grace period to exit. A shell exits before its
-/// children, which may still need to remove a lock or finish writing a cache file.
+/// When a build is interrupted, gives the processes that remain in the container a grace period to exit. A
+/// shell exits before its children, which may still need to remove a lock or finish writing a cache file.
 fn wait_for_remaining_processes() {
     let deadline = Instant::now() + sandbox::DEFAULT_GRACE_PERIOD;
     let nohang = || ChildWaitOptions {
@@ -318,8 +321,8 @@ fn read_output_pipes(
     Ok(collected)
 }
 
-/// Returns the mount plan for a build command: the writable root filesystem with its submounts, plus `/dev`,
-/// `/proc` and `/sys`.
+/// Returns the list of mounts for a build command: the writable root filesystem with its submounts, plus
+/// `/dev`, `/proc` and `/sys`.
 pub(super) fn plan(root: &Path) -> MountPlan {
     let mut ops = dev::minimal();
     ops.push(MountOperation::Proc {

@@ -13,8 +13,8 @@ use crate::vagga::host_integration;
 use crate::vagga::network::hosts;
 
 impl ImageBuilder<'_> {
-    /// Copies the host's `resolv.conf` and `hosts` into the build root. Called at the start of the build and
-    /// by steps that replace `/etc`.
+    /// Copies the host's `resolv.conf` and `hosts` into the root filesystem being built. Called at the start
+    /// of the build and by build steps that replace `/etc`.
     pub fn refresh_resolver(&mut self) -> Result<(), VaggaError> {
         let progress = &mut self.progress;
         write_resolver(&self.root, &mut |text| progress.warn(text)).map_err(VaggaError::from)
@@ -55,11 +55,11 @@ fn error_with_path(verb: &str, path: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("cannot {verb} {path:?}: {e}"))
 }
 
-/// The `PATH` of build commands until a base system or `!Env` changes it.
+/// The `PATH` of build commands, until it is changed by installing a distribution or by an `!Env` step.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Returns the initial environment of a build. From the caller's environment, only the session variables
-/// (such as proxy settings) are passed on.
+/// Returns the initial environment variables of a build. Only a few variables, such as proxy settings, are
+/// passed on from the environment in which vagga was started.
 pub(super) fn environ(
     project: &VaggaProject,
     certificates: Option<&str>,

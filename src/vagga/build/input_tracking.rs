@@ -1,8 +1,9 @@
-//! Tracks whether the project files that determine an image's version change during the build.
+//! Tracks whether the project files that a build reads change during the build. An image's version is a hash
+//! of these files.
 //!
-//! Files can change at any time, for example when the user switches branches. The image is then labelled with
-//! the version of the files that the steps actually read. If that version is unknown, the image gets no
-//! version that a configuration could match.
+//! Files can change at any time, for example when the user switches branches. The image is then stored under
+//! the version of the files that the build steps actually read. If that version is unknown, the image is
+//! stored in such a way that no configuration matches it.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -15,28 +16,29 @@ use crate::vagga::config::SetupStep;
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::version::{self, ContainerVersionHash, ContainerVersionHasher};
 
-/// Describes which state of the project's input files a build actually read.
+/// Describes whether the project files that a build reads were modified during the build, and which of their
+/// contents the build steps saw.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum BuildInputChangeTiming {
-    /// The steps read the files as they were before the build.
+    /// The build steps read the project files with the contents that they had before the build.
     #[default]
     AsBeforeBuild,
-    /// Some files were changed or created before a step read them.
+    /// Some project files were changed or created during the build, but before a build step read them.
     ChangedBeforeRead,
-    /// The steps read the files as they are after the build.
+    /// The build steps read the project files with the contents that they still have after the build.
     AsAfterBuild,
-    /// The input files changed more than once. The variant holds the version of the files that the steps
-    /// read, which differs from the versions before and after the build.
+    /// The project files changed more than once. The value is the version hash of the contents that the build
+    /// steps read, which differs from the hashes before and after the build.
     Intermediate(ContainerVersionHash),
-    /// The files changed while a step was reading them.
+    /// Project files changed while a build step was reading them.
     ChangedDuringRead,
-    /// The builder process cannot determine which state of the files was read.
+    /// The builder process cannot determine which contents of the project files the build steps read.
     Unknown,
 }
 
 impl BuildInputChangeTiming {
-    /// Returns the version of the built image, given the versions computed `before` and `after` the build.
-    /// Returns `None` if no version describes the image.
+    /// Returns the version hash under which to store the built image, given the hashes of the project files
+    /// `before` and `after` the build. Returns `None` if no hash describes the files that the build read.
     pub fn version(
         self,
         before: Option<ContainerVersionHash>,
@@ -56,7 +58,8 @@ impl BuildInputChangeTiming {
         }
     }
 
-    /// Sends this state over a pipe to the parent process, which waits for the builder.
+    /// Sends this value over a pipe from the builder process to its parent, which waits for the build to
+    /// finish.
     pub fn send(self, to: OwnedFd) -> std::io::Result<()> {
         let mut bytes = vec![match self {
             BuildInputChangeTiming::AsBeforeBuild => b'=',
@@ -71,7 +74,8 @@ impl BuildInputChangeTiming {
         File::from(to).write_all(&bytes)
     }
 
-    /// Reads a state written by `send`. Returns `Unknown` if the data is missing or invalid.
+    /// Reads the value that the builder process wrote with `send`. Returns `Unknown` if the data is missing
+    /// or invalid.
     pub fn receive(from: OwnedFd) -> BuildInputChangeTiming {
         let mut bytes = Vec::new();
         let _ = File::from(from).read_to_end(&mut bytes);
@@ -90,17 +94,18 @@ impl BuildInputChangeTiming {
 }
 
 impl ImageBuilder<'_> {
-    /// Recomputes the container's version digest up to step `n` from the current project files, and updates
-    /// the cache key of the step's layer. Later layer keys depend on this digest. Called before each step,
-    /// and also after a step that generates its own inputs.
+    /// Recomputes the container's version hash up to build step `n` from the current project files. Also
+    /// updates the cache key of the step's image layer, on which the keys of later layers depend. Called
+    /// before each step, and again after a step that generates its own input files.
     pub(super) fn update_step_digest(&mut self, n: usize, step: &SetupStep) {
         let Some(after) = self.version_after(n, step) else {
             return;
         };
         match self.step_digests.get(n + 1) {
             Some(planned) if is_same(planned, &after) => return,
-            // This step uses the image of another container. That image is already built, possibly from a
-            // different state of the files.
+            // The step's inputs have changed, and the step uses the image of another container. That image is
+            // already built, possibly from the old project files, so it is unknown which contents this build
+            // reflects.
             Some(_) if step.container().is_some() => self.input_state = BuildInputChangeTiming::Unknown,
             Some(_) => self.input_state = BuildInputChangeTiming::ChangedBeforeRead,
             None => {}
@@ -114,7 +119,8 @@ impl ImageBuilder<'_> {
         self.step_digests.push(after);
     }
 
-    /// Returns whether the inputs of step `n` still match the digest computed before the step ran.
+    /// Returns whether the project files that build step `n` reads still have the hash that was computed
+    /// before the step ran.
     pub(super) fn step_inputs_unchanged(&mut self, n: usize, step: &SetupStep) -> bool {
         if self.step_digests.len() <= n + 1 {
             self.update_step_digest(n, step);
@@ -136,9 +142,9 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Returns the container's version digest after step `n`, computed from the current project files.
-    /// Returns `None` if the digest cannot be computed, or if it is already uncertain which files the build
-    /// has read.
+    /// Returns the container's version hash up to and including build step `n`, computed from the current
+    /// project files. Returns `None` if the hash cannot be computed, or if it is already unknown which file
+    /// contents the build has read.
     fn version_after(&self, n: usize, step: &SetupStep) -> Option<ContainerVersionHasher> {
         let before = self.step_digests.get(n)?;
         match self.input_state {
@@ -147,8 +153,8 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Returns which state of the project's input files the whole build has read. Call this after the last
-    /// step.
+    /// Determines whether the project files changed during the build, and which of their contents the build
+    /// read. Call this after the last step.
     pub(super) fn final_input_state(&self, job: &ContainerBuildJob) -> BuildInputChangeTiming {
         let digest_count = job.config.setup.len() + 1;
         match self.input_state {
@@ -178,8 +184,8 @@ fn is_same(a: &ContainerVersionHasher, b: &ContainerVersionHasher) -> bool {
     a.hashes() == b.hashes()
 }
 
-/// Returns identity ID maps. Inside the container's user namespace, file owners already appear as container
-/// IDs.
+/// Returns UID and GID maps in which every ID maps to itself. No translation is needed, because inside the
+/// container's user namespace file owners already appear as container IDs.
 fn identity_id_maps() -> ContainerIdMaps {
     let map = UserNamespaceIdMap(vec![UidGidMapRange {
         inside: 0,

@@ -26,7 +26,8 @@ use crate::vagga::version::ContainerVersionHasher;
 /// Exit code of the builder process if a step fails.
 const EXIT_BUILD_FAILED: u8 = 1;
 
-/// The inputs and build directory of one container build. The caller holds the build lock.
+/// The inputs and build directory of one container build. The caller must hold the lock that prevents
+/// concurrent builds of the container.
 pub(super) struct ContainerBuildJob<'a> {
     pub project: &'a VaggaProject,
     pub storage: &'a ProjectStorage,
@@ -35,18 +36,21 @@ pub(super) struct ContainerBuildJob<'a> {
     pub config: &'a VaggaContainerConfig,
     /// The build directory, `.roots/.tmp.NAME`.
     pub dir: &'a Path,
-    /// Images of the containers that this container is built from, by container name.
+    /// The images of the other containers that this build uses as a base or copies files from, by container
+    /// name.
     pub images: BTreeMap<String, ContainerImage>,
-    /// The intermediate digests of the container's version: one before each step and one after the last step.
-    /// If the full version is not known yet, the list covers only the first steps.
+    /// The container's version is a running hash of the inputs of its build steps. This list holds the
+    /// hasher's state before each step and after the last one. If the inputs of a step are not known yet, the
+    /// list ends before that step.
     pub step_digests: Vec<ContainerVersionHasher>,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
 }
 
 impl ContainerBuildJob<'_> {
-    /// Runs the build in a child process. Returns which state of the project's input files the build read. On
-    /// failure, the build directory is left in place for inspection.
+    /// Runs the build in a child process. The result reports whether the project files changed during the
+    /// build, and which of their contents the build read. On failure, the build directory is left in place
+    /// for inspection.
     pub(super) fn run(&self) -> Result<BuildInputChangeTiming, VaggaError> {
         let (result_reader, result_writer) = process::pipe().map_err(|e| {
             VaggaError::new(format!(
@@ -148,8 +152,8 @@ impl ContainerBuildJob<'_> {
             s.execute(b)
                 .and_then(|()| {
                     if sandbox::is_interrupted() {
-                        // The step's program may have exited successfully only because it received the interrupt
-                        // signal.
+                        // Fail if the build was interrupted, even though the step succeeded. The step's program
+                        // may have handled the signal and exited with code 0 before it finished its work.
                         Err(VaggaError::new("interrupted"))
                     } else {
                         b.commit_step_layer(n, s, &title)
@@ -175,7 +179,8 @@ impl ContainerBuildJob<'_> {
         Ok(input_state)
     }
 
-    /// Writes the file index of the finished root filesystem if the `index-all-images` setting is enabled.
+    /// Writes an index of all files in the finished root filesystem to the build directory, if the
+    /// `index-all-images` setting is enabled.
     pub(super) fn index(&self, timings: &mut BuildTimingLog) -> Result<(), VaggaError> {
         if !self.project.settings.index_all_images {
             return Ok(());
@@ -204,14 +209,15 @@ impl ContainerBuildJob<'_> {
         BuildTimingLog::start(&log).with_path("write", &log)
     }
 
-    /// Returns whether this build can cache layers. This requires that layers are enabled in the settings and
-    /// that at least the initial version digest is known.
+    /// Returns whether this build can cache the result of each step as an image layer. Layers must be enabled
+    /// in vagga's settings. `step_digests` must also have at least one entry, because the cache keys are
+    /// derived from it.
     pub(super) fn uses_layer_cache(&self) -> bool {
         self.project.settings.layers && !self.step_digests.is_empty()
     }
 
-    /// Creates the `last_use` file, whose modification time tracks when the image was last used. Also records
-    /// whether the image has files with several owners.
+    /// Creates the image's `last_use` file, whose modification time tracks when the image was last used. Also
+    /// records whether the image's files belong to more than one user.
     pub(super) fn write_usage_metadata(&self) -> Result<(), VaggaError> {
         metadata::write_owner_marker(self.dir, self.ids).with_path("record the file owner in", self.dir)?;
         let path = self.dir.join("last_use");

@@ -1,5 +1,5 @@
-//! The builder's layer operations: starting from cached layers, committing a layer after each step, and
-//! flattening the layers into the final image.
+//! Image layer operations during a build: resuming from cached layers, committing a layer after each build
+//! step, and flattening the layers into the final image.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ impl ImageBuilder<'_> {
         self.stack.as_ref().map_or(0, |stack| stack.steps_done)
     }
 
-    /// Commits the changes of step `n` as a layer, on top of which the next step runs.
+    /// Commits the file changes of build step `n` as an image layer, on top of which the next step runs.
     pub(super) fn commit_step_layer(
         &mut self,
         n: usize,
@@ -70,25 +70,26 @@ impl ImageBuilder<'_> {
         })
     }
 
-    /// Installs the base system `features` (tools and libraries) that a step needs. Call this before the step
-    /// does anything else. See the `tools` module.
+    /// Installs `features`, the distribution's tools and libraries (such as Python or a compiler) that a
+    /// build step needs. Call this before the step does anything else. See the `tools` module.
     pub(super) fn install_features(&mut self, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
         tools::provide(self, features)
     }
 
-    /// Defers the installation of `features` until a step runs a program that could need them. See the
-    /// `tools` module.
+    /// Records that a build step may need `features`, such as a compiler, without installing them yet. They
+    /// are installed when a step runs a program that could need them. See the `tools` module.
     pub(super) fn defer_features(&mut self, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
         tools::announce(self, features)
     }
 
-    /// Installs all features that were deferred with `defer_features`.
+    /// Installs the distribution's tools, such as a compiler, whose installation was postponed with
+    /// `defer_features`.
     pub(super) fn install_deferred_features(&mut self) -> Result<(), VaggaError> {
         tools::provide_announced(self)
     }
 
-    /// Commits the build-time packages that were installed for a step as a separate layer. That layer lies
-    /// below the layer with the step's own changes.
+    /// Commits the distribution packages that were installed for a build step, such as a compiler, as a
+    /// separate image layer. That layer lies below the layer with the step's own changes.
     pub(super) fn commit_tools_layer(
         &mut self,
         key: &BuildLayerCacheKey,
@@ -109,7 +110,8 @@ impl ImageBuilder<'_> {
         })
     }
 
-    /// Switches the root filesystem to the given lower layers, preserving the current mounts.
+    /// Remounts the root filesystem as an overlayfs with `layers` as its lower layers. The mounts inside the
+    /// root filesystem are restored afterwards.
     pub(super) fn switch_layers(&mut self, layers: OverlayLowerLayerFds) -> Result<(), VaggaError> {
         self.with_unmounted_stack(|stack| {
             stack.set_lower_layers(layers);
@@ -117,15 +119,16 @@ impl ImageBuilder<'_> {
         })
     }
 
-    /// Sets a checkpoint for `undo`. This works only if nothing has changed since the last layer was
-    /// committed.
+    /// Marks the current state of the build as the point to which `undo` reverts. No checkpoint is set if
+    /// files have changed since the last image layer was committed.
     pub(super) fn set_checkpoint(&mut self) {
         let clean = |stack: &BuildOverlayLayerStack| stack.cacheable && stack.is_untouched().unwrap_or(false);
         let clean = self.stack.as_ref().is_some_and(clean);
         self.checkpoint_mounts = clean.then(|| self.mounted.clone());
     }
 
-    /// Reverts all changes and mounts since `set_checkpoint`. Does nothing if no checkpoint could be set.
+    /// Reverts all file changes and mounts made since `set_checkpoint` was called. Does nothing if that call
+    /// could not set a checkpoint.
     pub(super) fn undo(&mut self) -> Result<(), VaggaError> {
         let Some(mounted) = self.checkpoint_mounts.take() else {
             return Ok(());
@@ -141,8 +144,9 @@ impl ImageBuilder<'_> {
         result
     }
 
-    /// Drops the layers that contain only build-time packages, at the end of the build. Changes made since
-    /// the last step are discarded. See `BuildOverlayLayerStack::drop_tool_layers`.
+    /// Removes the image layers that contain only build-time packages, such as compilers. Called at the end
+    /// of the build. File changes made since the last build step are discarded. See
+    /// `BuildOverlayLayerStack::drop_tool_layers`.
     pub(super) fn drop_tool_layers(
         &mut self,
         database: &str,
@@ -177,7 +181,8 @@ impl ImageBuilder<'_> {
         Ok(rebased)
     }
 
-    /// Unmounts the root filesystem, calls `change` on the layer stack, and mounts the root filesystem again.
+    /// Unmounts the root filesystem, calls `change` to modify its list of overlayfs layers, and mounts the
+    /// root filesystem again.
     fn with_unmounted_stack(
         &mut self,
         change: impl FnOnce(&mut BuildOverlayLayerStack) -> Result<(), VaggaError>,
@@ -201,7 +206,8 @@ impl ImageBuilder<'_> {
 
     /// Unmounts the root filesystem, which must have no submounts left.
     fn unmount_root(&mut self, stack: &BuildOverlayLayerStack) -> Result<(), VaggaError> {
-        // Close the root's file descriptor, which would keep the overlay alive.
+        // Replace `self.root` to close its file descriptor, which would keep the overlayfs in use after it is
+        // unmounted.
         self.root = ConfinedRootDir::open("/").with_path("open", "/")?;
         stack
             .unmount()
@@ -212,7 +218,8 @@ impl ImageBuilder<'_> {
         self.root = stack.mount().with_path("mount", "the build's layers")?;
         mounts::attach_staged(&self.root, &stack.stage()?)?;
         for mounted in &self.mounted {
-            // The mount point may have been created in a layer that was dropped.
+            // Recreate the mount point if necessary. It may have been in an image layer that has since been
+            // removed.
             super::finish::ensure_dir(&self.root, &mounted.mount_point)?;
             self.mount_one(mounted)?;
         }
@@ -248,8 +255,8 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Flattens the finished root filesystem into the plain directory `dir/root`. Call this after
-    /// `finish::finish`.
+    /// Merges the image layers of the finished root filesystem into the plain directory `dir/root`. Call this
+    /// after `finish::finish`.
     pub(super) fn flatten_layers(&mut self, dir: &Path) -> Result<(), VaggaError> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
@@ -269,7 +276,9 @@ impl ImageBuilder<'_> {
         ConfinedRootDir::open(&root)
             .and_then(|root| {
                 stack.apply(&root)?;
-                // The timestamps of committed layers are already clamped.
+                // For reproducibility, modification times must not be later than `SOURCE_DATE_EPOCH`. Layers
+                // that were committed to the cache already meet this requirement, so only an uncached build
+                // needs adjusting.
                 if stack.cacheable {
                     Ok(())
                 } else {

@@ -54,17 +54,19 @@ pub(super) fn attach(root: &ConfinedRootDir, project: &Path) -> Result<(), Vagga
     mount_run_dir(root, "/run")
 }
 
-/// Mounts `work` and `run` in the staging directory `stage`, for use by `attach_staged`. This is done once
-/// for a build whose root filesystem is remounted between steps.
+/// Mounts the project at `work` and a tmpfs at `run` in the directory `stage`, which is outside the root
+/// filesystem. The root filesystem is remounted between build steps, and `attach_staged` then bind-mounts
+/// these two directories into it again. Call this once per build.
 ///
-/// The staging directory must not be visible in the project before this call.
+/// Before this call, `stage` must not be visible inside the project directory.
 pub(super) fn stage(stage: &ConfinedRootDir, project: &Path) -> Result<(), VaggaError> {
     mount::make_private().with_path("make the mounts private below", "/")?;
     bind(stage, project, Path::new("work"), false)?;
     mount_run_dir(stage, "run")
 }
 
-/// Bind-mounts `work` and `run` from the staging directory into `root`.
+/// Bind-mounts `work` (the project) and `run` (a tmpfs) from the directory `stage` into `root`. They stay
+/// mounted in `stage` for the whole build, so they survive remounts of `root`.
 pub(super) fn attach_staged(root: &ConfinedRootDir, stage: &ConfinedRootDir) -> Result<(), VaggaError> {
     for name in ["work", "run"] {
         let source = stage.open_dir(name).with_path("open", name)?;
@@ -81,9 +83,9 @@ fn mount_run_dir(root: &ConfinedRootDir, mount_point: &str) -> Result<(), VaggaE
         .with_path("create directory", "/run/shm")
 }
 
-/// Copies the host's CA certificates to the build's `/run`, and returns their path. The certificates never
-/// become part of the image. They are not stored under `/dev`, because that is mounted only for commands, and
-/// other steps need to read them too.
+/// Copies the host's CA certificates to the tmpfs at `/run` in `root`, and returns their path. The
+/// certificates never become part of the image. `/dev` would not work as a location, because it is mounted
+/// only while a command runs, and other build steps need the certificates too.
 pub(super) fn add_certificates(root: &ConfinedRootDir) -> Result<Option<&'static str>, VaggaError> {
     let Some(bundle) = fetch::ca_bundle() else {
         return Ok(None);
@@ -99,8 +101,9 @@ pub(super) fn add_certificates(root: &ConfinedRootDir) -> Result<Option<&'static
 /// Path of the host's CA certificates inside the container.
 const CA_BUNDLE_PATH: &str = "/run/vagga/ca-certificates.crt";
 
-/// Some commands run without vagga's `/run`, which holds the host's CA certificates. Returns the variables in
-/// `environ` that point to those certificates, each changed to a path that such commands can read.
+/// Returns replacements for the environment variables in `environ` that point to the copy of the host's CA
+/// certificates in `/run`. They are for commands that run without vagga's `/run` mounted, and point to a path
+/// that such commands can read.
 pub(super) fn certificate_environ_without_run(
     environ: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {

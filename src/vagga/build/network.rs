@@ -23,7 +23,8 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
         ForkParentOrChild::Child => {
             drop(release_writer);
             let up = loopback::up();
-            // Read this process's PID from the mounted procfs, which may belong to an outer PID namespace.
+            // Get this process's PID from the `/proc/self` link instead of getpid(2). The mounted `/proc` may
+            // belong to an outer PID namespace, in which the PID is different.
             let id = fs::read_link("/proc/self").map(|p| p.to_string_lossy().into_owned());
             let text = match (up, id) {
                 (Ok(()), Ok(id)) => id,

@@ -10,14 +10,15 @@ const MAX_LINE_BYTES: usize = 2000;
 /// The last lines of output from a build step's commands.
 #[derive(Debug, Default)]
 pub(super) struct BuildStepOutputTail {
-    /// Recent complete lines of output. Lines are removed once they have been displayed as the context of an
-    /// input prompt.
+    /// The most recent complete lines of output. If a command appears to wait for input, these lines are
+    /// shown above its prompt and then removed.
     lines: Vec<String>,
     /// The current line, which has no newline yet.
     partial_line: Vec<u8>,
     /// The time of the most recent output.
     last_output_at: Option<Instant>,
-    /// Whether the current output line has already been displayed to the user as an input prompt.
+    /// Whether the current output line has already been shown to the user because it looks like a prompt for
+    /// input.
     prompt_shown: bool,
 }
 
@@ -51,8 +52,9 @@ impl BuildStepOutputTail {
         }
     }
 
-    /// Returns the time of the last output if that output looks like an input prompt and has not been
-    /// displayed yet. Output looks like a prompt if it is an unterminated line or a shell trace of `read`.
+    /// Returns the time of the last output if the command appears to be waiting for input and its prompt has
+    /// not been shown yet. Output counts as a prompt if it is a line without a newline, or the line that `sh
+    /// -x` prints for a `read` command.
     pub fn pending_prompt_since(&self) -> Option<Instant> {
         let is_shell_read = || {
             self.lines
@@ -63,7 +65,8 @@ impl BuildStepOutputTail {
             .filter(|_| !self.prompt_shown && (!self.partial_line.is_empty() || is_shell_read()))
     }
 
-    /// Returns the lines before the pending prompt and the prompt itself, and marks the prompt as shown.
+    /// If the command appears to be waiting for input, returns the preceding output lines and the prompt.
+    /// Marks the prompt as shown.
     pub fn take_prompt(&mut self) -> Option<(Vec<String>, String)> {
         self.pending_prompt_since()?;
         self.prompt_shown = true;

@@ -19,7 +19,8 @@ use crate::sys::tty;
 /// Minimum time between redraws of the live status line.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An unterminated output line is treated as an input prompt after this much time without further output.
+/// If a command prints a line without a newline and then nothing else for this long, it is assumed to be
+/// prompting for input.
 const PROMPT_DETECTION_DELAY: Duration = Duration::from_millis(500);
 
 /// Interval between "still running" messages when stderr is not a terminal. CI services kill jobs that
@@ -74,7 +75,8 @@ impl BuildProgressReporter {
             title: String::new(),
             step_start: Instant::now(),
             terminal: tty::is_terminal(std::io::stderr().as_fd()),
-            // Without a log file, command output has to be printed immediately.
+            // If the log file cannot be created, switch to verbose mode, which prints command output
+            // immediately.
             verbose: verbose || log.is_err(),
             live: false,
             last_draw: None,
@@ -138,7 +140,7 @@ impl BuildProgressReporter {
         self.print_warnings();
     }
 
-    /// Reports that the first `steps` steps were restored from the cache.
+    /// Reports that the first `steps` build steps were skipped because their results are cached.
     pub fn skip_cached_steps(&mut self, steps: usize) {
         self.step = steps;
         if steps > 0 {
@@ -159,7 +161,8 @@ impl BuildProgressReporter {
     /// Records output from a build command, and updates the status line.
     pub fn record_output(&mut self, output: &[u8]) {
         if let Some(log) = &mut self.log {
-            // Ignore write errors. If the disk is full, the step itself fails.
+            // Ignore errors from writing the log. If the disk is full, the build step itself fails and
+            // reports that.
             let _ = log.file.write_all(output);
         }
         self.recent_output.push(output);
@@ -183,8 +186,8 @@ impl BuildProgressReporter {
         }
     }
 
-    /// Handles a period without output. Prints a heartbeat message or, on a terminal, displays a pending
-    /// input prompt.
+    /// Handles a period in which the build command printed nothing. On a terminal, shows the command's prompt
+    /// if it appears to be waiting for input. Otherwise prints a "still running" message.
     pub fn on_idle(&mut self) {
         if !self.terminal {
             self.last_heartbeat = Instant::now();

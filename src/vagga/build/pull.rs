@@ -3,8 +3,8 @@
 //! The archive is untrusted. It must match its checksum or signed manifest, if one is configured. Without
 //! either, only local files and HTTPS downloads are accepted, because they cannot be modified in transit.
 //!
-//! The confined writer unpacks the archive with the container's ID maps into a build directory, which becomes
-//! an image only when it is complete.
+//! The archive is unpacked into a build directory, using the container's UID and GID maps, and cannot write
+//! outside that directory. The directory becomes an image only when unpacking is complete.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -136,8 +136,8 @@ impl ContainerBuildJob<'_> {
         self.write_usage_metadata()
     }
 
-    /// Downloads, verifies and opens the image archive. It is never stored in the cache, which other users
-    /// may be able to write to.
+    /// Downloads, verifies and opens the image archive. The archive is never stored in vagga's download
+    /// cache, because other users may be able to write there.
     fn fetch_image(
         &self,
         url: &str,

@@ -1,5 +1,5 @@
-//! Makes builds reproducible by clamping file timestamps and removing files with random or time-dependent
-//! content.
+//! Makes builds reproducible by capping file timestamps at a fixed time and removing files with random or
+//! time-dependent content.
 //!
 //! Timestamps follow the `SOURCE_DATE_EPOCH` specification (reproducible-builds.org). The variable is set for
 //! every build command, and later modification times are clamped to it. Earlier times are preserved.
@@ -63,15 +63,15 @@ fn machine_id(container: &str) -> String {
     digits + "\n"
 }
 
-/// Clamps all modification times in `root`, including that of the directory itself, to `epoch` (Unix
-/// seconds).
+/// Sets every modification time in `root` that is later than `epoch` (Unix seconds) to `epoch`. This includes
+/// the directory `root` itself.
 pub fn clamp(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     clamp_after(root, epoch, 0)
 }
 
-/// Clamps the modification times in `root` to `epoch`, but leaves times up to `newest_preserved` unchanged
-/// (both in Unix seconds). This keeps the times of files copied with `preserve-times`. Files written by the
-/// build are newer than those, so they are still clamped.
+/// Sets the modification times in `root` that are later than `epoch` to `epoch`, but leaves times up to
+/// `newest_preserved` unchanged (both in Unix seconds). The exception keeps the times of files that `!Copy`
+/// copied with `preserve-times`. Files written by the build are newer than those, so they are still changed.
 pub fn clamp_after(root: &ConfinedRootDir, epoch: i64, newest_preserved: i64) -> io::Result<()> {
     let limit = FileTimestamp { sec: epoch, nsec: 0 };
     let is_preserved = |time: FileTimestamp| newest_preserved > epoch && time.sec <= newest_preserved;
@@ -93,7 +93,8 @@ pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io:
         let mut time = match visit.event {
             DirWalkEvent::EnterDir => None,
             DirWalkEvent::NonDir => new_time(visit, visit.stat.mtime)?,
-            // The directory's time may have changed since the walk entered it.
+            // Read the directory's modification time again, because it may have changed while the directory's
+            // contents were processed.
             DirWalkEvent::LeaveDir => new_time(visit, at::stat(visit.dir, visit.name)?.mtime)?,
         };
         if visit.event == DirWalkEvent::NonDir {
@@ -120,9 +121,9 @@ pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io:
     })
 }
 
-/// Updates the source timestamp in a `.pyc` header to match the source's new modification time, if the
-/// bytecode was valid before. `sources` maps each source file to its old and new times. Returns whether the
-/// file was modified.
+/// Updates the timestamp in the header of a Python `.pyc` file to the new modification time of its source
+/// file. Does nothing unless the timestamp matched the old time. `sources` maps each source file to its old
+/// and new times. Returns whether the `.pyc` file was modified.
 ///
 /// Python discards bytecode whose recorded timestamp differs from the source's. The header has four
 /// little-endian 32-bit fields: magic number, flags, time and size (PEP 3147, PEP 552).

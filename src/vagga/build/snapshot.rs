@@ -1,9 +1,10 @@
-//! Saves the builder's state after a step together with the step's layer, so that a later build can resume
-//! from there.
+//! Saves the builder's in-memory state together with the cached image layer of a build step, so that a later
+//! build can resume after that step.
 //!
-//! For a finished base container, the state is restored by replaying its steps. That is not sufficient for an
-//! unfinished build. Replaying would lose state that matters only until the end of the build, such as build
-//! dependencies, and would repeat the deletions of `!Remove`.
+//! When a container is based on another, finished container, the state is instead reconstructed by calling
+//! `BuildStep::replay` for each of that container's steps. That is not sufficient for an unfinished build. It
+//! would lose state that matters only until the end of the build, such as the list of build dependencies. It
+//! would also repeat the deletions of `!Remove` steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,7 +20,8 @@ use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigSte
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ImageStartupConfig;
 
-/// The builder state that later steps and finalization depend on, as stored with a cached layer.
+/// The builder's in-memory state after a build step. It is stored with the step's cached image layer, so that
+/// a later build can resume from that layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct BuildStateSnapshot {
     /// Environment variables that steps have set (`Some`) or removed (`None`).
@@ -31,12 +33,13 @@ pub(super) struct BuildStateSnapshot {
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
-    /// Paths written by steps that later steps may compile. Snapshots from older vagga versions lack this
-    /// field.
+    /// Paths of source files that build steps have written and that later steps may compile. Snapshots from
+    /// older vagga versions lack this field.
     #[serde(default)]
     sources: BTreeSet<PathBuf>,
     image_environ: BTreeMap<String, String>,
-    /// The image's startup configuration. Snapshots from older vagga versions lack this field.
+    /// The image's settings for starting a container, such as its entry point and volumes. Snapshots from
+    /// older vagga versions lack this field.
     #[serde(default)]
     startup: ImageStartupConfig,
     #[serde(default)]
@@ -50,8 +53,9 @@ pub(super) struct BuildStateSnapshot {
     used: UsedPackageManagers,
     #[serde(default)]
     tools: BTreeSet<String>,
-    /// The base system features that steps need, each either installed (`true`) or deferred (`false`).
-    /// Snapshots from older vagga versions lack this field.
+    /// The distribution's tools, such as Python or a compiler, that build steps need. The value is `true` if
+    /// the tool is installed and `false` if its installation is postponed. Snapshots from older vagga
+    /// versions lack this field.
     #[serde(default)]
     features: BTreeMap<RequiredDistroTool, bool>,
 }
@@ -111,8 +115,8 @@ pub(super) fn parse(value: &serde_json::Value) -> Option<BuildStateSnapshot> {
     serde_json::from_value(value.clone()).ok()
 }
 
-/// Restores the builder's state from `snapshot`. The root filesystem must consist of the snapshot's layers,
-/// without any mounts made by steps.
+/// Restores the builder's state from `snapshot`. The root filesystem must consist of the image layers with
+/// which the snapshot was saved, and must not have any mounts made by build steps.
 pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Result<(), VaggaError> {
     for (name, value) in snapshot.environ {
         match value {
@@ -149,9 +153,9 @@ pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Res
     Ok(())
 }
 
-/// Returns whether a mount may be restored from a saved build state. Saved states are stored in the project,
-/// which containers can write to. Mounts of host directories are therefore not restored and must be
-/// authorized again.
+/// Returns whether a mount may be restored when a build resumes from a cached image layer. Mounts of host
+/// directories may not, and must be authorized again. The saved list of mounts cannot be trusted, because it
+/// is stored in the project directory, which containers can write to.
 pub(super) fn is_restorable(mounted: &BuildTimeMount) -> bool {
     !matches!(mounted.source, BuildMountSource::Host { .. })
 }

@@ -23,7 +23,8 @@ use crate::sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
-/// Top-level directories that are mounted from outside the image and must not be modified.
+/// Top-level directories of the build's root filesystem that are mounts and not part of the image. The
+/// timestamps of their files must not be changed.
 const HOST_MOUNT_DIRS: [&str; 2] = ["work", "run"];
 
 /// Names of the caches that hold package manager downloads, which do not depend on the image's files.
@@ -36,8 +37,9 @@ const PACKAGE_CACHE_NAMES: [&str; 6] = [
     "yarn-cache",
 ];
 
-/// Runs a build command that the project specifies. If a cache that may hold build outputs is mounted, source
-/// files get the current modification time while the command runs.
+/// Runs a build command from the project's configuration. If a persistent cache that may hold compiler output
+/// is mounted, source files get the current modification time while the command runs. Tools such as make then
+/// do not mistake the cached output for up to date.
 pub fn run(b: &mut ImageBuilder, command: &InContainerBuildCommand) -> Result<(), VaggaError> {
     if b.mounted.iter().any(is_build_output_cache) {
         with_fresh_source_mtimes(b, |b| b.run(command))
@@ -46,7 +48,8 @@ pub fn run(b: &mut ImageBuilder, command: &InContainerBuildCommand) -> Result<()
     }
 }
 
-/// Runs a command like `run`, and also treats the directory `sources` as source files for that command only.
+/// Runs a command like `run`. For this command only, the files in the directory `sources` also count as
+/// source files and get the current modification time.
 pub fn run_with_sources(
     b: &mut ImageBuilder,
     sources: &Path,

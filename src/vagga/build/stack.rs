@@ -2,9 +2,11 @@
 //! steps, and the upper directory receives the changes of the next step. Committed layers must never be
 //! written to.
 //!
-//! Each build has a private draft directory. It contains the overlay's mount point `root`, and the directory
-//! `stage` with the mounts that survive remounts. It also contains one numbered subdirectory per upper
-//! directory, which later becomes a layer.
+//! Each build has a private working directory, called the draft directory. It contains:
+//!
+//! * `root`, the mount point of the overlay.
+//! * `stage`, which holds the mounts for `/work` and `/run` so that they survive remounts of the overlay.
+//! * One numbered subdirectory per upper directory. Each later becomes a layer.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,11 +31,12 @@ use crate::vagga::layers::{
 use crate::vagga::storage::{metadata, ContainerImage};
 use crate::vagga::version::ContainerVersionHasher;
 
-/// Maximum number of layers in one overlay, above which they are merged into one. The kernel allows 500, but
-/// the mount options must fit in a page.
+/// Maximum number of layers in one overlayfs. If a build has more, all its layers are merged into one. The
+/// kernel allows 500, but the mount options must fit in a memory page.
 const MAX_LAYERS: usize = 64;
 
-/// The stored and displayed title of the bottom layer, which contains the standard directories.
+/// The title of an image's bottom layer, which contains only directories such as `/dev`, `/proc` and `/tmp`.
+/// The title is stored in the layer cache and shown to users.
 const SKELETON_LAYER_TITLE: &str = "empty root";
 
 /// The open lower layers of an overlay, from bottom to top.
@@ -45,25 +48,29 @@ pub(super) struct BuildOverlayLayerStack {
     store: BuildLayerCache,
     draft: BuildLayerStagingDir,
     chain: LayerCacheKeyChain,
-    /// The name and build identifier of each image that the steps refer to.
+    /// The name of each other container that the build steps refer to, and an identifier of the build that
+    /// produced its image.
     images: Vec<(String, String)>,
     container: String,
-    /// Whether existing layers are replaced instead of reused.
+    /// Whether layers that are already in the cache are rebuilt and replaced instead of reused.
     replace_existing: bool,
     /// The layers below the upper directory, from bottom to top.
     lower_layers: Vec<(BuildLayerId, ConfinedRootDir)>,
-    /// Keys of the layers that the build used but that are not part of the image.
+    /// Cache keys of the layers that the build used but that are omitted from the image, such as layers with
+    /// build-time packages.
     dropped_keys: Vec<String>,
     /// Sequence number of the current upper directory.
     upper_number: u32,
-    /// Metadata of the upper directory when it was created, or `None` if there is no uncommitted upper
-    /// directory.
+    /// Metadata of the overlayfs upper directory at the time that it was created, or `None` if there is no
+    /// upper directory with uncommitted changes.
     upper: Option<FileStatMetadata>,
     /// Number of completed steps. The lower layers hold the result of these steps.
     pub steps_done: usize,
-    /// The time, in Unix seconds, to which file modification times are clamped.
+    /// The latest modification time that files in a layer may have, in Unix seconds. Later times are set to
+    /// this value to make the build reproducible.
     epoch: i64,
-    /// Modification times up to this value, in Unix seconds, are not clamped.
+    /// Modification times up to this value, in Unix seconds, are kept even if they are later than `epoch`.
+    /// This protects files copied with `preserve-times`.
     pub newest_preserved_time: i64,
     /// Whether new layers may be stored in the layer cache. This becomes `false` once the inputs of a step
     /// cannot be determined, because the cache keys are then unreliable.
@@ -71,8 +78,8 @@ pub(super) struct BuildOverlayLayerStack {
 }
 
 impl BuildOverlayLayerStack {
-    /// Creates the stack from the last step that has a cached layer, or from an empty root filesystem. Does
-    /// not mount anything.
+    /// Creates the layer stack for a build. It starts with the cached layers of as many build steps as
+    /// possible, or with an empty root filesystem if none are cached. Does not mount anything.
     ///
     /// Fails if the layer cache cannot be used.
     pub fn begin(
@@ -92,7 +99,8 @@ impl BuildOverlayLayerStack {
             settings: &job.project.settings,
             images: &images,
         };
-        // Do not trust layers that were checked out from a git repository.
+        // Rebuild the layers if git tracks the layer cache directory, because layers that came with a
+        // repository cannot be trusted.
         let replace_existing = job.force || is_tracked(&dir);
         let mut stack = BuildOverlayLayerStack {
             chain: LayerCacheKeyChain::new(context, job.name, job.config, &job.step_digests),
@@ -123,8 +131,8 @@ impl BuildOverlayLayerStack {
         Ok((stack, state))
     }
 
-    /// Loads the layers of the last step that a build can resume from, considering at most `max_steps` steps.
-    /// Returns the state saved with them.
+    /// Loads the cached layers for as many build steps as possible, but for at most `max_steps` steps.
+    /// Returns the builder state that was saved after the last of those steps.
     fn resume_from_cache(&mut self, max_steps: usize) -> Option<BuildStateSnapshot> {
         for done in (0..self.chain.steps.len().min(max_steps.saturating_add(1))).rev() {
             let key = self.chain.steps.get(done)?.as_str();
@@ -153,12 +161,14 @@ impl BuildOverlayLayerStack {
             .iter()
             .map(|id| Some((id.clone(), self.store.open_verified(id)?)));
         let all: Vec<_> = opened.collect::<Option<_>>()?;
-        // Touch the bottom layer last, so that no layer expires before the layers that depend on it.
+        // Update the layers' last-use times from top to bottom, so that no layer expires from the cache
+        // before the layers on top of it.
         ids.iter().rev().for_each(|id| self.store.touch(&id.key));
         Some(all)
     }
 
-    /// Creates the bottom layer, which contains the standard directories.
+    /// Creates the bottom layer, which contains only the directories that every image has, such as `/dev`,
+    /// `/proc` and `/tmp`.
     fn create_skeleton_layer(&mut self) -> io::Result<()> {
         let part = self.create_upper_dir()?;
         let root = part.subroot(DIFF_DIR)?;
@@ -171,20 +181,22 @@ impl BuildOverlayLayerStack {
         }
     }
 
-    /// Looks up the cached layer of build-time packages for `key`. Returns the build state saved with that
-    /// layer and the full layer stack up to it. Returns `None` if this build must replace existing layers
-    /// instead of reusing them.
+    /// Looks up the cached layer with the key `key`, which holds distribution packages that a build step
+    /// needs, such as a compiler. Returns the build state saved with that layer, and that layer together with
+    /// all layers below it. Returns `None` if this build must not reuse cached layers.
     pub fn find_tools(&self, key: &BuildLayerCacheKey) -> Option<(serde_json::Value, OverlayLowerLayerFds)> {
         let marker = self.store.load(key.as_str()).filter(|_| !self.replace_existing)?;
         let lower_layers = self.open(&marker.stack())?;
         Some((marker.state?, lower_layers))
     }
 
-    /// Removes layers of build-time packages from the stack. `tools` holds the keys of those layers. The
-    /// overlay must be unmounted.
+    /// Removes the layers that hold only build-time packages, such as compilers, from the stack. `tools`
+    /// holds the cache keys of those layers. The overlay must be unmounted.
     ///
-    /// Only layers that change the package database file `database` are examined, from the top down. The
-    /// removal stops at the first such layer that is not in `tools` or that contains `persistent_file`.
+    /// The function goes through the layers from the top down and skips those that do not modify the package
+    /// database file `database`. It stops at the first remaining layer that must be kept. A layer must be
+    /// kept if it is not in `tools`, or if it contains `persistent_file`, a file that has to stay in the
+    /// image.
     pub fn drop_tool_layers(&mut self, tools: &BTreeSet<String>, database: &str, persistent_file: &str) {
         let mut to_drop = Vec::new();
         for (index, (id, root)) in self.lower_layers.iter().enumerate().rev() {
@@ -238,7 +250,8 @@ impl BuildOverlayLayerStack {
         mount::umount(&self.draft.root, "root")
     }
 
-    /// Creates the staging directory and mounts `work` and `run` in it. Call this once per build.
+    /// Creates a directory outside the overlay, and mounts the project (`work`) and a tmpfs (`run`) in it.
+    /// These mounts survive remounts of the overlay. Call this once per build.
     pub fn make_stage(&self, project: &Path) -> Result<(), VaggaError> {
         for dir in ["stage", "stage/work", "stage/run"] {
             let created = self.draft.root.mkdir(dir, 0o755);
@@ -247,7 +260,8 @@ impl BuildOverlayLayerStack {
         super::mounts::stage(&self.stage()?, project)
     }
 
-    /// Opens the staging directory, in which `work` and `run` stay mounted for the whole build.
+    /// Opens the directory outside the overlay in which the project (`work`) and a tmpfs (`run`) stay mounted
+    /// for the whole build.
     pub fn stage(&self) -> Result<ConfinedRootDir, VaggaError> {
         self.draft
             .root
@@ -255,7 +269,8 @@ impl BuildOverlayLayerStack {
             .with_path("open", self.draft.root.path())
     }
 
-    /// Opens the upper directory, which contains the changes since the last layer.
+    /// Opens the overlayfs upper directory, which contains the file changes since the last layer was
+    /// committed.
     pub fn changes(&self) -> io::Result<ConfinedRootDir> {
         self.draft.root.subroot(self.upper_dir_name().join(DIFF_DIR))
     }
@@ -268,7 +283,8 @@ impl BuildOverlayLayerStack {
         Ok(self.upper.as_ref().is_some_and(same) && upper.read_dir("/")?.is_empty())
     }
 
-    /// Returns whether the root filesystem contains only the standard directories.
+    /// Returns whether the root filesystem is still empty, apart from the directories that every image has,
+    /// such as `/dev`, `/proc` and `/tmp`.
     pub fn is_bare(&self) -> io::Result<bool> {
         let only_skeleton = self.lower_layers.len() == 1
             && self.lower_layers.first().map(|(id, _)| id.key.as_str())
@@ -277,7 +293,7 @@ impl BuildOverlayLayerStack {
     }
 
     /// Replaces the lower layers with the layers of `image`. Returns `false` without changing anything if the
-    /// image has no layers or uses different ID maps.
+    /// image has no layers or uses different UID and GID maps.
     pub fn rebase(&mut self, image: &ContainerImage, job_ids: &ContainerIdMaps) -> bool {
         if !metadata::same_maps(&image.dir, job_ids).unwrap_or(false) {
             return false;
@@ -289,7 +305,8 @@ impl BuildOverlayLayerStack {
         true
     }
 
-    /// Recomputes the layer key of step `n` after its version digest has become known or has changed.
+    /// Recomputes the cache key of the layer for build step `n`. Call this when `after`, the container's
+    /// version hash up to that step, has become known or has changed.
     pub fn update_step_key(
         &mut self,
         (ids, settings): (&ContainerIdMaps, &VaggaSettings),
@@ -307,7 +324,7 @@ impl BuildOverlayLayerStack {
             .extend(context, &self.container, container, step, after);
     }
 
-    /// Returns the key of the layer after `done` steps.
+    /// Returns the cache key of the layer that results from the first `done` build steps.
     pub fn key(&self, done: usize) -> Option<BuildLayerCacheKey> {
         self.chain.steps.get(done).cloned()
     }
@@ -411,8 +428,8 @@ impl BuildOverlayLayerStack {
         self.store_layer(&key, &title, None, false)
     }
 
-    /// Applies all layers, and the uncommitted upper directory if there is one, to `target`. `target` must be
-    /// on the same filesystem.
+    /// Flattens all layers into the directory `target`, from bottom to top, including the uncommitted upper
+    /// directory if there is one. `target` must be on the same filesystem as the layers.
     pub fn apply(&self, target: &ConfinedRootDir) -> io::Result<()> {
         let method = layers::copy_method(target);
         for (n, (_, root)) in self.lower_layers.iter().enumerate() {
@@ -432,20 +449,21 @@ impl BuildOverlayLayerStack {
         self.lower_layers.iter().map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns the layer cache keys of the completed steps and of the dropped layers. The keys are stored
-    /// with the image, so that cleanup can identify the cache entries that the image uses.
+    /// Returns the layer cache keys of the completed build steps and of the layers that were omitted from the
+    /// image. The keys are stored with the image, so that cache cleanup can identify the layers that the
+    /// image uses.
     pub fn used_keys(&self) -> Vec<String> {
         let done = self.chain.steps.iter().take(self.steps_done + 1);
         let done = done.map(|key| key.to_string());
         done.chain(self.dropped_keys.iter().cloned()).collect()
     }
 
-    /// Returns the layer key of the finished image.
+    /// Returns the layer cache key that identifies the finished image.
     pub fn final_key(&self) -> BuildLayerCacheKey {
         self.chain.finished.clone()
     }
 
-    /// Removes the draft directory. If that fails, the next build removes it.
+    /// Removes the build's private working directory. If that fails, the next build removes it.
     pub fn cleanup(self) {
         let remove = || {
             let draft = &self.draft.root;
@@ -492,9 +510,12 @@ impl BuildOverlayLayerStack {
     }
 }
 
-/// Returns the maximum number of steps that may be restored from the cache, which is normally all steps. If
-/// the version depends on project files that are missing, a step may have to create them. The count then ends
-/// before the first step that can write to the project.
+/// Returns the maximum number of build steps that may be skipped by using cached layers. This is normally all
+/// steps.
+///
+/// The exception is a container whose version hash depends on project files that do not exist yet. One of the
+/// steps may have to create them, so only the steps before the first one that can write to the project
+/// directory may be skipped.
 fn steps_to_skip(job: &ContainerBuildJob) -> usize {
     let setup = &job.config.setup;
     if job.step_digests.len() > setup.len() {
@@ -507,14 +528,16 @@ fn steps_to_skip(job: &ContainerBuildJob) -> usize {
     }
 }
 
-/// Returns the name and build identifier of each image that the steps refer to.
+/// Returns the name of each other container that the build steps refer to, and an identifier of the build
+/// that produced its image.
 fn dependency_build_ids(job: &ContainerBuildJob) -> Vec<(String, String)> {
     let build_id = |image: &ContainerImage| image_layers::build_identity(&image.dir);
     let all = job.images.iter();
     all.map(|(name, image)| (name.clone(), build_id(image))).collect()
 }
 
-/// Creates the standard directories in the empty directory `root`.
+/// Creates the directories that every image must have, such as `/dev`, `/proc` and `/tmp`, in the empty
+/// directory `root`.
 pub(super) fn create_standard_directories(root: &ConfinedRootDir) -> io::Result<()> {
     for dir in STANDARD_DIRS {
         root.mkdir(dir, 0o755)?;
@@ -523,7 +546,8 @@ pub(super) fn create_standard_directories(root: &ConfinedRootDir) -> io::Result<
     root.mkdir("/etc", 0o755)
 }
 
-/// Creates any standard directories that are missing from a base container's image.
+/// Creates the directories that every image must have, such as `/dev`, `/proc` and `/tmp`, if the base
+/// container's image lacks them.
 fn create_missing_directories(root: &ConfinedRootDir) -> io::Result<()> {
     for dir in STANDARD_DIRS.into_iter().chain(["/etc"]) {
         if root.exists(dir) {
@@ -537,8 +561,8 @@ fn create_missing_directories(root: &ConfinedRootDir) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies the mode and owner from `template` to `dir`, so that the root directory keeps the attributes of the
-/// top layer.
+/// Sets the mode and owner of `dir` to those in `template`. overlayfs takes the attributes of its root from
+/// the upper directory, so a new upper directory needs those of the top layer.
 fn copy_mode_and_owner(dir: &ConfinedRootDir, template: &FileStatMetadata) -> io::Result<()> {
     let now = dir.stat("/")?;
     if (now.uid, now.gid) != (template.uid, template.gid) {

@@ -12,27 +12,30 @@ use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigSte
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ImageStartupConfig;
 
-/// State that is shared between the steps of a build. A derived container restores it by replaying the steps
-/// of its base container.
+/// State that is shared between the steps of a build. If a container is based on another container's image,
+/// the state is reconstructed by calling `BuildStep::replay` for each of that container's steps.
 #[derive(Default)]
 pub struct AccumulatedBuildSettings {
-    /// The active base system, if one has been installed.
+    /// The package manager of the image's Linux distribution, or `None` if no distribution has been
+    /// installed.
     pub distribution: Option<Box<dyn DistroPackageManager>>,
     /// Paths to delete at the end of the build (`!Remove`).
     pub remove: BTreeSet<PathBuf>,
     /// Directories to empty at the end of the build (`!EmptyDir`), in addition to `/tmp` and `/var/tmp`.
     pub empty: BTreeSet<PathBuf>,
-    /// Paths of possible source files that steps have written, for example `!Git` and `!Text`. Later steps
-    /// may compile these files. Plain copies are not listed.
+    /// Paths written by build steps such as `!Git` and `!Text`, which later steps may compile as source
+    /// files. Files copied by `!Copy` are not listed.
     pub sources: BTreeSet<PathBuf>,
-    /// Directories to create at the end of the build (`!EnsureDir`), in addition to the standard ones.
+    /// Directories to create at the end of the build (`!EnsureDir`), in addition to those that every image
+    /// has, such as `/dev` and `/tmp`.
     pub ensure: BTreeSet<PathBuf>,
     /// Environment variables from the base image (`!FromImage`), which apply to the container's commands.
     pub image_environ: BTreeMap<String, String>,
-    /// The image's startup configuration, from `!FromImage` or `!Dockerfile`.
+    /// The image's settings for starting a container, such as its entry point and volumes. They come from a
+    /// `!FromImage` or `!Dockerfile` step.
     pub startup: ImageStartupConfig,
-    /// The latest modification time copied with `preserve-times`, in seconds since the Unix epoch, or 0 if
-    /// there is none.
+    /// The latest modification time of any file that was copied with the `preserve-times` option, in seconds
+    /// since the Unix epoch. 0 if there is no such file.
     pub newest_preserved_time: i64,
     /// State shared between Dockerfile instructions, or `None` if the build has none.
     pub docker: Option<DockerfileBuildTimeSettings>,
@@ -46,12 +49,14 @@ pub struct AccumulatedBuildSettings {
     pub gem: Option<GemConfigStep>,
     /// Settings from the most recent `!ComposerConfig` step.
     pub composer: Option<ComposerConfigStep>,
-    /// The package managers whose installed packages are listed at the end of the build.
+    /// The language package managers, such as npm and gem, that build steps have used. Their installed
+    /// packages are listed at the end of the build.
     pub used: UsedPackageManagers,
-    /// Keys of the layers that contain only build-time packages.
+    /// Cache keys of the image layers that contain only build-time packages, such as compilers.
     pub tools: BTreeSet<String>,
-    /// The base system features that language steps require. The value is `true` if the feature is installed,
-    /// and `false` if it is deferred until a program could use it. See `tools.rs`.
+    /// The distribution's tools, such as Python or a compiler, that build steps for pip, npm and similar
+    /// package managers require. The value is `true` if the tool is installed, and `false` if its
+    /// installation is postponed until a program could use it. See `tools.rs`.
     pub features: BTreeMap<RequiredDistroTool, bool>,
 }
 
@@ -74,12 +79,14 @@ pub struct DockerfileBuildTimeSettings {
     pub shell: Vec<String>,
     /// Values of the `ARG` variables in the current stage.
     pub arguments: BTreeMap<String, String>,
-    /// Whether the current stage has its own `CMD`, which `ENTRYPOINT` must then not reset.
+    /// Whether the current Dockerfile stage has its own `CMD`. An `ENTRYPOINT` instruction clears only a
+    /// `CMD` that was inherited from the base image.
     pub has_command: bool,
 }
 
 impl AccumulatedBuildSettings {
-    /// Sets the active base system. Fails if the container already has one.
+    /// Sets the package manager of the image's Linux distribution. Fails if the image already has a
+    /// distribution.
     pub fn set_distribution(&mut self, new: Box<dyn DistroPackageManager>) -> Result<(), VaggaError> {
         if let Some(old) = &self.distribution {
             return Err(VaggaError::new(format!(

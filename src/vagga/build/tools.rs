@@ -1,19 +1,22 @@
-//! Caches language toolchains (interpreter, compiler and headers) in separate layers.
+//! Caches language toolchains (interpreter, compiler and headers) in separate image layers, called tools
+//! layers.
 //!
-//! A language step, such as `!Py3Install`, needs distribution packages. These go into a tools layer below the
-//! step's own layer. They are larger and slower to install than the step's own packages, and the tools layer
-//! can be reused when the step changes.
+//! A language build step, such as `!Py3Install`, needs distribution packages. These go into a tools layer
+//! below the step's own layer. The distribution packages are larger and slower to install than the step's own
+//! packages, and the tools layer can be reused when the step changes.
 //!
-//! The layer's key is derived from the layers below it and from the distribution's state. Build state other
-//! than files is stored as a delta, because other builds that reuse the layer have different settings.
+//! The cache key of a tools layer is derived from the layers below it and from the state of the
+//! distribution's package manager. The layer also stores its changes to the builder's in-memory state. Only
+//! the changes are stored, because other builds that reuse the layer have different settings.
 //!
-//! Build-only packages get a separate layer, which is omitted from the final image. This is much faster than
-//! uninstalling them, but it is not possible if other packages were installed on top.
+//! Packages that are needed only during the build get a separate layer, which is omitted from the final
+//! image. Omitting a layer is much faster than uninstalling its packages, but is not possible if other
+//! packages were installed on top.
 //!
 //! Installing a compiler takes longer than installing most language packages, which are prebuilt. A step that
-//! may not need a compiler therefore only records the need with `announce`. The compiler is installed later:
-//! when a package must be built from source, or before the next user-defined program runs, because such
-//! programs may rely on it.
+//! may not need a compiler therefore only records the need with `announce`. The compiler is installed when a
+//! package must be built from source. It is also installed before the next user-defined program runs, because
+//! such a program may rely on the compiler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -54,11 +57,11 @@ pub(super) fn provide(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> 
     Ok(())
 }
 
-/// Records base system `features` (tools and libraries) that the current step may need. They are installed at
-/// the latest before a program that could use them runs.
+/// Records the distribution `features` (tools and libraries) that the current build step may need. Their
+/// installation is postponed until a program that could use them is about to run.
 ///
-/// If a later step runs programs, the features are installed immediately. They then end up below the current
-/// step's layer and remain cached when that step changes.
+/// If a later step runs programs, the features are installed immediately instead. They then go into a layer
+/// below the current step's layer, and remain cached when the current step changes.
 pub(super) fn announce(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Result<(), VaggaError> {
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
@@ -122,8 +125,8 @@ fn provide_as_layer(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Re
     }
 }
 
-/// Returns the cache key of the tools layer, or `None` if the layer cannot be cached at this point in the
-/// build.
+/// Returns the cache key of the image layer that holds the toolchain packages for `features`. Returns `None`
+/// if that layer cannot be cached at this point in the build.
 fn layer_key(
     b: &ImageBuilder,
     features: &[RequiredDistroTool],

@@ -91,7 +91,7 @@ fn lint_command(
     }
 }
 
-/// Reports `!Dockerfile` steps that cannot be built.
+/// Reports `!Dockerfile` build steps whose Dockerfile cannot be built.
 fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigValidationProblem>) {
     for (name, container) in &config.containers {
         for (n, step) in container.setup.iter().enumerate() {
@@ -135,7 +135,8 @@ fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigValidatio
     }
 }
 
-/// Reports conflicting settings of a command or service. `subject` names it in messages.
+/// Reports conflicting settings of a command or service. `subject` is the name under which the command or
+/// service appears in messages.
 fn lint_process(
     config: &ProjectConfig,
     trail: &ConfigKeyPath,
@@ -207,7 +208,8 @@ fn lint_unexpanded_variables(
 
 /// Reports keys that have no effect on a service because they apply only to the whole service group.
 ///
-/// This is a lint and not a warning on every run, because a service may be a YAML alias of a command.
+/// Only `vagga _check` reports these keys. A warning on every run would be wrong, because a service may be a
+/// YAML alias of a top-level command, for which the keys are valid.
 fn lint_service_keys(
     trail: &ConfigKeyPath,
     subject: &str,
@@ -234,7 +236,8 @@ fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigValid
     let mut used: BTreeSet<&str> = processes(config).map(|info| info.container.as_str()).collect();
     used.extend(volumes(config).filter_map(source_container).map(String::as_str));
     used.extend(config.containers.values().flat_map(build_references));
-    // Capsule commands refer to containers from their scripts, which cannot be analyzed.
+    // Do not report unused containers if the project has a `!CapsuleCommand`. Such a command can start any
+    // container from its script, which cannot be analyzed.
     if !config.commands.values().any(is_capsule) {
         for name in config
             .containers

@@ -1,8 +1,9 @@
 //! Implements `vagga _check`, which reports all problems in a configuration at once. Nothing is built, run or
 //! changed.
 //!
-//! The loader reports problems within a single file. This module and [`references`] check the references between
-//! containers and commands, and locate each finding in the file that defines the item.
+//! The configuration loader reports problems within a single file. This module and [`references`] check the
+//! references between containers and commands. Each problem is reported in the file that defines the affected
+//! container or command.
 
 mod lints;
 mod networks;
@@ -45,7 +46,8 @@ impl ProjectCheckReport {
     }
 }
 
-/// Checks the configuration files, mixins and settings of the project that contains the absolute path `cwd`.
+/// Checks the configuration files, mixins (included configuration files) and settings of the project that
+/// contains the absolute path `cwd`.
 ///
 /// Fails with exit code 126 if there is no project.
 pub fn check_project(
@@ -63,7 +65,8 @@ pub fn check_project(
     Ok(report)
 }
 
-/// Checks one file and its mixins, as if it were the only configuration file of a project in its directory.
+/// Checks one configuration file and the mixin files that it includes. The file is treated as the only
+/// configuration file of a project in its directory.
 pub fn check_file(path: &Path) -> ProjectCheckReport {
     let root = match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
@@ -99,7 +102,7 @@ fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> Project
     report
 }
 
-/// Groups load errors and findings by the file in which they occur.
+/// Groups configuration load errors and lint findings by the file in which they occur.
 fn problems_by_file(
     loaded: LoadedProjectConfig,
     findings: Vec<ConfigValidationProblem>,

@@ -1,5 +1,5 @@
-//! Detects commands whose prerequisite service groups are in different networks. A command can join only one
-//! network.
+//! Detects commands that depend on several service groups in different networks. This is an error, because a
+//! command can join only one network.
 
 use std::collections::BTreeSet;
 
@@ -57,8 +57,8 @@ fn all_prerequisites<'a>(config: &'a ProjectConfig, command: &'a ProjectCommandC
     visited
 }
 
-/// Returns the name of the service group whose isolated network the group `name` runs in. Returns `None` if
-/// the group `name` uses the host's network.
+/// Returns the name of the service group that owns the isolated network in which the service group `name`
+/// runs. Returns `None` if `name` uses the host's network.
 fn network_owner<'a>(
     config: &'a ProjectConfig,
     name: &'a str,

@@ -23,7 +23,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
         for (n, step, path) in step_paths {
             let key_path = trail.join("setup").join(n);
             let subject = format!("!{} of container {name:?}", step.name());
-            // Absolute paths and paths with `..` are validated by the step itself.
+            // Absolute paths and paths with `..` are validated by the build step itself.
             let is_plain_relative = path
                 .components()
                 .all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
@@ -34,7 +34,8 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                     format!("{subject}: {}", symlink_escape_message(&path, root)),
                 );
             } else if !path.starts_with(".vagga") && is_outside(&project_root, &path, false) {
-                // The step reads the symlink itself, but the user probably means the file that it points to.
+                // The path is a symlink to a location outside the project. The build step reads only the
+                // symlink itself, but the user probably means its target.
                 add(
                     key_path,
                     ConfigProblemSeverity::Suspicious,

@@ -106,7 +106,7 @@ fn warns_about_unused_containers() {
     let text =
         "containers: {c: {setup: []}, d: {setup: []}}\ncommands: {_h: !Command {container: c, run: x}}\n";
     let (report, lines) = check(&[("vagga.yaml", text)]);
-    // The hidden command `_h` counts as a user of its container.
+    // The container that the hidden command `_h` runs in must not be reported as unused.
     assert_eq!((report.errors, report.warnings), (0, 1), "{lines:?}");
     assert!(
         lines[0].contains(":1:30: Warning: container \"d\" is not used by any command"),

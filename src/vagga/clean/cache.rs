@@ -78,8 +78,8 @@ fn has_extension(path: &Path, extension: &str) -> bool {
     path.extension().is_some_and(|e| e == extension)
 }
 
-/// Calls `clean` while holding the lock at `path`, or skips it if another process holds the lock. A missing
-/// lock file is not created, because no process can be holding it.
+/// Calls `clean` while holding the lock file at `path`. If another process holds the lock, `clean` is not
+/// called. A missing lock file is not created, because no process can be holding it.
 fn with_lock_or_skip(path: &Path, clean: impl FnOnce() -> Result<(), VaggaError>) -> Result<(), VaggaError> {
     if !path.is_file() || path.is_symlink() {
         return clean();

@@ -1,4 +1,5 @@
-//! Implements `_clean --everything` for one project or for all projects in the storage directory.
+//! Implements `vagga _clean --everything` for one project, or for all projects in the shared storage
+//! directory (the `storage-dir` setting).
 //!
 //! Nothing is removed from a project while a command, a build or a volume initialization uses any part of it.
 
@@ -84,8 +85,8 @@ pub fn remove_all_projects(
     remover.remove_paths(&paths)
 }
 
-/// Returns the project directories in the storage directory. A project directory has a symlink back to its
-/// project, or contains images.
+/// Returns the subdirectories of `storage_dir` that belong to projects. Such a subdirectory contains images
+/// or a symlink back to its project.
 pub fn project_dirs(storage_dir: &Path) -> Result<Vec<PathBuf>, VaggaError> {
     Ok(list_entries(storage_dir)?
         .into_iter()

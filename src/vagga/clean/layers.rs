@@ -1,7 +1,8 @@
 //! Removes cached build layers that no image needs, that have been idle too long or that exceed a size limit.
 //!
-//! Nothing is removed while a build is running, because its overlay may include any layer. Images are not
-//! affected, because they share files with layers only through hard links or reflinks.
+//! Nothing is removed while a build is running, because the build's overlayfs mount may include any layer.
+//! Removing a layer does not affect images, because they share files with layers only through hard links or
+//! reflinks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +17,7 @@ use crate::sys::fs::lock;
 use crate::vagga::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE};
 use crate::vagga::storage::ProjectStorage;
 
-/// Time for which unused layers are kept, so that they are still cached when the user returns to another
+/// Time for which unused layers are kept, so that they are still cached when the user returns to another Git
 /// branch.
 const LAYER_RETENTION: Duration = Duration::from_secs(7 * 86400);
 
@@ -37,8 +38,8 @@ pub fn remove(
     })
 }
 
-/// Removes the cached layers that no build has used for a week. Keeps the layers of current images and of
-/// images that were used during that week. Called after a build.
+/// Removes the cached layers that no build has used for a week. Keeps the layers of each container's current
+/// image, and of any image that was used in the last week. Called after a build.
 ///
 /// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.
@@ -125,7 +126,8 @@ fn candidate(path: &Path) -> PathRemovalCandidate {
     }
 }
 
-/// Calls `clean` while holding the exclusive layer lock, or skips it if a build is running.
+/// Calls `clean` while holding the exclusive lock on the layer cache in `dir`. If a build is running, `clean`
+/// is not called.
 fn with_exclusive_lock(dir: &Path, clean: impl FnOnce() -> Result<(), VaggaError>) -> Result<(), VaggaError> {
     if list_entries(dir)?.is_empty() {
         return Ok(());

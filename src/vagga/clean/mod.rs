@@ -1,8 +1,8 @@
 //! Implements `vagga _clean`, which removes images, volumes, layers and caches that are no longer needed.
 //!
-//! `select` chooses the directories to remove, and `remove` locks and deletes them. Anything in use, such as
-//! an image with a shared lock or a build directory, is skipped with a message. A dry run takes the same code
-//! path but only prints. Symlinks are never followed.
+//! The `select` module chooses the directories to remove, and the `remove` module locks and deletes them.
+//! Anything in use, such as the image of a running command or the directory of a running build, is skipped
+//! with a message. A dry run takes the same code path but only prints the paths. Symlinks are never followed.
 //!
 //! | Exit code | Meaning |
 //! |---|---|
@@ -35,7 +35,8 @@ pub use remove::remove_trees;
 use remove::StorageCleaner;
 use select::{entries, PathRemovalCandidate};
 
-/// Exit code when `--global` cannot be used.
+/// Exit code when `--global` is given without a storage directory, or with an action that does not support
+/// `--global`.
 const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
 /// Exit code when a removal fails.
 const EXIT_REMOVAL_FAILED: u8 = 3;
@@ -47,8 +48,8 @@ pub enum StorageCleanupCategory {
     Tmp,
     /// `--old`: images that no symlink in `.vagga` points to.
     Old,
-    /// `--unused`: images that do not match the current configuration or, with `--at-least`, images not used
-    /// for that long.
+    /// `--unused`: images that do not match the current configuration. With `--at-least`, selects the images
+    /// that have not been used for the given duration instead.
     Unused,
     /// `--transient`: writable container copies whose command has exited.
     Transient,
@@ -58,8 +59,8 @@ pub enum StorageCleanupCategory {
     UnusedVolumes,
     /// `--cache`: cached packages and downloads not used for the `--at-least` duration (30 days by default).
     Cache,
-    /// `--layers`: build layers that no image uses or, with `--at-least` or `--max-size`, layers that exceed
-    /// that limit.
+    /// `--layers`: cached build layers that no image uses. With `--at-least` or `--max-size`, selects layers
+    /// by idle time or by total size instead.
     Layers,
     /// `--everything`: the project's storage directory and `.vagga`.
     Everything,
@@ -129,7 +130,8 @@ impl StorageCleanupOptions {
     }
 }
 
-/// Runs the requested clean actions. The module documentation lists the exit codes of the errors.
+/// Runs the requested `vagga _clean` actions. Errors have exit code 2 for an unsupported `--global`, 3 for a
+/// failed removal and 122 for an invalid command line.
 pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<(), VaggaError> {
     options.validate()?;
     let remover = StorageCleaner {
@@ -185,7 +187,7 @@ fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaE
             return Ok(None);
         }
     }
-    // Ignore `cache-dir`, so that a missing cache directory does not prevent cleaning.
+    // Ignore the `cache-dir` setting, so that a missing cache directory does not prevent cleaning.
     let mut project = project.clone();
     project.settings.cache_dir = None;
     ProjectStorage::open(&project).map(Some)
@@ -203,7 +205,7 @@ fn clean_project(
     let volumes = storage.base.join(".volumes");
     let chosen = match action {
         StorageCleanupCategory::Everything => return everything::remove_project(storage, remover),
-        // The cache does not belong to a project, so the caller handles it.
+        // The download cache does not belong to a single project, so the calling function cleans it.
         StorageCleanupCategory::Cache => return Ok(()),
         StorageCleanupCategory::Layers => {
             return layers::remove(storage, options.layer_rule(), &BTreeSet::new(), remover)
@@ -270,8 +272,9 @@ fn remove_unused(
     let names = images
         .iter()
         .filter_map(|image| Some(image.path.file_name()?.to_string_lossy().into_owned()));
-    // A dry run does not delete the images, so treat them as deleted in order to list the layers that would
-    // be freed. A real run must not do that, because it keeps the images that are in use.
+    // A dry run does not delete the images. Treat them as deleted anyway, in order to list the layers that
+    // would be freed. A real run must look at the images that actually remain, because it skips images that
+    // are in use.
     let excluded_images = if remover.dry_run {
         names.collect()
     } else {
@@ -324,8 +327,8 @@ fn clean_all_projects(
     Ok(())
 }
 
-/// Returns the storage of another project in the storage directory. That project's `.vagga` directory is
-/// unknown and not needed.
+/// Returns a `ProjectStorage` for another project whose data is in `base`, a subdirectory of the shared
+/// storage directory. That project's `.vagga` directory is unknown and not needed.
 fn other_project_storage(base: PathBuf) -> ProjectStorage {
     ProjectStorage {
         vagga_dir: base.clone(),

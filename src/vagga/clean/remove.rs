@@ -1,8 +1,9 @@
 //! Removes the directories selected for cleaning. Each one is locked, renamed so that it cannot be mistaken
 //! for a complete image, and then deleted.
 //!
-//! Container trees contain files owned by subordinate IDs. Unless vagga runs as root, they are deleted by a
-//! child process in a user namespace with the largest available ID mapping.
+//! Image directories contain files that belong to the user's subordinate UIDs and GIDs (see `/etc/subuid`).
+//! Unless vagga runs as root, these files are deleted by a child process in a user namespace that maps all
+//! available IDs.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -38,7 +39,7 @@ pub struct StorageCleaner {
 }
 
 impl StorageCleaner {
-    /// Removes every candidate that is not in use. Candidates in use are reported and kept.
+    /// Removes every path in `candidates` that is not in use. Paths that are in use are reported and kept.
     pub fn remove(
         &self,
         storage: &ProjectStorage,
@@ -118,7 +119,7 @@ impl StorageCleaner {
     }
 }
 
-/// Prints the dry-run message for `path`. Its format is documented for users.
+/// Prints the dry-run message for `path`. The format of the message is part of the user documentation.
 fn would_remove(path: &Path) {
     let _ = print(&format!("Would remove {path:?}\n"));
 }
@@ -173,7 +174,8 @@ fn unlink(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Calls `remove` while holding `locks`, whose files may be inside the removed trees, and returns the locks.
+/// Calls `remove` while holding `locks`, and returns the locks. The lock files may be inside the directories
+/// that `remove` deletes.
 ///
 /// On a network file system, a deleted file that is still open stays in its directory under another name, so
 /// the directory cannot be removed. If `remove` fails, this function therefore releases the locks, calls
@@ -191,7 +193,8 @@ pub fn remove_while_locked<T>(
     }
 }
 
-/// Removes directory trees regardless of which subordinate IDs own their files. Missing paths are ignored.
+/// Removes directory trees, including files that belong to the user's subordinate UIDs and GIDs. Missing
+/// paths are ignored.
 pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
     if paths.is_empty() {
         return Ok(());
@@ -215,8 +218,8 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
             drop((go_read, report_write));
             supervise_removal(&maps, &child, File::from(go), File::from(report))
         }
-        // A user namespace cannot be created, so remove the files directly. Without user namespaces, this
-        // user cannot have built files owned by subordinate IDs.
+        // A user namespace cannot be created, so remove the files directly. Without user namespaces, the user
+        // cannot have created any files that belong to subordinate IDs.
         Err(e) => remove_directly(paths).map_err(|remove_error| {
             let failure = removal_failure(remove_error.to_string());
             match hint_for(ContainerSetupStage::Clone, &e) {
@@ -227,7 +230,8 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), VaggaError> {
     }
 }
 
-/// Writes the child's ID mappings, signals it to start and waits for its result.
+/// Writes the UID and GID maps of the child process that removes files. Then signals the child to start, and
+/// waits for its result.
 fn supervise_removal(
     maps: &ContainerIdMaps,
     child: &ChildProcess,
@@ -259,7 +263,8 @@ fn supervise_removal(
     }
 }
 
-/// Removes `paths` from inside the new user namespace. Returns the child's exit code.
+/// Removes `paths`. Runs in a child process inside a new user namespace, and returns the exit code for that
+/// process.
 fn remove_in_child(paths: &[PathBuf], mut go: File, mut report: File) -> i32 {
     let result = process::set_parent_death_signal(libc::SIGKILL)
         .and_then(|()| go.read_exact(&mut [0]))

@@ -92,8 +92,9 @@ pub fn temporary(entries: &[StorageDirEntry]) -> Vec<PathRemovalCandidate> {
         .collect()
 }
 
-/// Returns a removal candidate for `entry` that is protected by the lock file `NAME.lock` next to it. A
-/// `.old` directory is also protected by the lock of the build that replaces it.
+/// Returns a removal candidate for `entry` that is protected by the sibling lock file `NAME.lock`. A
+/// directory named `X.old` is also protected by `X.lock`, the lock of the build that is replacing the
+/// directory.
 fn with_lock_files(entry: &StorageDirEntry, name: &str) -> PathRemovalCandidate {
     let mut locks = vec![entry.path.with_file_name(format!("{name}.lock"))];
     if let Some(building) = name.strip_suffix(".old") {
@@ -115,7 +116,7 @@ fn images(entries: &[StorageDirEntry]) -> impl Iterator<Item = (&StorageDirEntry
     })
 }
 
-/// Returns a candidate for a directory that running commands lock while they use it.
+/// Returns a removal candidate for a directory that running commands lock while they use it.
 fn with_usage_lock(entry: &StorageDirEntry) -> PathRemovalCandidate {
     PathRemovalCandidate {
         has_usage_lock: true,
@@ -123,7 +124,8 @@ fn with_usage_lock(entry: &StorageDirEntry) -> PathRemovalCandidate {
     }
 }
 
-/// Selects the images that no symlink points to.
+/// Selects the images that no symlink in `.vagga` points to. `linked` holds the directory names of the images
+/// that have such a symlink.
 pub fn old(entries: &[StorageDirEntry], linked: &BTreeSet<OsString>) -> Vec<PathRemovalCandidate> {
     images(entries)
         .filter(|(e, _, _)| !e.path.file_name().is_some_and(|name| linked.contains(name)))
@@ -140,7 +142,8 @@ pub enum CurrentContainerVersion {
     Unknown,
 }
 
-/// Selects the images whose container is not in the configuration or has a different current version.
+/// Selects outdated images. An image is outdated if its container is no longer in the configuration, or if
+/// the container's current version hash differs from the image's.
 pub fn unused(
     entries: &[StorageDirEntry],
     current_versions: &BTreeMap<String, CurrentContainerVersion>,

@@ -1,4 +1,5 @@
-//! Tests of the pure selectors, followed by tests of complete `_clean` runs in temporary directories.
+//! Tests of the functions that select directories for removal, followed by tests of complete `vagga _clean`
+//! runs in temporary directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -155,7 +156,7 @@ fn leaves_unbuilt_project_unchanged() {
     assert_eq!(fs::read_dir(&p.root).unwrap().count(), 0);
 }
 
-/// Creates a project with one linked image, one old image and the leftovers of a failed build.
+/// Creates a project with one current image, one old image and the leftovers of a failed build.
 fn built_project(t: &StorageTestDir, settings: VaggaSettings) -> (VaggaProject, ProjectStorage) {
     let p = project(t, settings);
     let s = ProjectStorage::open(&p).unwrap();

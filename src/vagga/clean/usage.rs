@@ -90,8 +90,8 @@ pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the commands and services that get persistent volumes for the `VOLUME` paths of their images. Uses
-/// only the configuration, because the images may have been removed.
+/// Returns the commands and services that get persistent volumes for the `VOLUME` paths that their images
+/// declare. Reads only the configuration, because the images may have been removed.
 pub fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
     let runs_image = |info: &ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Image(_));
     let mut owners = Vec::new();

@@ -14,14 +14,15 @@ use crate::vagga::run::UserCommandArguments;
 pub enum ProjectCommandCliAction {
     /// Print this help text and exit with code 0.
     Help(String),
-    /// Run the command. The options of a service group may override the build mode.
+    /// Run the command with these arguments. The second field is set if a service group's option, such as
+    /// `--no-build`, overrides whether containers are built.
     Run(UserCommandArguments, Option<ContainerRebuildPolicy>),
 }
 
-/// Parses the arguments of the command `name`.
+/// Parses the arguments of the project command `name`.
 ///
-/// Fails with exit code 121 if they do not match the command's `options`, and with 122 for other usage
-/// errors.
+/// Fails with exit code 121 if the arguments do not match the docopt text in the command's `options` key.
+/// Other usage errors have exit code 122.
 pub fn parse_arguments(
     name: &str,
     command: &ProjectCommandConfig,
@@ -126,7 +127,7 @@ fn parse_with_flags(
     }
 }
 
-/// Wraps a message that the parser has already formatted in a usage error.
+/// Creates a usage error from `text`, a message that the argument parser has already formatted.
 pub fn usage_error(text: String) -> VaggaError {
     VaggaError::usage(text.trim_end())
 }

@@ -14,11 +14,11 @@ use crate::vagga::options::VaggaGlobalOptions;
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
 pub enum BuiltinCommandHandler {
-    /// Requires a project. Configuration errors are reported before command-line errors.
+    /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
     Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
-    /// Does not require a project.
+    /// A handler that also works outside a vagga project.
     Standalone(fn(&ParsedVaggaArgs) -> Result<u8, VaggaError>),
-    /// Parses its own arguments, including `--help`.
+    /// A handler that parses its own arguments, including `--help`.
     RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
 }
 
@@ -40,7 +40,8 @@ pub struct BuiltinCommand {
     pub stops_at_positional: bool,
     /// Whether all arguments except a leading `--help` are ignored.
     pub ignores_arguments: bool,
-    /// Whether shell completion offers the command as soon as `_` is typed. Otherwise, a letter must follow.
+    /// Whether shell completion offers the command as soon as the user types `_`. Other built-in commands are
+    /// offered only after a letter follows the underscore.
     pub is_common: bool,
     /// Whether a project command with the same name takes precedence over this built-in command. The project
     /// may have defined its command before vagga added the built-in one.
@@ -68,8 +69,8 @@ impl BuiltinCommand {
         }
     }
 
-    /// Lets a project command with the same name take precedence, because earlier releases did not reserve
-    /// the name.
+    /// Lets a project command with the same name take precedence over this built-in command. Used for names
+    /// that earlier vagga releases did not reserve.
     pub const fn overridable(self) -> BuiltinCommand {
         BuiltinCommand {
             is_overridable: true,
@@ -121,7 +122,8 @@ impl BuiltinCommand {
         commands::ALL.iter().find(|b| b.name == name)
     }
 
-    /// Converts this definition to the generic command description that the shared CLI code uses.
+    /// Converts this built-in command to the subcommand description that the command-line parser shared by
+    /// all tools uses.
     pub const fn command(&self) -> CliSubcommandSpec<VaggaCliOptionId> {
         CliSubcommandSpec {
             name: self.name,
@@ -171,7 +173,7 @@ impl BuiltinCommand {
         self.with_grammar(|grammar| grammar.help()) + "\nExamples:\n" + &examples
     }
 
-    /// Returns a usage error for a problem that the parser cannot detect.
+    /// Returns a usage error for a problem that the argument parser cannot detect.
     pub fn usage_failure(&self, message: &str) -> VaggaError {
         usage_error(self.with_grammar(|grammar| grammar.usage_error(message)))
     }

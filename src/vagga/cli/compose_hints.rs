@@ -7,7 +7,8 @@ pub const DETACH: &str =
     "vagga has no detached mode; append `> vagga.log 2>&1 &` to run the group in the background, \
                           then use `vagga _ps`, `vagga _logs` and `vagga _stop`";
 
-/// Returns a hint with vagga's equivalent of a Docker Compose command that the project does not define.
+/// Returns a hint that names vagga's equivalent of the Docker Compose command `command_name`. Used when the
+/// project defines no command with that name.
 pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String> {
     let hint = match command_name {
         "up" | "start" => return Some(for_up(config)),

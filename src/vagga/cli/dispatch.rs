@@ -59,7 +59,8 @@ pub fn current_dir() -> Result<PathBuf, VaggaError> {
     })
 }
 
-/// Handles an invocation through a command's symlink. All arguments are passed to that command.
+/// Runs a project command when vagga is invoked through a symlink with that command's `symlink-name`. All
+/// arguments are passed to the command.
 fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
     let project = project()?;
     if !project.settings.run_symlinks_as_commands {
@@ -87,7 +88,8 @@ fn symlink_name(command: &crate::vagga::config::ProjectCommandConfig) -> Option<
     command.common().symlink_name.as_deref()
 }
 
-/// Handles a normal invocation as `vagga`.
+/// Parses and runs the command line when the program is invoked as `vagga` and not through a command's
+/// symlink.
 fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
     let outcome = match invocation::utf8_args(args.into_iter()) {
         Ok(args) => VaggaCommandLineGrammar::GLOBAL.parse(&args),
@@ -165,8 +167,8 @@ pub fn checked_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
     Ok(project)
 }
 
-/// Returns the project that `_clean --everything` cleans. If the nearest project has images but its
-/// configuration file was deleted, returns that project and not an enclosing one.
+/// Returns the project that `_clean --everything` cleans. If the nearest project directory has images but its
+/// configuration file was deleted, returns that project and not a project in a parent directory.
 pub fn project_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let Some(project) = load_orphaned_project(&current_dir()?, &env_var)? else {
         return checked_project(globals);

@@ -25,7 +25,8 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
     }
 }
 
-/// Returns the build mode selected by the last build mode flag, if any.
+/// Returns the build mode that the last flag such as `--no-build` or `--no-version-check` selects, if there
+/// is such a flag.
 pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<ContainerRebuildPolicy> {
     let modes = [
         (NO_IMAGE_DOWNLOAD, ContainerRebuildPolicy::NoImageDownload),
@@ -41,7 +42,8 @@ pub fn build_mode(parsed: &ParsedVaggaArgs) -> Option<ContainerRebuildPolicy> {
     parsed.options.iter().rev().find_map(|(key, _)| mode(*key))
 }
 
-/// Returns `globals` with the build mode overridden by a built-in command's own flags.
+/// Returns a copy of `globals` in which flags such as `--no-build` that follow a built-in command's name
+/// override the global build mode.
 pub fn with_build_mode(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
     VaggaGlobalOptions {
         build_mode: build_mode(parsed).unwrap_or(globals.build_mode),

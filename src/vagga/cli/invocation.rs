@@ -1,4 +1,4 @@
-//! Detects whether vagga was invoked as `vagga` or through a command's symlink.
+//! Detects whether vagga was invoked as `vagga` or through a symlink that stands for a project command.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -30,8 +30,8 @@ pub struct CommandListOptions {
     pub verbose: bool,
 }
 
-/// Returns the list that `vagga` prints without arguments. It has one section per group, starting with the
-/// ungrouped commands.
+/// Returns the list of commands that `vagga` prints when run without arguments. The list has one section for
+/// each value of the commands' `group` key, and starts with the commands that have no group.
 pub fn overview(config: &ProjectConfig) -> String {
     let mut sections: Vec<(&str, String)> = vec![(UNGROUPED_HEADING, String::new())];
     for (name, command) in config.commands.iter().filter(|(n, _)| !names::is_hidden(n)) {

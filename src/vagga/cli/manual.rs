@@ -1,11 +1,12 @@
-//! Generates the vagga(1) man page from the command table. View it with `vagga _man | man -l -`.
+//! Generates the vagga(1) man page from the definitions of vagga's options and built-in commands. View it
+//! with `vagga _man | man -l -`.
 
 use super::commands;
 use super::table::{SUPERVISE, TOOL};
 use crate::cli::manual::{self, flag};
 use crate::cli::ManPageContent;
 
-/// The parts of the man page that are not generated from the command table.
+/// The parts of the man page that are not generated from the definitions of options and built-in commands.
 pub const MANUAL: ManPageContent = ManPageContent {
     section: 1,
     description: &[
@@ -78,8 +79,9 @@ pub fn page() -> String {
     text + ".fi\n"
 }
 
-/// Returns Markdown table rows for the command-line reference. The rows describe built-in commands and their
-/// options. `names` is a space-separated list of commands, or `before` for the global options.
+/// Returns Markdown table rows for the command-line reference in the manual. The rows describe built-in
+/// commands and their options. `names` is a space-separated list of command names. The special value `before`
+/// selects the global options, which precede the command name.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference(names: &str) -> String {
     use super::builtin::BuiltinCommand;

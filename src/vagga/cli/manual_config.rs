@@ -97,7 +97,8 @@ fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
         escape(variant.tag),
         escape(variant.doc)
     );
-    // Services accept the keys of commands and some additional ones.
+    // Among the top-level variants, list the keys only for `!Command`. Services accept the keys of commands
+    // and some additional ones.
     if let (ConfigValueSchema::Structure(structure), true) =
         (&variant.kind, depth > 0 || variant.tag == "Command")
     {
@@ -107,8 +108,9 @@ fn write_nested_tag(text: &mut String, variant: &YamlTagSchema, depth: u8) {
     }
 }
 
-/// Returns the structure or tagged type that the man page describes below a configuration key of type `kind`.
-/// Returns `None` if there is no such type or if it has its own section.
+/// Returns the nested structure or YAML-tagged type whose keys the man page lists under a configuration key
+/// of type `kind`. Returns `None` if there is no nested type, or if that type has its own section in the man
+/// page.
 fn nested_kind(kind: &'static ConfigValueSchema) -> Option<&'static ConfigValueSchema> {
     let with_own_section = [
         &SetupStep::KIND,
@@ -145,7 +147,7 @@ fn same_structure(a: &ConfigStructSchema, b: &ConfigValueSchema) -> bool {
 }
 
 /// Returns the text that the man page prints after a key's type: the default value or ", required". Returns
-/// an empty string if the default is the usual one for the type.
+/// an empty string if the key's default is the implicit default of its type.
 fn default_suffix(key: &ConfigKeySchema) -> String {
     match (&key.default, reference::describe_default(key)) {
         (ConfigKeyDefault::Required, _) => ", required".into(),

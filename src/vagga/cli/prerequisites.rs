@@ -1,5 +1,5 @@
-//! Plans the execution of a command line: adds prerequisites before the requested commands and determines the
-//! required containers.
+//! Plans which project commands to run. Inserts prerequisite commands before the commands that the user
+//! requested, and determines the containers that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,7 +20,8 @@ pub struct ProjectCommandInvocation {
     pub arguments: UserCommandArguments,
 }
 
-/// Inserts prerequisites and the init commands of missing volumes before the requested commands, depth first.
+/// Inserts prerequisite commands before the requested commands, depth first. Also inserts the `init-command`
+/// of each persistent volume that does not exist yet.
 ///
 /// Each added command appears once. The requested commands keep their order and may repeat. Cycles are
 /// broken. `is_missing` returns true for a persistent volume that does not exist yet.
@@ -50,7 +51,8 @@ const MAX_DEPTH: usize = 1000;
 struct PrerequisiteExpander<'a> {
     config: &'a ProjectConfig,
     is_missing: &'a dyn Fn(&str) -> bool,
-    /// Commands that were requested or already added, and must not be added again.
+    /// Commands that the user requested or that were already added as prerequisites. They must not be added
+    /// again.
     visited: BTreeSet<String>,
     tasks: Vec<ProjectCommandInvocation>,
 }
@@ -110,7 +112,8 @@ impl PrerequisiteExpander<'_> {
     }
 }
 
-/// Returns the arguments of a command that is invoked without any, including the defaults from its `options`.
+/// Returns the argument values for the command `name` when it is invoked without arguments. They include the
+/// defaults from the docopt text in its `options` key.
 pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserCommandArguments, VaggaError> {
     use super::arguments::{parse_arguments, ProjectCommandCliAction};
     let (name, command) = names::find(config, name)?;
@@ -168,8 +171,8 @@ fn prerequisites<'a>(command: &'a ProjectCommandConfig, arguments: &UserCommandA
 
 /// Returns the names of the direct and transitive prerequisites of `task`.
 ///
-/// Commands that were requested together count as prerequisites of each other, as in `vagga -m services
-/// test`.
+/// Commands that the user requested on the same command line count as prerequisites of each other, as
+/// `services` and `test` do in `vagga -m services test`.
 pub fn all_prerequisites<'a>(
     config: &'a ProjectConfig,
     task: &'a ProjectCommandInvocation,
@@ -192,7 +195,8 @@ pub fn all_prerequisites<'a>(
     visited
 }
 
-/// Returns the volumes of a command or service. Its own volumes override its container's volumes.
+/// Returns the volumes of a command or service. Volumes that the command or service defines override those of
+/// its container.
 fn volumes<'a>(
     config: &'a ProjectConfig,
     info: &'a ContainerCommandConfig,

@@ -96,15 +96,15 @@ struct CommandSequenceRunner<'a> {
     project: &'a VaggaProject,
     storage: &'a ProjectStorage,
     globals: &'a VaggaGlobalOptions,
-    /// The commands that the user requested. All other tasks are their prerequisites.
+    /// The commands that the user requested. All other commands in the sequence are prerequisites of these.
     requested_names: Vec<String>,
     /// Persistent volumes that were not yet initialized when the sequence started.
     missing_volumes: BTreeSet<String>,
 }
 
 impl CommandSequenceRunner<'_> {
-    /// Runs `tasks` in order. Service groups keep running in the background until the end, and are then
-    /// stopped in reverse order.
+    /// Runs `tasks` in order. Prerequisite service groups keep running in the background until the last task
+    /// has finished, and are then stopped in reverse order.
     fn run(&self, tasks: &[ProjectCommandInvocation]) -> Result<u8, VaggaError> {
         let mut running = Vec::new();
         let status = self.run_tasks(tasks, &mut running);
@@ -171,8 +171,8 @@ impl CommandSequenceRunner<'_> {
         }
     }
 
-    /// Returns true if `task` is no longer needed. That is the case if it was added to initialize volumes,
-    /// and another process has initialized them in the meantime.
+    /// Returns true if `task` is no longer needed. That is the case if `task` was added only to initialize
+    /// volumes, and another process has initialized those volumes in the meantime.
     fn is_obsolete_init(&self, task: &ProjectCommandInvocation) -> Result<bool, VaggaError> {
         if self.requested_names.contains(&task.name) {
             return Ok(false);
@@ -218,7 +218,7 @@ pub fn in_container(
     )
 }
 
-/// Brings `containers` up to date, in order.
+/// Builds or downloads the image of each of `containers` that is out of date, in order.
 fn ensure_containers(
     project: &VaggaProject,
     storage: &ProjectStorage,

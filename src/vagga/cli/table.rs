@@ -5,8 +5,8 @@ use super::commands::ALL;
 use super::manual::MANUAL;
 use crate::cli::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
-/// Identifies an option by its first name. Only [`flag`] creates a key, so code can look up only options that
-/// exist.
+/// Identifies a command-line option by its first name. Only [`flag`] creates these IDs, so code can look up
+/// only options that exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VaggaCliOptionId(&'static str);
 
@@ -46,7 +46,8 @@ pub const ONLY: VaggaCliOptionSpec =
 pub const EXCLUDE: VaggaCliOptionSpec =
     flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
 
-/// The options of a service group that does not define its own `options`.
+/// The command-line options of a service group (`!Supervise` command) that does not define its own in the
+/// `options` key.
 pub const SUPERVISE: &[VaggaCliOptionSpec] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
 
 pub const VERSION: VaggaCliOptionSpec = flag(&["-V", "--version"], "Show the version and exit");

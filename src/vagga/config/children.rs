@@ -82,8 +82,8 @@ pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<Socke
     (address.port() > 0).then(|| vec![address])
 }
 
-/// Finds a cycle in the `after` dependencies and returns its services, with the first repeated at the end.
-/// The search is iterative.
+/// Finds a cycle in the `after` dependencies and returns the names of the services in the cycle. The first
+/// name is repeated at the end. The search does not use recursion.
 fn find_dependency_cycle(children: &BTreeMap<String, ServiceCommandConfig>) -> Option<Vec<&str>> {
     let after = |name: &str| children.get(name).map_or(&[][..], |c| &c.info().after);
     let mut finished: Vec<&str> = Vec::new();

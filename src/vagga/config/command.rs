@@ -35,13 +35,13 @@ keys! {
     }
 }
 
-/// The keys of `CommonCommandOptions` in two groups. Every command accepts the first group. The second group
-/// is the `options` key, which services do not accept.
+/// The keys of `CommonCommandOptions`, split into two lists. Every command and service accepts the first
+/// list. The second list holds the `options` key, which services do not accept.
 const COMMON_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(CommonCommandOptions::KEYS, "options");
 /// The keys of `ContainerCommandConfig`, split into general process keys and service-only keys.
 const PROCESS_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(ContainerCommandConfig::KEYS, "after");
-/// The service-only keys in two groups. Every service accepts the first group. The second group is the
-/// `network` key, which a `!BridgeCommand` does not accept.
+/// The keys that only services accept, split into two lists. Every service accepts the first list. The second
+/// list holds the `network` key, which a `!BridgeCommand` service does not accept.
 const SERVICE_KEYS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(PROCESS_KEYS.1, "network");
 
 const COMMAND: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
@@ -94,7 +94,8 @@ keys! {
     }
 }
 
-/// Schema of `run` for a process in a container, which also accepts `!Image`.
+/// Schema of the `run` key for a process in a container. In addition to a script or an argument list, the key
+/// accepts `!Image`.
 const RUN: ConfigValueSchema = ConfigValueSchema::Or(
     &CommandScriptOrArgv::KIND,
     &[YamlTagSchema {
@@ -161,7 +162,7 @@ keys! {
     }
 }
 
-/// Schema of a command's user or group ID. The upper limit comes from the configuration language.
+/// Schema of a command's user or group ID. The upper limit is part of the `vagga.yaml` format.
 const ID: ConfigValueSchema = ConfigValueSchema::Number { min: 0, max: 1 << 30 };
 const IDS: ConfigValueSchema = ConfigValueSchema::List(&ID);
 

@@ -10,7 +10,7 @@ use super::volume::VaggaVolumeConfig;
 use crate::config::keys::keys;
 use crate::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
 
-/// The default ID range, 0 to 65535.
+/// The default range of user and group IDs in a container, 0 to 65535.
 const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);
 const ABSOLUTE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
 
@@ -51,7 +51,8 @@ keys! {
 }
 
 impl VaggaContainerConfig {
-    /// Returns `true` if the image keeps only `data_dirs`, in which case it normally cannot run commands.
+    /// Returns `true` if the container sets `data_dirs`. Its image then contains only those directories and
+    /// normally cannot run commands.
     pub fn is_data_container(&self) -> bool {
         !self.data_dirs.is_empty()
     }

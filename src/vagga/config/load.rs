@@ -1,4 +1,5 @@
-//! Loads a project's configuration by merging the main file, local files and mixins in order of precedence.
+//! Loads a project's configuration by merging the main file, the files local to this checkout and their
+//! mixins (included files), in order of precedence.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,22 +16,22 @@ use crate::sys::path::is_escape_error;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{exit, VaggaError};
 
-/// Maximum number of configuration files that can be loaded through mixins.
+/// Maximum number of configuration files that can be included through the `mixins` key.
 const MAX_MIXINS: usize = 200;
 
 /// The file in which each command and each container is defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DefinitionFilesByName {
-    /// Defining file by command name.
+    /// The file that defines each command, keyed by command name.
     pub commands: BTreeMap<String, PathBuf>,
-    /// Defining file by container name.
+    /// The file that defines each container, keyed by container name.
     pub containers: BTreeMap<String, PathBuf>,
 }
 
 /// Finds the project that contains the absolute path `cwd` and loads its configuration and settings. `env`
 /// looks up environment variables. Warnings are logged.
 ///
-/// If a file is invalid, the error has exit code 126 and lists all problems of the first such file.
+/// If any file is invalid, the error has exit code 126 and lists all problems of the first invalid file.
 pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
     let files = lookup::find(cwd)?;
     let (mut config, origins) = read_all(&files)?;
@@ -66,7 +67,8 @@ pub fn load_orphaned_project(
     }))
 }
 
-/// Decodes a single configuration file and checks `minimum-vagga`. Does not load the file's mixins.
+/// Decodes a single configuration file and checks that this vagga satisfies the file's `minimum-vagga`
+/// version. Does not load the files listed under `mixins`.
 pub fn load_file(mut document: YamlDocument) -> Result<ProjectConfig, ConfigDiagnosticList> {
     let minimum_version = document
         .scalar("minimum_vagga")
@@ -105,7 +107,8 @@ fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionFile
 #[derive(Debug)]
 pub struct InvalidConfigFile {
     pub path: PathBuf,
-    /// All problems in the file. If a mixin requires a newer vagga, only that problem is listed.
+    /// All problems in the file. If the file is a mixin (included file) that requires a newer vagga, only
+    /// that problem is listed.
     pub problems: ConfigDiagnosticList,
 }
 
@@ -118,8 +121,8 @@ pub struct LoadedProjectConfig {
     pub origins: DefinitionFilesByName,
     /// Files that failed to load.
     pub invalid_files: Vec<InvalidConfigFile>,
-    /// Errors for `mixins` entries that were rejected before the mixin was read. Each error has the path of
-    /// the file that contains the entry.
+    /// Errors for `mixins` entries that were rejected before the included file was read. Each error has the
+    /// path of the file that contains the entry.
     pub rejected_mixins: Vec<InvalidConfigFile>,
 }
 
@@ -157,8 +160,8 @@ pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedProjectCon
 
 /// Reads the configuration file at `path`.
 ///
-/// Mixins must stay inside the project. The main and local configuration files may be symlinks to any
-/// location, because their names are fixed and are not taken from a project file.
+/// Files included through `mixins` must be inside the project. The main and local configuration files may be
+/// symlinks to any location, because their names are fixed and are not taken from a project file.
 pub fn read_document(files: &ProjectConfigFiles, path: &Path) -> YamlDocument {
     let is_top_level = files
         .main
@@ -182,7 +185,7 @@ struct ConfigMerger<'a> {
 }
 
 impl ConfigMerger<'_> {
-    /// Merges `config`, then recursively merges its mixins in reverse order.
+    /// Merges `config`, then recursively merges the files listed in its `mixins` key, in reverse order.
     fn add(&mut self, path: &Path, config: ProjectConfig) {
         let LoadedProjectConfig {
             config: all, origins, ..
@@ -207,8 +210,8 @@ impl ConfigMerger<'_> {
                 continue;
             };
             let file = base.join(relative);
-            // A file that was already read has higher precedence and cannot add anything here. Skipping it
-            // also breaks mixin cycles.
+            // Skip a file that was already read, because its definitions were merged earlier with higher
+            // precedence. Skipping such files also breaks include cycles.
             if !self.visited.insert(file.clone()) {
                 continue;
             }
@@ -230,7 +233,7 @@ impl ConfigMerger<'_> {
         }
     }
 
-    /// Records that the mixin at `index` in the file `path` was rejected.
+    /// Records that the entry at `index` in the `mixins` list of the file `path` was rejected.
     fn reject_mixin(&mut self, path: &Path, index: usize, text: String) {
         let document = read_document(self.files, path);
         let keys = ["mixins".to_string(), index.to_string()];

@@ -9,8 +9,8 @@ const MAIN_FILES: [&str; 2] = [".vagga/vagga.yaml", "vagga.yaml"];
 /// Configuration files that are local to one checkout, highest precedence first.
 const LOCAL_FILES: [&str; 3] = [".vagga/local.yaml", ".vagga.local.yaml", "vagga.local.yaml"];
 
-/// Paths that show that vagga has built in a project: the image directory and the symlink to external
-/// storage.
+/// Paths whose existence shows that vagga has built images in a project: the image directory, and the symlink
+/// to storage outside the project.
 const BUILD_MARKERS: [&str; 2] = [".vagga/.roots", ".vagga/.lnk"];
 
 /// Returns the nearest ancestor of `cwd` that has images but no configuration. Returns `None` if a
@@ -70,8 +70,8 @@ pub fn find(cwd: &Path) -> Result<ProjectConfigFiles, VaggaError> {
         let main = MAIN_FILES.iter().find_map(existing);
         let local: Vec<PathBuf> = LOCAL_FILES.iter().filter_map(existing).collect();
         if main.is_some() || !local.is_empty() {
-            // Checking a file name costs a system call on every start of vagga. Check only the local
-            // configuration files that are next to `vagga.yaml`.
+            // Each check for a misspelled `.yml` file costs a system call on every start of vagga. Therefore,
+            // check only the local configuration files in the project root and not the one in `.vagga`.
             warn_about_yml_files(dir, LOCAL_FILES.get(1..).unwrap_or_default());
             return Ok(ProjectConfigFiles {
                 root: dir.to_path_buf(),

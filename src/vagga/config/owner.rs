@@ -1,5 +1,5 @@
 //! Checks who owns the project. Root may run vagga only if root owns the project directory and its
-//! configuration files. Other users get a warning in a project that they do not own.
+//! configuration files. Other users only get a warning if they do not own the project.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,8 +40,8 @@ pub fn check(project: &VaggaProject) -> Result<(), VaggaError> {
     Ok(())
 }
 
-/// Returns the owner of `file` or of its symlink target, if that owner is not root. A file that was deleted
-/// after it was read yields `None`.
+/// Returns the UID that owns `file` or its symlink target, if that UID is not root. Returns `None` if the
+/// file has been deleted since vagga read it.
 fn non_root_owner(file: &Path) -> Option<u32> {
     let metadata = fs::symlink_metadata(file).ok()?;
     let owner = match metadata.uid() {

@@ -38,7 +38,8 @@ fn contents(marker: &str) -> [String; 3] {
     ]
 }
 
-/// Returns the YAML template for a value of `kind` if it can hold a path or a list of paths.
+/// Returns a YAML template for a value of the schema type `kind`, if that type can hold a path or a list of
+/// paths.
 fn path_template(kind: &ConfigValueSchema) -> Option<&'static str> {
     match kind {
         ConfigValueSchema::Path(_) | ConfigValueSchema::PathDefault(_) | ConfigValueSchema::Text => {
@@ -100,7 +101,8 @@ fn samples(step: &YamlTagSchema) -> Vec<(String, String, bool)> {
         .collect()
 }
 
-/// Returns the key name and step YAML for every valid combination of a path key and a path notation.
+/// Returns the key name and the YAML of a build step for every valid combination of a key that holds a path
+/// and a way of writing that path.
 fn sample_steps() -> Vec<(String, String)> {
     let ConfigValueSchema::Tagged { variants, .. } = SetupStep::KIND else {
         panic!("steps have tags");
@@ -116,8 +118,8 @@ fn sample_steps() -> Vec<(String, String)> {
         });
         let before = all.len();
         all.extend(valid.map(|step| (name.clone(), step)));
-        // A key of type string may expect a container name, in which case no path is a valid sample. Require
-        // a sample only for keys that are declared as paths.
+        // A string-typed key may expect a container name, in which case no path is a valid value. Require a
+        // valid sample only for keys that the schema declares as paths.
         let sampled = all.len() > before || !is_path;
         assert!(sampled, "no path is good for {name}: {step}");
     }
@@ -172,7 +174,8 @@ fn no_step_follows_symlinks_out_of_project() {
     let lines: String = lines
         .map(|(n, (_, step))| format!("  c{n}: {{ setup: [ {step} ] }}\n"))
         .collect();
-    // Define the container `text`, because errors about undefined containers are irrelevant to this test.
+    // Define a container named `text`, so that sample steps that refer to it cause no errors about undefined
+    // containers.
     fs::write(
         project.join("vagga.yaml"),
         format!("containers:\n  text: {{ setup: [] }}\n{lines}"),
@@ -188,7 +191,8 @@ fn no_step_follows_symlinks_out_of_project() {
             "{outside:?}"
         );
     }
-    // `_check` must report each of these keys and name its container.
+    // `vagga _check` must report each key that refers to a file outside the project, and name the key's
+    // container.
     let text = crate::vagga::check::check_project(&project, &|_| None)
         .unwrap()
         .text;
@@ -246,7 +250,8 @@ const CONTAINER_PATH_KEYS: [&str; 10] = [
     ".volumes.PATH",
     ".work_dir",
 ];
-/// Keys whose paths refer to the project. `SYMLINK_CONFIG` points each of them at a symlink.
+/// Keys whose paths refer to the project. The test configuration `SYMLINK_CONFIG` sets each of these keys to
+/// the path of a symlink.
 const PROJECT_PATH_KEYS: [&str; 4] = ["!BindRO", "!BindRW", ".image_cache_keyring", ".mixins"];
 const SYMLINK_CONFIG: &str = "
 mixins: [file]

@@ -11,18 +11,19 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
-/// A loaded project. Immutable for the rest of the invocation.
+/// A loaded project. It does not change during the rest of the vagga run.
 #[derive(Debug, Clone, Default)]
 pub struct VaggaProject {
     /// Absolute path of the directory that contains `vagga.yaml` or `.vagga/`.
     pub root: PathBuf,
     /// Current directory relative to `root`. Empty in the project root.
     pub work_dir: PathBuf,
-    /// The merged configuration (main file, mixins, local files).
+    /// The configuration, merged from the main file, its mixins (included files) and the files local to this
+    /// checkout.
     pub config: ProjectConfig,
     /// The file that defines each command and container.
     pub origins: DefinitionFilesByName,
-    /// The merged settings (user, environment, project).
+    /// The settings, merged from the user's files, the environment and the project's files.
     pub settings: VaggaSettings,
 }
 

@@ -14,8 +14,8 @@ impl VaggaSettings {
     }
 }
 
-/// Matches `text` against a pattern in which `*` is the only wildcard. Backtracks only to the most recent
-/// `*`.
+/// Matches `text` against a pattern in which `*` is the only wildcard. On a mismatch, the matcher backtracks
+/// only to the most recent `*`.
 fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;

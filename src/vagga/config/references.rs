@@ -106,7 +106,8 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigValidationProblem> {
     while let Some(name) = find_cycle(&graph) {
         let text = format!("container {name:?} has a circular dependency");
         list.push(ConfigKeyPath::new("containers", name).finding(ConfigProblemSeverity::Fatal, text));
-        // Remove this container and search again, because there may be other cycles.
+        // Remove this container from the dependency graph and search again, because there may be other
+        // cycles.
         graph.remove(name);
     }
     list
@@ -126,9 +127,11 @@ fn numbered_references(container: &VaggaContainerConfig) -> impl Iterator<Item =
         .filter_map(|(n, step)| Some((n, step.container()?)))
 }
 
-/// Returns the first container on a dependency cycle, searching in order of name and build step.
+/// Returns the first container that is part of a dependency cycle. Containers are searched in name order, and
+/// their dependencies in build step order.
 ///
-/// The search is iterative, because a dependency chain can be as long as the configuration.
+/// The search does not use recursion, because a dependency chain can include every container in the
+/// configuration.
 fn find_cycle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
     let mut finished: BTreeSet<&str> = BTreeSet::new();
     for start in graph.keys() {
@@ -277,7 +280,8 @@ fn volume_findings(
     }
 }
 
-/// Returns the container processes of all commands, including the services of groups.
+/// Returns the configuration of every process that runs in a container: all top-level commands and the
+/// services of all service groups.
 pub fn processes(config: &ProjectConfig) -> impl Iterator<Item = &ContainerCommandConfig> {
     config.commands.values().flat_map(|command| match command {
         ProjectCommandConfig::Command(info) => vec![info],
@@ -292,8 +296,8 @@ pub fn volumes(config: &ProjectConfig) -> impl Iterator<Item = &VaggaVolumeConfi
     container_volumes.chain(processes(config).flat_map(|info| info.volumes.values()))
 }
 
-/// Returns the init commands of the persistent volume named `volume`. An `init-command` on one mount applies
-/// to all mounts with that name.
+/// Returns the names of the commands that initialize the persistent volume named `volume`. An `init-command`
+/// that is set on one mount of the volume applies to all of its mounts.
 pub fn init_commands<'a>(config: &'a ProjectConfig, volume: &'a str) -> impl Iterator<Item = &'a str> {
     volumes(config).filter_map(move |mount| match mount {
         VaggaVolumeConfig::Persistent(p) if p.name == volume => p.init_command.as_deref(),

@@ -32,7 +32,7 @@ pub fn command() -> ContainerCommandConfig {
     }
 }
 
-/// Returns a `!Supervise` group with the given services.
+/// Returns a `!Supervise` command (service group) with the given services.
 pub fn group<const N: usize>(children: [(&str, ContainerCommandConfig); N]) -> ServiceGroupConfig {
     let child = |(n, c): (&str, ContainerCommandConfig)| {
         (

@@ -87,7 +87,8 @@ mod tests {
         }
     }
 
-    /// Checks that every tagged variant decodes, both with all keys and with only the required keys.
+    /// Checks that every YAML-tagged variant in the schema can be decoded into its Rust type, both with all
+    /// keys and with only the required keys.
     #[test]
     fn schema_samples_decode_into_their_types() {
         let mut count = 0;
@@ -120,8 +121,8 @@ mod tests {
         assert!(count > 120, "{count}");
     }
 
-    /// Covers both kinds of `!Supervise` services. The generated samples use only the first variant of a
-    /// nested enum.
+    /// Checks that both kinds of service, `!Command` and `!BridgeCommand`, can be decoded. The generated
+    /// samples do not cover this, because they use only the first variant of a nested enum.
     #[test]
     fn both_service_kinds_decode() {
         let text =

@@ -14,11 +14,13 @@ use crate::config::schema::{
 use crate::config::value::{ConfigDecodeError, ValidatedConfigValue};
 use crate::vagga::archive::DEFAULT_MAX_UNPACKED_BYTES;
 
-/// Default for `source_date_epoch`: 2026-01-01. The date is recent so that most packaged files keep their
-/// timestamps, and fixed so that builds are reproducible.
+/// Default for the `source_date_epoch` setting, to which file timestamps in images are clamped: 2026-01-01.
+/// The date is recent so that most packaged files keep their timestamps, and fixed so that builds are
+/// reproducible.
 pub const SOURCE_DATE_EPOCH: i64 = 1_767_225_600;
 
-/// Schema of `source_date_epoch`. Some file formats store timestamps in 32 bits.
+/// Schema of the `source_date_epoch` setting. Its range is limited because some file formats store timestamps
+/// in 32 bits.
 const EPOCH: ConfigValueSchema = ConfigValueSchema::Number {
     min: 0,
     max: u32::MAX as i64,
@@ -133,16 +135,16 @@ impl Default for VaggaSettings {
     }
 }
 
-/// The settings keys in two groups. The first group is allowed in any settings file. The second group affects
-/// the host outside the project, so a project's settings files cannot set it.
+/// The settings keys, split into two lists. The first list is allowed in any settings file. The keys in the
+/// second list affect the host outside the project, so a project's settings files cannot set them.
 pub const KEY_GROUPS: (&[ConfigKeySchema], &[ConfigKeySchema]) = split(VaggaSettings::KEYS, "cache_dir");
 
-// The defaults are removed from these keys. Otherwise a settings file that omits a key would override the
-// value from another file with the default.
+// These copies of the settings keys have no default values. Otherwise, a settings file that omits a key would
+// replace the value from another file with the default.
 const GENERAL_KEYS: [ConfigKeySchema; KEY_GROUPS.0.len()] = without_defaults(KEY_GROUPS.0);
 const HOST_KEYS: [ConfigKeySchema; KEY_GROUPS.1.len()] = without_defaults(KEY_GROUPS.1);
 
-/// The `site-settings` key, which is allowed only in the user's settings.
+/// The `site-settings` key, which holds per-project overrides. It is allowed only in the user's settings.
 pub const USER_ONLY_KEYS: &[ConfigKeySchema] = &[optional(
     "site_settings",
     ConfigValueSchema::Map(

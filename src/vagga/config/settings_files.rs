@@ -22,12 +22,14 @@ const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"
 /// Environment variable that contains settings in YAML.
 const SETTINGS_ENV_VAR: &str = "VAGGA_SETTINGS";
 
-/// Keys whose values accumulate instead of replacing each other.
+/// Settings keys whose values from several sources are combined. For other keys, a later source replaces the
+/// value.
 const ACCUMULATING_KEYS: [&str; 3] = ["environ", "external_volumes", "propagate_environ"];
 
 /// Reads all settings that apply to the project in `root`.
 ///
-/// If a source is invalid, the error has exit code 126 and lists all problems of the first such source.
+/// If a settings file or `VAGGA_SETTINGS` is invalid, the error has exit code 126 and lists all problems of
+/// the first invalid source.
 pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
     let mut merged = MergedRawSettings::new();

@@ -103,13 +103,14 @@ impl DockerBuildContext {
         exclude: &[String],
     ) -> Result<CompiledFileFilter, String> {
         let prefix = source.name.to_string_lossy();
-        // An instruction's exclude patterns are relative to its source.
+        // The `--exclude` patterns of a `COPY` instruction are relative to its source path, so prepend that
+        // path.
         let extra: Vec<String> = exclude.iter().map(|line| format!("{prefix}/{line}")).collect();
         CompiledFileFilter::unless_ignored(&self.ignored, &extra, &prefix)
     }
 
-    /// Returns the context paths that match `source_pattern`, which may contain wildcards. Fails if nothing
-    /// matches or a match is outside the project.
+    /// Returns the paths in the build context that match `source_pattern`, which may contain wildcards. Fails
+    /// if nothing matches or a match is outside the project directory.
     pub fn find(
         &self,
         project: &ConfinedRootDir,
@@ -185,7 +186,7 @@ impl DockerBuildContext {
     }
 
     /// Appends the path component `part` to each path in `names`. If `part` contains wildcards, each path is
-    /// replaced by its matching entries.
+    /// replaced by the paths of the files in that directory that match `part`.
     fn expand_component(
         &self,
         project: &ConfinedRootDir,

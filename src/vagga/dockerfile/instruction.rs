@@ -26,8 +26,8 @@ pub enum DockerfileOperation {
         name: String,
         /// The default value, with variables unexpanded.
         default: Option<String>,
-        /// The value supplied by the build step, or inherited from an `ARG` of the same name before the first
-        /// `FROM`.
+        /// The value that overrides the default. It comes from the `!Dockerfile` step in vagga's
+        /// configuration, or from an `ARG` of the same name before the first `FROM`.
         #[serde(rename = "given")]
         supplied: Option<String>,
     },
@@ -49,12 +49,15 @@ pub enum DockerfileOperation {
     Entrypoint(DockerfileCommandForm),
     /// A `CMD` instruction.
     Cmd(DockerfileCommandForm),
-    /// An `ONBUILD` trigger, which runs in stages that are based on this stage.
+    /// An `ONBUILD` instruction. The wrapped instruction does not run in the current build stage, but in each
+    /// stage that is based on it.
     OnBuild(Box<DockerfileOperation>),
-    /// Declares that the build depends on the named container, and does nothing else. vagga inserts this
-    /// operation before a `RUN` instruction that mounts files from several containers.
+    /// Declares that the build depends on the named vagga container, and does nothing else. This is not a
+    /// real Dockerfile instruction. vagga inserts it before a `RUN` instruction that mounts files from
+    /// several stages or images, each of which is built as a separate container.
     Need(String),
-    /// The start of a stage that is based on another stage of the same file. It clears the `ARG` variables.
+    /// Marks the start of a build stage that is based on another stage of the same Dockerfile. It clears the
+    /// `ARG` variables.
     Stage,
 }
 
@@ -100,7 +103,8 @@ pub struct DockerfileRunMount {
 }
 
 impl DockerfileRunMount {
-    /// Returns the name of the container that a bind mount takes its files from, if any.
+    /// For a bind mount with `from=`, returns the name of the vagga container that provides the source stage
+    /// or image. Returns `None` for other mounts.
     pub fn container(&self) -> Option<&str> {
         match &self.kind {
             DockerfileMountKind::Bind { from, .. } => from.as_deref(),
@@ -254,8 +258,8 @@ fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
         [image, r#as, name] if r#as.eq_ignore_ascii_case("as") => (image, Some(name.to_ascii_lowercase())),
         _ => return Err("expected FROM IMAGE or FROM IMAGE AS NAME".into()),
     };
-    // A stage name becomes part of a container name and thus of a directory name, so it must not contain `/`
-    // or NUL.
+    // vagga builds a Dockerfile stage as a container and uses the stage name in the container's directory
+    // name. The name must therefore not contain `/` or NUL.
     if let Some(name) = name.as_ref().filter(|name| name.contains(['/', '\0'])) {
         return Err(format!(
             "invalid stage name {name:?}; use letters, digits, `-`, `_` and `.`"
@@ -465,7 +469,8 @@ fn parse_copy(
             }
             "exclude" => copy.exclude.push(value),
             "parents" => copy.parents = value != "false",
-            // `--link` only affects how layers are composed, which vagga decides itself.
+            // Ignore `COPY --link`. It only affects how image layers are composed, which vagga decides
+            // itself.
             "link" => {}
             "checksum" if is_add => {
                 let digest = value.strip_prefix("sha256:");

@@ -1,8 +1,9 @@
 //! Computes the sequence of instructions that builds one target stage of a Dockerfile, and the other stages
 //! and images that it copies from.
 //!
-//! A stage that is based on another stage includes that stage's instructions. They still run only once,
-//! because identical steps share their layers.
+//! If a stage is based on another stage, its instruction list starts with a copy of that stage's
+//! instructions. Copied instructions still run only once, because identical build steps share their cached
+//! image layers.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use super::lexer::{self, DockerfileSyntaxError};
 use super::words;
 use crate::vagga::expansion::InputExpansionByteBudget;
 
-/// Maximum number of stages in a file. Stages that copy from one another are planned recursively.
+/// Maximum number of stages in a Dockerfile. This bounds the recursion depth when stages copy files from one
+/// another.
 const MAX_STAGES: usize = 256;
 
 /// Selects the target stage, build arguments and platform of a Dockerfile build.
@@ -36,8 +38,8 @@ pub struct LocatedDockerInstruction {
     pub title: String,
 }
 
-/// The instructions that build the target stage of a Dockerfile. An instruction refers to another stage or
-/// image by its key in `dependencies`.
+/// The instructions that build the target stage of a Dockerfile. Where an instruction takes files from
+/// another stage or image, it refers to that source by its key in the `dependencies` map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DockerfileBuildPlan {
     /// The instructions of the target stage, including its base stages.
@@ -49,8 +51,9 @@ pub struct DockerfileBuildPlan {
     pub escape: char,
 }
 
-/// Suffixes of the predefined `TARGET*` and `BUILD*` build arguments. The number selects the argument's value
-/// from a platform string such as `linux/arm/v7`: 1 is the first component, and 0 is the whole string.
+/// The suffixes of Docker's predefined `TARGET*` and `BUILD*` build arguments. Each is paired with the part
+/// of a platform string such as `linux/arm/v7` that gives its value: 0 is the whole string, and 1 to 3 are
+/// its slash-separated components.
 const PLATFORM_ARGS: [(&str, usize); 4] = [("PLATFORM", 0), ("OS", 1), ("ARCH", 2), ("VARIANT", 3)];
 
 /// Parses a Dockerfile and computes the build plan for the requested target.
@@ -191,7 +194,8 @@ impl DockerfileStagePlanner<'_> {
         }
     }
 
-    /// Returns the value of a build argument from the request, or else the predefined platform value.
+    /// Returns the value that the user supplied for the build argument `name`. Falls back to Docker's
+    /// predefined platform arguments, such as `TARGETARCH`.
     fn supplied_arg(&self, name: &str) -> Option<String> {
         let platform_value = || {
             let rest = name
@@ -212,7 +216,8 @@ impl DockerfileStagePlanner<'_> {
         self.request.args.get(name).cloned().or_else(platform_value)
     }
 
-    /// Expands `text` using the global build arguments, as is done in and before `FROM` instructions.
+    /// Substitutes the variables in `text`, using only the `ARG` values declared before the first `FROM`.
+    /// This applies to those `ARG` instructions themselves and to all `FROM` instructions.
     fn expand_global(&self, text: &str, line: usize) -> Result<String, DockerfileSyntaxError> {
         let mut lookup = |name: &str| {
             self.global_args
@@ -280,8 +285,8 @@ impl DockerfileStagePlanner<'_> {
             });
             variables.args.clear();
             for located in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
-                // Count the instruction's size here, because every stage that is based on this stage gets its
-                // own copy of the instruction.
+                // Count the instruction towards the size limit of the expanded Dockerfile. Every stage that
+                // is based on this stage gets its own copy of the instruction, so each copy is counted.
                 let size = serde_json::to_vec(&located.op).map_or(0, |json| json.len());
                 self.spend(
                     size_of::<LocatedDockerInstruction>() + located.title.len() + size,
@@ -319,9 +324,9 @@ impl DockerfileStagePlanner<'_> {
         with_name.map(|(number, _)| number).next_back()
     }
 
-    /// Resolves the file sources of the instruction `located`: replaces stage and image names with their keys
-    /// in `dependencies`, and expands the variables in source paths. The paths must be known before the
-    /// build, because the container's version depends on the source files.
+    /// Resolves where the instruction `located` takes its files from. Stage and image names are replaced with
+    /// their keys in the `dependencies` map, and variables in source paths are expanded. The paths must be
+    /// known before the build, because the container's version hash covers the source files.
     fn resolve_sources(
         &self,
         located: &mut LocatedDockerInstruction,
@@ -368,7 +373,8 @@ impl DockerfileStagePlanner<'_> {
         Ok(())
     }
 
-    /// Adds the stage or image `name` to `dependencies` and returns its key.
+    /// Adds the instructions that build the stage or image `name` to the `dependencies` map, and returns the
+    /// key under which they are stored.
     fn add_dependency(
         &self,
         name: &str,

@@ -5,8 +5,8 @@ use crate::vagga::config::ProjectCommandConfig;
 use crate::vagga::failure::VaggaError;
 
 impl DocoptSpec {
-    /// Parses the `options` text of `command`, if it has one. An invalid text fails only this command, with
-    /// exit code 121.
+    /// Parses the docopt text in the `options` key of `command`, if the key is set. An invalid text is an
+    /// error with exit code 121, and does not affect other commands.
     pub fn for_command(name: &str, command: &ProjectCommandConfig) -> Result<Option<DocoptSpec>, VaggaError> {
         let common = command.common();
         let Some(text) = &common.options else {

@@ -21,7 +21,8 @@ pub(super) fn parse_descriptions(elements: &mut DocoptElementTable, text: &str) 
     Ok(())
 }
 
-/// Adds vagga's built-in options, except for names that the user's text already defines.
+/// Adds vagga's built-in options to `elements`, except for option names that the user's docopt text already
+/// defines.
 pub(super) fn add_builtin(elements: &mut DocoptElementTable, text: &str) -> Result<(), String> {
     for line in text.lines().map(str::trim).filter(|l| is_option(l)) {
         let mut element = parse(line)?;

@@ -74,7 +74,8 @@ impl DocoptElement {
     }
 }
 
-/// All elements of a docopt text, identified by their index.
+/// All options, positional arguments and literal words of a docopt text. Each of these elements is identified
+/// by its index in this table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DocoptElementTable(pub Vec<DocoptElement>);
 
@@ -150,8 +151,8 @@ impl DocoptElementTable {
         self.0.get(id).is_some_and(|e| e.repeatable)
     }
 
-    /// Returns the values of each element, using the default for options that were not given. A flag has one
-    /// empty value per occurrence.
+    /// Returns the values of each docopt element (option, positional argument or literal word), by element
+    /// index. An option that was not given has its default value. A flag has one empty value per occurrence.
     pub fn values(&self, given: &ProvidedDocoptOptions, words: &[(usize, String)]) -> Vec<Vec<String>> {
         let mut values: Vec<Vec<String>> = vec![Vec::new(); self.0.len()];
         for (id, word) in words {

@@ -4,14 +4,16 @@
 use super::element::{DocoptElementKind, DocoptElementTable};
 use super::pattern::DocoptUsagePattern;
 
-/// Base step budget for matching one usage line. Typical command lines need a few dozen steps.
+/// Maximum number of matcher instructions to execute for one usage line, before the allowance per word is
+/// added. Typical command lines need a few dozen.
 const MAX_STEPS: usize = 200_000;
 
-/// Additional step budget for each word, so that long file lists can match.
+/// Additional number of matcher instructions allowed for each command-line word, so that long file lists can
+/// match.
 const STEPS_PER_WORD: usize = 16;
 
-/// The option values on a command line, indexed by element and in the order given. Each occurrence of a flag
-/// is an empty string.
+/// The option values on a command line. The outer index is the option's index in the `DocoptElementTable`,
+/// and each option's values are in command-line order. Each occurrence of a flag is an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ProvidedDocoptOptions(pub Vec<Vec<String>>);
 
@@ -30,20 +32,21 @@ impl ProvidedDocoptOptions {
 /// An instruction of the usage matcher's virtual machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DocoptMatcherInstruction {
-    /// Continues at the first address, and backtracks to the second on failure.
+    /// Continues at the first instruction index, and backtracks to the second index on failure.
     Split(usize, usize),
     Jump(usize),
-    /// Consumes a word that equals the element's literal text.
+    /// Consumes a command-line word that equals the literal text of the docopt element with this index.
     Word(usize),
-    /// Consumes any word.
+    /// Consumes any command-line word as the value of the positional argument with this index.
     Positional(usize),
     /// Consumes one occurrence of an option.
     Option(usize),
     /// Consumes all options on the command line that the `[options]` shortcut covers.
     Options,
-    /// Saves the number of consumed arguments in the numbered slot, for a later `Progress` instruction.
+    /// Saves the number of arguments consumed so far in the register with this index, for a later `Progress`
+    /// instruction.
     Mark(usize),
-    /// Fails if no argument was consumed since the `Mark` instruction for the same slot. This terminates
+    /// Fails if no argument was consumed since the `Mark` instruction for the same register. This terminates
     /// loops whose body matches empty input.
     Progress(usize),
     End,
@@ -54,9 +57,11 @@ enum DocoptMatcherInstruction {
 pub(super) struct CompiledDocoptUsage {
     ops: Vec<DocoptMatcherInstruction>,
     mark_slots: usize,
-    /// The options that `[options]` covers. Empty if the line has no `[options]`.
+    /// The indices of the options that docopt's `[options]` shortcut covers. Empty if the usage line has no
+    /// `[options]`.
     shortcut: Vec<usize>,
-    /// Sorted indices of the elements that the line names explicitly.
+    /// Sorted indices of the docopt elements (options, positional arguments and literal words) that the usage
+    /// line names explicitly.
     explicit: Vec<usize>,
 }
 
@@ -130,7 +135,8 @@ impl CompiledDocoptUsage {
         }
     }
 
-    /// Emits a loop that matches `inner` once and then repeats it for as long as it consumes input.
+    /// Emits instructions for a loop that matches `inner` once, and then repeats `inner` for as long as each
+    /// repetition consumes input.
     fn emit_repeat(&mut self, inner: &DocoptUsagePattern, elements: &DocoptElementTable) {
         let slot = self.mark_slots;
         self.mark_slots += 1;
@@ -154,7 +160,8 @@ impl CompiledDocoptUsage {
         }
     }
 
-    /// Matches the arguments and returns `(element, word index)` pairs, or `None` if they do not match.
+    /// Matches the command-line arguments against this usage line. Returns pairs of docopt element index and
+    /// index in `words`, or `None` if the arguments do not match.
     ///
     /// A `None` in `words` stands for the `--` argument that ended the options. It matches only a literal
     /// `--` in the usage pattern.
@@ -181,7 +188,7 @@ impl CompiledDocoptUsage {
 #[derive(Debug, Clone, Copy, Default)]
 struct DocoptMatcherPosition {
     pc: usize,
-    /// Index of the next word.
+    /// Index of the next command-line word to match.
     word: usize,
     /// Number of words and options consumed so far.
     consumed: usize,

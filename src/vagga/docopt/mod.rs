@@ -1,8 +1,9 @@
 //! A small docopt implementation for the `options:` key of user commands.
 //!
-//! The usage text is parsed into a table of elements and one pattern per usage line. `getopts` splits the
-//! arguments into options and positional words. A matcher with an explicit stack and a step budget then
-//! matches them against the patterns.
+//! The usage text is parsed into a table of elements (options, positional arguments and literal words) and
+//! one pattern per usage line. `getopts` splits the arguments into options and positional words. A
+//! backtracking matcher with an explicit stack and a step limit then matches the arguments against the
+//! patterns.
 //!
 //! This module does no I/O. No input may cause a panic, deep recursion or a long run time.
 
@@ -72,7 +73,8 @@ pub enum DocoptValuesOrHelp {
 /// The values extracted from a command's arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DocoptValues {
-    /// Environment variables: one `VAGGAOPT_*` and one `VAGGACLI_*` for each element of the docopt text.
+    /// Environment variables for the command. Each option, argument and literal word of the docopt text has
+    /// one `VAGGAOPT_*` and one `VAGGACLI_*` variable.
     pub variables: Vec<(String, String)>,
     /// Values of the built-in `--only`.
     pub only: Vec<String>,
@@ -81,7 +83,8 @@ pub struct DocoptValues {
 }
 
 impl DocoptSpec {
-    /// Parses the `options` text of the command `name`. Returns an error message if the text is invalid.
+    /// Parses `text`, the docopt text in the `options` key of the command `name`. Returns an error message if
+    /// the text is invalid.
     pub fn new(
         name: &str,
         description: Option<&str>,
@@ -168,11 +171,11 @@ impl DocoptSpec {
         }
     }
 
-    /// Matches the positional words against the usage lines and returns the first match as `(element, word)`
-    /// pairs.
+    /// Matches the positional words against the usage lines. Returns the first match as pairs of docopt
+    /// element index and word.
     ///
-    /// If the arguments contain `--`, it is first matched as a positional word, because a usage line may
-    /// require it. If that fails, the words are matched without it.
+    /// If the arguments contain `--`, the matcher first treats `--` as a positional word, because a usage
+    /// line may require it. If no usage line matches, the matcher tries again without `--`.
     fn match_usage(
         &self,
         name: &str,

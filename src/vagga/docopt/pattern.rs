@@ -10,9 +10,11 @@ const MAX_DEPTH: usize = 40;
 /// The syntax tree of a docopt usage line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DocoptUsagePattern {
-    /// A single element, by index.
+    /// A single option, positional argument or literal word, identified by its index in the
+    /// `DocoptElementTable`.
     Element(usize),
-    /// `[options]`: any described option that the line does not name explicitly.
+    /// docopt's `[options]` shortcut. It matches any option that has a description line and that the usage
+    /// line does not name explicitly.
     Options,
     /// All subpatterns in order. Options may appear at any position.
     Sequence(Vec<DocoptUsagePattern>),
@@ -25,7 +27,7 @@ pub(super) enum DocoptUsagePattern {
 }
 
 impl DocoptUsagePattern {
-    /// Calls `f` with the index of every element in the tree.
+    /// Calls `f` with the index of every option, positional argument and literal word in this pattern.
     pub fn each_element(&self, f: &mut dyn FnMut(usize)) {
         match self {
             DocoptUsagePattern::Element(id) => f(*id),
@@ -66,7 +68,8 @@ fn strip_program<'a>(line: &'a str, program: &str) -> Option<&'a str> {
     (rest.is_empty() || rest.starts_with(char::is_whitespace)).then_some(rest)
 }
 
-/// Parses one usage line. Adds the line's arguments, words and undescribed options to `elements`.
+/// Parses one usage line. Adds the line's positional arguments and literal words to `elements`, and also any
+/// options that have no description line.
 pub(super) fn parse(line: &str, elements: &mut DocoptElementTable) -> Result<DocoptUsagePattern, String> {
     let tokens = lexer::tokenize(line)?;
     let mut parser = DocoptUsageLineParser {
@@ -287,7 +290,8 @@ impl<'a> DocoptUsageLineParser<'a> {
     }
 }
 
-/// Marks every element that can occur more than once in any usage line.
+/// Sets the `repeatable` flag of every option, positional argument and literal word that can occur more than
+/// once in any usage line.
 pub(super) fn mark_repeatable(lines: &[DocoptUsagePattern], elements: &mut DocoptElementTable) {
     let described: Vec<usize> = elements
         .options()
@@ -314,8 +318,8 @@ pub(super) fn mark_repeatable(lines: &[DocoptUsagePattern], elements: &mut Docop
     }
 }
 
-/// Adds to `counts` how many times `pattern` can match each element, capped at 2. For alternatives, the
-/// largest count of any branch is used.
+/// Adds to `counts` how many times `pattern` can match each option, positional argument and literal word,
+/// capped at 2. For alternatives, the largest count of any branch is used.
 fn count_occurrences(pattern: &DocoptUsagePattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
     let mut bump = |id: usize| {
         if let Some(n) = counts.get_mut(id) {

@@ -3,7 +3,8 @@
 use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
 
 /// Returns the environment variables `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every option, argument and
-/// literal word of the docopt text. If two of them map to the same `NAME`, the one that has a value wins.
+/// literal word of the docopt text. If two of these elements map to the same `NAME`, the element that has a
+/// value is used.
 pub(super) fn variables(elements: &DocoptElementTable, values: &[Vec<String>]) -> Vec<(String, String)> {
     let mut entries: Vec<(String, String, String)> = Vec::new();
     for (element, values) in elements.0.iter().zip(values) {
@@ -24,8 +25,8 @@ pub(super) fn variables(elements: &DocoptElementTable, values: &[Vec<String>]) -
     entries.into_iter().flat_map(pair).collect()
 }
 
-/// Returns the element's name in upper case. Dashes and characters that are invalid in environment variable
-/// names become underscores.
+/// Returns the `NAME` part of the environment variables for a docopt option or argument: its name in upper
+/// case. Dashes and characters that are invalid in environment variable names become underscores.
 fn variable_name(element: &DocoptElement) -> String {
     let name = match &element.kind {
         DocoptElementKind::Option { long: Some(long), .. } => long.clone(),
@@ -40,8 +41,9 @@ fn canonical_form(element: &DocoptElement) -> String {
     element.spellings().pop().unwrap_or_default()
 }
 
-/// Returns the value of `VAGGAOPT_NAME`: the space-separated values, a repetition count or `true`. The value
-/// is empty if the element is absent.
+/// Returns the value of the environment variable `VAGGAOPT_NAME` for a docopt option or argument: the
+/// space-separated values, a repetition count or `true`. The value is empty if the option or argument was not
+/// given.
 fn plain_value(element: &DocoptElement, values: &[String]) -> String {
     match (&element.kind, values.len()) {
         (_, 0) => String::new(),

@@ -1,4 +1,5 @@
-//! Collects facts about the host and runs the namespace probe. The `findings` module evaluates the results.
+//! Collects facts about the host for `vagga _doctor`, including a test of whether namespaces can be created.
+//! The `findings` module evaluates the results.
 
 use std::env;
 use std::fs;
@@ -23,13 +24,15 @@ pub struct HostDiagnosticReadings {
     pub kernel: String,
     /// Name of the calling user.
     pub user: String,
-    /// ID maps for the default `uids` and `gids`, and the warnings from computing them.
+    /// The UID and GID maps for a container with the default `uids` and `gids` ranges, and the warnings from
+    /// computing the maps.
     pub ids: Result<(ContainerIdMaps, Vec<IdMapWarning>), VaggaError>,
-    /// Result of the namespace probe, or `None` if the ID maps could not be computed.
+    /// Result of the test that creates namespaces and mounts, or `None` if the UID and GID maps could not be
+    /// computed.
     pub probe: Option<NamespaceProbeResult>,
     /// Host support for services that have their own network.
     pub networks: HostNetworkSupport,
-    /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
+    /// Locations of `newuidmap` and `newgidmap`. They are not looked up if vagga runs as root.
     pub helpers: IdMapHelperPrograms,
     /// Value of `fs.inotify.max_user_watches`.
     pub inotify_watches: Option<i64>,
@@ -78,7 +81,8 @@ pub struct StorageSpaceAndFeatures {
 }
 
 impl HostDiagnosticReadings {
-    /// Inspects the host and runs the probes. `storage` does not have to exist yet.
+    /// Inspects the host and tests the namespace, mount and network features that vagga needs. The image
+    /// storage directory `storage` does not have to exist yet.
     pub fn collect(storage: &Path) -> HostDiagnosticReadings {
         let caller = CallingUser::read();
         let mut warnings = Vec::new();

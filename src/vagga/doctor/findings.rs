@@ -118,7 +118,8 @@ fn parse_kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Creates the finding for a failed probe stage, with the description of `errno` and a hint.
+/// Creates the `vagga _doctor` result for a container setup stage that failed in the test run. The result
+/// includes the description of `errno` and a hint.
 fn stage_failure(
     facts: &HostDiagnosticReadings,
     level: DoctorCheckStatus,
@@ -181,7 +182,8 @@ fn check_subordinate_ids(facts: &HostDiagnosticReadings) -> DoctorCheckResult {
     }
 }
 
-/// Checks for `newuidmap` and `newgidmap`. Returns `None` for root, which writes ID maps directly.
+/// Checks that `newuidmap` and `newgidmap` are installed. Returns `None` if vagga runs as root, because root
+/// writes UID and GID maps directly.
 fn check_helpers(facts: &HostDiagnosticReadings) -> Option<DoctorCheckResult> {
     const CHECK: &str = "newuidmap, newgidmap";
     if facts.surroundings.root {
@@ -299,7 +301,8 @@ fn check_storage_overlay(disk: &StorageSpaceAndFeatures) -> Option<DoctorCheckRe
     })
 }
 
-/// Reports the cgroup mode. This check always passes, because only the production tools need cgroups.
+/// Reports which cgroup versions are mounted. This check always passes, because vagga does not need cgroups.
+/// Only the production tools, such as lithos, do.
 fn check_cgroups(check_cgroups: HostCgroupMode) -> DoctorCheckResult {
     let message = match check_cgroups {
         HostCgroupMode::None => "not mounted (vagga does not need them)",

@@ -1,8 +1,8 @@
 //! `vagga _doctor`, which checks whether vagga can work on this host and explains how to fix any problems.
 //!
-//! Features are tested directly where possible: a user namespace with ID maps, mounts and an overlay.
-//! Everything else is read from the system. Pure functions then turn these facts into findings. A failed run
-//! or build shows the same hints through [`super::sandbox::hint_for`].
+//! Features are tested directly where possible: a user namespace with UID and GID maps, mounts and an
+//! overlay. Everything else is read from the system. Pure functions then turn these facts into findings. When
+//! a normal run or build fails, it shows the same hints through [`super::sandbox::hint_for`].
 
 mod facts;
 mod findings;

@@ -1,7 +1,7 @@
-//! Checks host support for service networks: network namespaces, bridges, veth pairs, packet filtering and a
-//! gateway for external access.
+//! Checks host support for service networks: network namespaces, bridges, veth pairs, packet filtering and
+//! the gateway network namespace that provides external access.
 //!
-//! Only services with `network` need these features, so problems are reported as warnings.
+//! Only services that set the `network` key need these features, so problems are reported as warnings.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,25 +22,27 @@ use super::findings::finding;
 use super::probe::{probe_networks, NamespaceProbeResult};
 use super::{DoctorCheckResult, DoctorCheckStatus};
 
-/// Name of the bridge and the nftables tables that the probe creates. They are destroyed with the probe's
-/// namespace.
+/// Name of the bridge and the nftables tables that the network test creates. They are destroyed together with
+/// the test's temporary network namespace.
 const PROBE_NAME: &str = "doctor";
 
 /// Facts about the host's support for service networks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HostNetworkSupport {
-    /// Result of the network probe, or `None` if the ID maps could not be computed.
+    /// Result of the test that creates a network namespace, devices and filter rules. `None` if the UID and
+    /// GID maps could not be computed.
     pub probe: Option<NamespaceProbeResult>,
     /// Value of `net.ipv4.ip_forward`.
     pub ip_forward: Option<i64>,
-    /// Whether `vagga _create_netns` has set up the gateway.
+    /// Whether `vagga _create_netns` has set up the gateway, the network namespace that gives services
+    /// external access.
     pub gateway: bool,
     /// Path of `sudo`, which `_create_netns` needs when it is not run as root.
     pub sudo: Option<PathBuf>,
 }
 
 impl HostNetworkSupport {
-    /// Inspects the host and runs the network probe.
+    /// Inspects the host's network settings and tests the network features in a temporary namespace.
     pub fn collect(maps: Option<&ContainerIdMaps>) -> HostNetworkSupport {
         HostNetworkSupport {
             probe: maps.map(probe_networks),
@@ -68,7 +70,7 @@ impl HostNetworkSupport {
     }
 }
 
-/// Runs one probe stage in the current network namespace.
+/// Tests one network feature, such as creating a bridge, in the current network namespace.
 pub fn run_stage(stage: ContainerSetupStage) -> io::Result<()> {
     match stage {
         ContainerSetupStage::Bridge => {
@@ -111,8 +113,8 @@ fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: Nftables
         .or_else(try_legacy)
 }
 
-/// Returns one finding per network check. Returns no findings if the ID maps are unusable, which a separate
-/// check reports.
+/// Returns one `vagga _doctor` result per network check. Returns no results if the UID and GID maps are
+/// unusable, because a separate check reports that problem.
 pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> Vec<DoctorCheckResult> {
     let Some(probe) = facts.probe.as_ref() else {
         return Vec::new();
@@ -175,8 +177,9 @@ fn check_stage(
     }
 }
 
-/// Checks the gateway for external access. The gateway is optional, so this warns only if IP forwarding is
-/// off or if `sudo` is missing for the setup.
+/// Checks the gateway, the network namespace that gives services external access. The gateway is optional, so
+/// this check warns only if IP forwarding is off, or if `sudo` is needed to create the gateway and is
+/// missing.
 fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> DoctorCheckResult {
     const CHECK: &str = "gateway";
     match (facts.gateway, facts.ip_forward) {

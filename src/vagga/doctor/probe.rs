@@ -1,5 +1,5 @@
-//! The namespace probe: a child process in new namespaces that maps IDs and attempts the mounts that
-//! containers need.
+//! Tests whether containers can be created. A child process (the probe) starts in new namespaces, gets UID
+//! and GID maps, and attempts the mounts that containers need.
 //!
 //! All mounts are made in the child's mount namespace and disappear when it exits.
 
@@ -15,18 +15,20 @@ use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChil
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::sandbox::ContainerSetupStage;
 
-/// The result of each step of a namespace probe.
+/// The result of each step of a probe, which is a child process that tests namespaces and mounts for `vagga
+/// _doctor`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamespaceProbeResult {
     /// Result of `clone(2)`, with the errno on failure.
     pub clone: Result<(), i32>,
     /// Result of writing the ID maps, with the error message on failure.
     pub maps: Result<(), String>,
-    /// The stages that the child ran, each with its errno (0 on success).
+    /// The setup stages that the child process tested, each with its errno (0 on success).
     pub stages: Vec<(ContainerSetupStage, i32)>,
 }
 
-/// Creates the namespaces of a container with the ID maps `maps` and runs the mount stages.
+/// Creates the namespaces of a container with the UID and GID maps `maps`, and tests the mounts that
+/// containers need.
 pub fn probe_container(maps: &ContainerIdMaps) -> NamespaceProbeResult {
     run_probe(
         container_namespaces(),
@@ -132,8 +134,9 @@ fn fork_and_probe(
     }
 }
 
-/// Runs the parent side of the namespace probe. Writes the child's ID maps, starts the child by writing to
-/// the pipe `go`, and reads the child's report. If `go` is closed without a write, the child exits.
+/// Runs the parent side of the namespace test. Writes the child process's UID and GID maps, lets the child
+/// start by writing to the pipe `go`, and reads the child's report. If `go` is closed without a write, the
+/// child exits.
 fn run_parent(
     child: &ChildProcess,
     maps: &ContainerIdMaps,
@@ -151,7 +154,8 @@ fn run_parent(
     Ok(out)
 }
 
-/// Parses the child's report, which has two bytes per stage: the index in `stages` and the errno.
+/// Parses the report of the child process that tested the setup stages. The report has two bytes per stage:
+/// the index in `stages` and the errno.
 fn parse_report(stages: &[ContainerSetupStage], report: &[u8]) -> Vec<(ContainerSetupStage, i32)> {
     report
         .chunks_exact(2)
@@ -162,7 +166,8 @@ fn parse_report(stages: &[ContainerSetupStage], report: &[u8]) -> Vec<(Container
         .collect()
 }
 
-/// Runs the child side of the probe. The probe continues after a failed overlay or `/proc` mount.
+/// Tests each of `stages` in the child process, inside the new namespaces. Later stages are still tested
+/// after a failed overlay or `/proc` mount.
 fn run_child(dir: &Path, stages: &[ContainerSetupStage], mut go: File, mut report: File) -> io::Result<()> {
     go.read_exact(&mut [0])?;
     for (index, &stage) in stages.iter().enumerate() {

@@ -77,7 +77,8 @@ fn fetch_sequentially(
     Ok(())
 }
 
-/// Forks worker processes that each download every n-th file, and polls the targets to report progress.
+/// Forks worker processes that share the downloads in round-robin order. The parent polls the destination
+/// files to report progress.
 fn fetch_in_workers(
     make_client: &dyn Fn() -> DownloadClient,
     files: &[&BatchFileDownloadRequest],
@@ -128,7 +129,8 @@ fn fetch_in_workers(
     }
     progress(downloaded_bytes(files), Some(total));
     if failed {
-        // Retry the failed downloads in this process to obtain their error.
+        // Workers do not report their errors, so retry the failed downloads in this process to obtain the
+        // error.
         let rest: Vec<&BatchFileDownloadRequest> =
             files.iter().filter(|f| !f.is_downloaded()).copied().collect();
         return fetch_sequentially(&make_client(), &rest, scratch, total, progress);
@@ -146,7 +148,8 @@ fn fetch_one(
     scratch: &Path,
     progress: DownloadProgressCallback,
 ) -> Result<(), FileFetchError> {
-    // Include the PID, because workers share the scratch directory and may download the same file.
+    // Include the PID in the temporary file name, because worker processes share the scratch directory and
+    // may download the same file.
     let name = file.target.file_name().unwrap_or_default().to_string_lossy();
     let part = scratch.join(format!("{name}.{}.part", std::process::id()));
     let actual = match file.url.strip_prefix("file://") {

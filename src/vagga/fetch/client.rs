@@ -48,7 +48,7 @@ pub struct CompletedDownload {
     pub size: u64,
 }
 
-/// The means of verifying that a partial download still matches the file on the server.
+/// The way to verify, when a download is resumed, that the partial file still matches the file on the server.
 enum DownloadResumeValidator {
     /// No validator is available, so a retry starts from the first byte.
     None,
@@ -80,8 +80,8 @@ impl DownloadClient {
         }
     }
 
-    /// Returns a client that shares this connection pool and sends `value` as the `Authorization` header to
-    /// the server of `url`.
+    /// Returns a client that shares this client's connection pool and sends `value` as the `Authorization`
+    /// header to the server of `url`.
     pub fn with_authorization(&self, url: &str, value: Option<String>) -> DownloadClient {
         DownloadClient {
             credentials: Some(OriginCredentials::new(url, value, None)),

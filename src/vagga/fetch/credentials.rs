@@ -10,15 +10,16 @@ use ureq::http::HeaderMap;
 
 use super::FileFetchError;
 
-/// Responds to HTTP 401 challenges. It is called again whenever the server rejects the credentials, because
-/// tokens can expire during a large download.
+/// Responds to HTTP 401 challenges. The HTTP client calls the authenticator again whenever the server rejects
+/// the credentials, because tokens can expire during a large download.
 pub trait HttpAuthenticator: Debug + Send + Sync {
     /// Returns the `Authorization` value for `challenges`, which has one entry per `WWW-Authenticate` header.
     /// Returns `None` if no credentials are available.
     fn authorize(&self, challenges: &[&str]) -> Result<Option<String>, FileFetchError>;
 }
 
-/// The credentials for one HTTP origin. Clones in the same process share updated credentials.
+/// The credentials for one HTTP origin. Clones of this value share their state, so updated credentials apply
+/// to all clones in the process.
 #[derive(Debug, Clone)]
 pub struct OriginCredentials {
     /// Scheme, host and port, in lower case.

@@ -15,7 +15,7 @@ use ureq::{Agent, Error, Proxy};
 
 use super::resolver::CachingDnsResolver;
 
-/// Creates an agent that sends plain HTTP requests through `proxy`.
+/// Creates a ureq agent (HTTP client) that sends plain HTTP requests through `proxy`.
 pub fn agent(config: Config, proxy: &Proxy) -> Agent {
     let address = format!("http://{}:{}/", proxy.host(), proxy.port());
     let credentials = proxy.username().map(|user| {
@@ -33,8 +33,8 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
     Agent::with_parts(config, connector, resolver)
 }
 
-/// A resolver that always returns the proxy's address. The target host name may be resolvable only by the
-/// proxy.
+/// A DNS resolver that always returns the proxy's address, because only the proxy may be able to resolve the
+/// target host name.
 #[derive(Debug)]
 struct ProxyAddressResolver {
     address: String,

@@ -16,7 +16,7 @@ use crate::sys::hostnames;
 /// Maximum number of addresses tried per host. This is the capacity of ureq's address list.
 const MAX_ADDRESSES: usize = 16;
 
-/// Creates an agent that resolves each host name only once.
+/// Creates a ureq agent (HTTP client) that resolves each host name only once.
 pub fn agent(config: Config) -> Agent {
     Agent::with_parts(config, DefaultConnector::new(), CachingDnsResolver::default())
 }

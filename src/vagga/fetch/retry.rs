@@ -71,7 +71,8 @@ pub struct DownloadRetryBudget {
 }
 
 impl DownloadRetryBudget {
-    /// Sleeps until the next attempt is due. Fails if `error` is permanent or the budget is exhausted.
+    /// Sleeps until the next download attempt is due. Fails if `error` is permanent, or if the limit on
+    /// attempts or on total delay has been reached.
     pub fn wait(&mut self, url: &str, error: DownloadAttemptError) -> Result<(), FileFetchError> {
         let (delay, reason) = match error {
             DownloadAttemptError::Prerequisite(error) => return Err(error),

@@ -35,7 +35,8 @@ pub struct FallbackProxies {
 }
 
 impl ProxySettingsSource {
-    /// Returns the mode for the value of the `proxy-env-vars` setting.
+    /// Returns the proxy source for the `proxy-env-vars` setting: the environment if `enabled` is true, and
+    /// otherwise no proxy.
     pub fn from_setting(enabled: bool) -> ProxySettingsSource {
         if enabled {
             ProxySettingsSource::Environment
@@ -92,7 +93,7 @@ impl HttpAgentPools {
         }
     }
 
-    /// Returns the agent that should send requests for `url`.
+    /// Returns the ureq agent (HTTP client) that should send requests for `url`.
     pub fn agent_for(&self, url: &str) -> &Agent {
         let proxied = if is_https(url) { &self.https } else { &self.http };
         match proxied {
@@ -102,8 +103,8 @@ impl HttpAgentPools {
     }
 }
 
-/// Creates the agent for plain HTTP through `proxy`. HTTP proxies receive absolute URLs (RFC 9112 §3.2.2),
-/// because most refuse to tunnel to port 80.
+/// Creates the ureq agent (HTTP client) that sends plain HTTP requests through `proxy`. The requests use
+/// absolute URLs (RFC 9112 §3.2.2) and not `CONNECT`, because most proxies refuse to tunnel to port 80.
 fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
     match proxy.protocol() {
         ProxyProtocol::Http => forward_proxy::agent(config(roots, None), &proxy),
@@ -111,11 +112,11 @@ fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
     }
 }
 
-/// Builds the agent configuration.
+/// Builds the configuration of a ureq agent (HTTP client).
 ///
-/// Only the connect and per-read timeouts are set. A resolve or global timeout would spawn threads, and the
-/// process could then no longer fork. The caller follows redirects itself, because each target may need a
-/// different proxy.
+/// Only the connect and per-read timeouts are set. A DNS or overall timeout would make ureq spawn threads,
+/// and the process could then no longer fork safely. The caller follows redirects itself, because each
+/// redirect target may need a different proxy.
 fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
     // Use the `ring` cryptography provider. Newer rustls versions default to a provider with post-quantum
     // algorithms, which takes minutes to compile.

@@ -1,5 +1,5 @@
-//! Obtains a build step's input file from the project, an external volume or the network. Downloads are
-//! cached.
+//! Obtains a build step's input file from the project, the network or an external volume (a host directory
+//! listed in the user's settings). Downloads are cached.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,8 @@ use crate::sys::path::{is_escape_error, ConfinedRootDir};
 const DIGEST_LEN: usize = 64;
 /// Minimum number of hex digits in a truncated digest. A shorter prefix would verify too little.
 const MIN_DIGEST_LEN: usize = 8;
-/// Maximum length of a name in the cache, which leaves space for suffixes in the file name.
+/// Maximum length of a file name in the download cache. The value leaves space for suffixes within the file
+/// system's limit on name length.
 const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// Describes a file that a build step needs.
@@ -30,14 +31,14 @@ pub struct FileFetchRequest<'a> {
     pub sha256: Option<&'a str>,
     /// The cache directory.
     pub cache: &'a Path,
-    /// The project directory, which is the base for sources that start with `.`.
+    /// The project directory, against which URLs that start with `.` are resolved.
     pub project: &'a Path,
-    /// Host directories by volume name, for sources that start with `/volumes/NAME`.
+    /// Host directories by volume name, for URLs that start with `/volumes/NAME`.
     pub external_volumes: &'a BTreeMap<PathBuf, PathBuf>,
 }
 
-/// Returns the path of the requested file. A local source is used in place, and a URL is downloaded to the
-/// cache if necessary.
+/// Returns the path of the requested file. A file on the host is used in place. A remote file is downloaded
+/// to the cache if necessary.
 ///
 /// Errors are one line. A wrong digest is reported as `checksum mismatch: expected X but got Y`.
 pub fn fetch(
@@ -238,8 +239,8 @@ fn check_digest(text: &str) -> Result<String, FileFetchError> {
     Ok(digits)
 }
 
-/// Returns the host path of a local source: `./x` in the project or `/volumes/NAME/x` in an external volume.
-/// Returns `None` for any other source.
+/// Returns the host path if `url` refers to a local file: `./x` in the project, or `/volumes/NAME/x` in one
+/// of the host directories in `volumes`. Returns `None` for any other URL.
 pub fn local_path(
     url: &str,
     project: &Path,

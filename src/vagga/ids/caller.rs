@@ -34,7 +34,7 @@ pub struct IdMapHelperPrograms {
     pub newuidmap: Option<PathBuf>,
     /// Path of `newgidmap(1)`.
     pub newgidmap: Option<PathBuf>,
-    /// Whether a helper was missing from `PATH` but found in `/usr/bin`.
+    /// Whether `newuidmap` or `newgidmap` was missing from `PATH` but found in `/usr/bin`.
     pub fallback: bool,
 }
 
@@ -58,12 +58,12 @@ pub struct CallingUser {
     /// Whether the caller is root with `CAP_SETUID` and `CAP_SETGID`, which are needed to map other IDs. Root
     /// in a container may lack them.
     pub can_map_other_ids: bool,
-    /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
+    /// Locations of `newuidmap` and `newgidmap`. They are not looked up if vagga runs as root.
     pub helpers: IdMapHelperPrograms,
 }
 
 impl CallingUser {
-    /// Reads the information for the current process.
+    /// Reads the identity, privileges and subordinate IDs of the current process's user.
     pub fn read() -> CallingUser {
         let uid = nix::unistd::geteuid().as_raw();
         let gid = nix::unistd::getegid().as_raw();
@@ -91,10 +91,11 @@ impl CallingUser {
     }
 }
 
-/// Reads a subordinate ID file.
+/// Reads `file`, which is `/etc/subuid` or `/etc/subgid`.
 ///
-/// If it has no entry for the user and `subid:` in `nsswitch.conf(5)` names another source, such as FreeIPA,
-/// runs `getsubids(1)` and converts its output to the file's format.
+/// The `subid:` line in `nsswitch.conf(5)` may name another source of subordinate IDs, such as FreeIPA. If it
+/// does and `file` has no entry for the user, this function runs `getsubids(1)` and converts its output to
+/// the file's format.
 fn read_subordinate_ids(file: &str, options: &[&str], (uid, name): (u32, &str)) -> SubordinateIdFile {
     let from_file = id_file(Path::new(file));
     let has_entries = match &from_file {

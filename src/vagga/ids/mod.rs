@@ -5,8 +5,9 @@
 //! pure function of [`CallingUser`]. Only [`CallingUser::read`] accesses the host.
 //!
 //! Without subordinate IDs, or without `newuidmap` and `newgidmap`, vagga uses *single-ID mode*, in which
-//! only ID 0 exists. Containers that use the default `uids` and `gids` or a subset still run with a warning,
-//! because most programs never switch users. A container that requests IDs above 65535 fails.
+//! only ID 0 exists. A container still runs in this mode, with a warning, if its `uids` and `gids` are within
+//! the default range, because most programs never switch users. A container that requests IDs above 65535
+//! fails.
 
 mod caller;
 mod mounts;
@@ -68,10 +69,10 @@ impl ContainerIdMaps {
     /// Returns the supplementary groups to pass to [`set_ids`](crate::sys::process::set_ids) for `user`, or
     /// `None` to keep the current groups.
     ///
-    /// User 0 in the container is the user who runs vagga. It keeps its host groups unless `requested` lists
-    /// other groups, because the host groups may grant access to shared directories. Host groups are not
-    /// mapped in the container, so they can be kept or dropped but not assigned. The host's root does not
-    /// need them.
+    /// UID 0 in the container is the user who runs vagga. That user keeps their host groups unless
+    /// `requested` lists other groups, because the host groups may grant access to shared directories. Host
+    /// groups are not mapped in the container, so they can be kept or dropped but not assigned. If UID 0 is
+    /// the host's root, the host groups are dropped because root does not need them.
     pub fn supplementary_groups<'a>(&self, user: u32, requested: &'a [u32]) -> Option<&'a [u32]> {
         let keep_host_groups = user == 0 && requested.is_empty() && !self.maps_host_root();
         (!keep_host_groups).then_some(requested)
@@ -94,8 +95,9 @@ impl ContainerIdMaps {
 
 /// Returns the ID maps for a container with the given `uids` and `gids`.
 ///
-/// On failure, warnings are logged immediately. On success, they are deferred until `log_deferred_warnings`,
-/// so that they appear during builds and not on every run.
+/// If this function fails, warnings about the user's subordinate IDs are logged immediately. Otherwise the
+/// warnings are deferred until `log_deferred_warnings`, so that they appear during builds and not on every
+/// run.
 ///
 /// Fails with exit code 121 if `/etc/subuid` or `/etc/subgid` is malformed, a range contains the caller's own
 /// ID, or there are too few IDs.
@@ -154,7 +156,8 @@ pub fn maximal_maps() -> Result<ContainerIdMaps, VaggaError> {
 }
 
 /// Returns the UID and GID maps of `maps`, with their outside IDs translated to the parent of the current
-/// user namespace. The result is the same whether vagga runs on the host or inside a capsule container.
+/// user namespace. The result is the same whether vagga runs on the host or nested inside a `!CapsuleCommand`
+/// container.
 pub fn to_parent_namespace(maps: &ContainerIdMaps) -> (UserNamespaceIdMap, UserNamespaceIdMap) {
     with_caller(|caller| {
         (
@@ -231,7 +234,7 @@ enum MappableSubordinateIds {
     },
 }
 
-/// Computes the ID maps of a container for `caller`. This is the pure core of [`maps_for`].
+/// Computes the UID and GID maps of a container for `caller`. Unlike [`maps_for`], this function does no I/O.
 pub fn compute_maps(
     caller: &CallingUser,
     uids: &[ConfiguredIdRange],
@@ -264,7 +267,8 @@ pub fn compute_maps(
     Ok(maps)
 }
 
-/// Computes the maps that cover all IDs available to `caller`. This is the pure core of `maximal_maps`.
+/// Computes the UID and GID maps that cover all IDs available to `caller`. Unlike `maximal_maps`, this
+/// function does no I/O.
 pub fn compute_maximal_maps(
     caller: &CallingUser,
     warnings: &mut Vec<IdMapWarning>,
@@ -282,9 +286,9 @@ pub fn compute_maximal_maps(
     Ok(maps)
 }
 
-/// Splits the lines of `maps` so that no line spans two lines of the caller's own ID map, which the kernel
-/// would reject. This applies only to maps that vagga writes itself. Maps for `newuidmap` and `newgidmap` are
-/// unchanged, because those programs run in the host's namespace.
+/// Splits the ranges in `maps` so that none spans two ranges of the current user namespace's ID map, because
+/// the kernel would reject such a range. Only maps that vagga writes itself are split. Maps for `newuidmap`
+/// and `newgidmap` are unchanged, because those programs run in the host's namespace.
 fn split_for_current_namespace(caller: &CallingUser, maps: ContainerIdMaps) -> ContainerIdMaps {
     match maps.method {
         IdMapWriteMethod::Direct => ContainerIdMaps {

@@ -34,18 +34,18 @@ pub fn start_with_locked_mounts(
     } else {
         start_without_mounting()
     }?;
-    // The child changed IDs while sharing this process's memory, which reset the dumpable flag to
-    // `fs.suid_dumpable`.
+    // The child process changed its user ID while sharing this process's memory, so the kernel reset this
+    // process's dumpable flag to `fs.suid_dumpable`. Clear the flag again.
     descriptors::set_non_dumpable().map_err(ExecPlanError::Clone)?;
     Ok(child)
 }
 
-/// Locks the existing mounts. The container's first process calls this after setting up the root file system
-/// and before any other program runs.
+/// Prevents the container's programs from unmounting or changing the existing mounts. The container's first
+/// process calls this after setting up the root file system and before any other program runs.
 ///
-/// If `may_mount` is set, the container's root user can still add mounts. There are two exceptions: a root
-/// user that maps to the host's root, and one that owns a network namespace. In those cases, mounting
-/// requires a new user namespace (`unshare --user --mount`).
+/// If `may_mount` is set, the container's root user can still add mounts. This does not apply if that user
+/// maps to the host's root or owns a network namespace. In those cases, mounting requires a new user
+/// namespace (`unshare --user --mount`).
 pub fn lock_mounts(maps: &ContainerIdMaps, may_mount: bool) -> io::Result<()> {
     if may_mount && !maps.maps_host_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {

@@ -4,8 +4,8 @@ use std::io;
 
 use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 
-/// Returns the method with which a process in an outer user namespace writes the ID maps of a nested
-/// namespace. Such a process may map all IDs of its own namespace, so it does not need `newuidmap` or
+/// Returns the method that a process in an outer user namespace uses to write the UID and GID maps of a
+/// nested namespace. Such a process may map all IDs of its own namespace, so it does not need `newuidmap` or
 /// `newgidmap`.
 pub fn method_inside(method: &IdMapWriteMethod) -> IdMapWriteMethod {
     match method {
@@ -14,7 +14,8 @@ pub fn method_inside(method: &IdMapWriteMethod) -> IdMapWriteMethod {
     }
 }
 
-/// Translates the outside IDs of `map` from host IDs to the IDs of a namespace whose own map is `outer`.
+/// Translates the outside IDs of `map` from host IDs to the IDs of an enclosing user namespace. `outer` is
+/// the ID map of that enclosing namespace.
 pub fn translate_to_namespace(
     map: &UserNamespaceIdMap,
     outer: &UserNamespaceIdMap,
@@ -25,7 +26,8 @@ pub fn translate_to_namespace(
         let last = outer.to_inside(m.outside.checked_add(m.count - 1)?)?;
         (last.checked_sub(first)? == m.count - 1).then_some(UidGidMapRange { outside: first, ..*m })
     };
-    // First split any line of the container's map that spans two lines of `outer`.
+    // First split any range of the container's ID map that spans two ranges of the enclosing namespace's map,
+    // `outer`.
     let lines: Option<Vec<_>> = map.split_by(&inverse).0.iter().map(translate).collect();
     lines.map(UserNamespaceIdMap).ok_or_else(|| {
         io::Error::other(format!(

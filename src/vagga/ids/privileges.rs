@@ -17,8 +17,8 @@ use crate::vagga::failure::{exit, VaggaError};
 pub struct CommandUidAndGids {
     /// User ID that the command sees.
     pub uid: u32,
-    /// The value of `external-user-id`. If set, the command runs in a nested user namespace that maps `uid`
-    /// to this user ID of the container.
+    /// The value of the `external-user-id` key. If set, the command runs in a nested user namespace. Its
+    /// `uid` in that namespace maps to this UID in the container's namespace.
     pub external: Option<u32>,
     /// Primary group ID.
     pub gid: u32,
@@ -28,8 +28,8 @@ pub struct CommandUidAndGids {
 
 /// Forks the process that will execute a command.
 ///
-/// The current process is made non-dumpable first, so that container processes cannot read the caller's
-/// environment from its memory.
+/// The current process is made non-dumpable first, so that container processes cannot read the user's host
+/// environment variables from its memory.
 pub fn fork() -> io::Result<ForkParentOrChild> {
     descriptors::set_non_dumpable()?;
     process::fork(NamespaceFlags::empty())
@@ -47,9 +47,10 @@ pub fn share_streams() {
 /// and drops the session keyring and signal settings inherited from vagga.
 ///
 /// File descriptors from `first_closed` upwards are closed on `exec`. Set `terminal` if the process shares a
-/// terminal with an outside shell, to block input injection.
+/// terminal with a shell outside the container. The process is then blocked from injecting input into that
+/// terminal.
 ///
-/// Errors have exit code 124, and the process must exit after one.
+/// Errors have exit code 124. The process must exit after an error.
 pub fn drop_privileges(
     ids: (u32, u32, Option<&[u32]>),
     terminal: bool,
@@ -106,10 +107,10 @@ pub fn parent_death_error(e: io::Error) -> VaggaError {
 }
 
 impl CommandUidAndGids {
-    /// Changes to `work_dir` and calls `drop_privileges` with these IDs. If there is an external user ID,
-    /// enters a nested user namespace first.
+    /// Changes to `work_dir` and calls `drop_privileges` with these user and group IDs. If `external-user-id`
+    /// is set, enters a nested user namespace first.
     ///
-    /// Errors have exit code 124, and the process must exit after one.
+    /// Errors have exit code 124. The process must exit after an error.
     pub fn apply(
         &self,
         maps: &ContainerIdMaps,
@@ -160,9 +161,10 @@ impl CommandUidAndGids {
         let command_pid = i32::try_from(std::process::id()).map_err(io::Error::other)?;
         let (start_read, start_write) = process::pipe()?;
         let (error_read, error_write) = process::pipe()?;
-        // Make this process dumpable, because the ID map files of a non-dumpable process belong to the host's
-        // root. This is safe even during a readiness check, when other programs already run in the container.
-        // Those programs are in other user namespaces and cannot inspect this process.
+        // Make this process dumpable, because the `uid_map` and `gid_map` files of a non-dumpable process
+        // belong to the host's root. This is safe even if other programs already run in the container, as
+        // they do when this process runs a readiness check. Those programs are in other user namespaces and
+        // cannot inspect this process.
         descriptors::set_dumpable()?;
         match process::fork(NamespaceFlags::empty())? {
             ForkParentOrChild::Child => {

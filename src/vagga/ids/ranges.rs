@@ -9,8 +9,8 @@ use crate::vagga::config::range::ConfiguredIdRange;
 /// assigns it to real users.
 pub(super) const SUGGESTED_RANGE: &str = "100000-165535";
 
-/// Returns the caller's ranges in `file`, in file order and with overlaps removed. A missing file counts as
-/// empty.
+/// Returns the subordinate ID ranges that `file` (`/etc/subuid` or `/etc/subgid`) assigns to `caller`, in
+/// file order and with overlaps removed. A missing file counts as empty.
 pub(super) fn caller_ranges(
     caller: &CallingUser,
     kind: SubordinateIdKind,
@@ -33,7 +33,8 @@ pub(super) fn caller_ranges(
     })))
 }
 
-/// Returns the inside IDs of `map` except `caller_id`, in ascending order.
+/// Returns the IDs that exist inside the user namespace that `map` describes, except `caller_id`, in
+/// ascending order.
 pub(super) fn mapped_except(map: &UserNamespaceIdMap, caller_id: u32) -> Vec<ConfiguredIdRange> {
     let mut ranges: Vec<ConfiguredIdRange> = map
         .0

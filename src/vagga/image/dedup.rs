@@ -1,8 +1,8 @@
-//! Selects the image files to deduplicate. After a build, the new image is compared with earlier ones.
-//! `_hardlink` compares all images with each other.
+//! Selects the image files to deduplicate with hard links. After a build, the new image is compared with
+//! earlier images. `vagga _hardlink` compares all images with each other.
 //!
-//! Only files with the same path are compared. The indexes identify candidates, and `ImageHardLinker` verifies and
-//! links them.
+//! Only files with the same path are compared. Each image's index (its list of files and digests) identifies
+//! candidates. `ImageHardLinker` then verifies and links them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
@@ -71,8 +71,8 @@ fn list_images(roots: &Path, in_current_project: bool) -> io::Result<Vec<DedupCa
     Ok(found)
 }
 
-/// Lists the project's images. If `global` is a storage directory, also lists the images of the other
-/// projects in it.
+/// Lists the project's images. If `global` is set, also lists the images of the other projects in that shared
+/// storage directory.
 fn all_images(storage: &ProjectStorage, global: Option<&Path>) -> io::Result<Vec<DedupCandidateImage>> {
     let mut found = list_images(&storage.roots(), true)?;
     let Some(all) = global else {
@@ -113,8 +113,8 @@ fn candidates(
     found
 }
 
-/// Hard-links the files of the finished build in `dir` to identical files in other images, if the settings
-/// enable this. `replaced` is the image that the build replaces.
+/// Replaces files of the newly built image in `dir` with hard links to identical files in other images, if
+/// the settings enable this. `replaced` is the image that the new image replaces.
 ///
 /// Deduplication only saves space, so errors are logged and do not fail the build.
 pub fn after_build(
@@ -171,7 +171,8 @@ pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) 
     check_status(status).map(|()| 0)
 }
 
-/// Prints the result in the child process and returns the child's exit code.
+/// Prints how many files were hard-linked, or the error. Runs in the child process that did the linking, and
+/// returns that process's exit code.
 fn report_result(result: io::Result<ImageHardLinker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
@@ -201,7 +202,8 @@ fn fail(message: String) -> VaggaError {
     VaggaError::new(message)
 }
 
-/// Indexes the image in `dir` unless it already has a usable index.
+/// Writes the index (list of files and digests) of the image in `dir`, unless the image already has a usable
+/// index.
 fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
     let usable =
         read_index(&dir.join(INDEX_FILE)).is_ok_and(|index| index.is_some_and(|i| is_compatible(&i)));
@@ -234,7 +236,8 @@ fn is_compatible(index: &ImageIndex) -> bool {
     (index.hash, index.block_size) == (IndexHashAlgorithm::Blake2b, super::index::BLOCK_SIZE_BYTES)
 }
 
-/// Opens an image and its index. Returns `None` if the image no longer exists or has no usable index.
+/// Opens an image and its index (list of files and digests). Returns `None` if the image no longer exists or
+/// has no usable index.
 fn open_with_index(dir: &Path) -> Option<(HardLinkableImageDir, ImageIndex)> {
     let index = match read_index(&dir.join(INDEX_FILE)) {
         Ok(index) => index.filter(is_compatible)?,
@@ -297,8 +300,8 @@ fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageH
     Ok(linker)
 }
 
-/// Maps the digest of a file's index entry to the images that contain the file. Each listed image has its own
-/// copy, which is not yet hard-linked to the others.
+/// Maps a digest of a file's path and content to the indices of the images that contain the file. Each listed
+/// image has its own copy, which is not yet hard-linked to the other copies.
 type ImagesByFileDigest = HashMap<[u8; DIGEST_BYTES], Vec<usize>>;
 
 fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
@@ -308,8 +311,8 @@ fn link_all(found: &[DedupCandidateImage]) -> io::Result<ImageHardLinker> {
         let Some((target, index)) = open_with_index(&image.dir) else {
             continue;
         };
-        // Keep only the last source image open. Consecutive files usually share a source, and file
-        // descriptors are limited.
+        // Keep only the most recently used source image open. Consecutive files are usually linked from the
+        // same image, and file descriptors are limited.
         let mut opened: Option<(usize, HardLinkableImageDir)> = None;
         for (path, node) in &index.nodes {
             let Some(content) = content(&index, node) else {

@@ -10,14 +10,16 @@ use crate::vagga::failure::VaggaError;
 use crate::vagga::ids::{self, ContainerIdMaps};
 use crate::vagga::sandbox;
 
-/// Size limit for a stored ID map. The kernel accepts at most 340 lines.
+/// Size limit for a UID or GID map file that is stored with an image. The kernel accepts at most 340 lines in
+/// a map.
 const MAX_MAP_BYTES: u64 = 16 << 10;
 
 /// The ID maps under which an image's files are accessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFileIdMaps {
     maps: ContainerIdMaps,
-    /// Whether these are the maps that the image was built with, so that file owners are correct.
+    /// Whether the image was built with these UID and GID maps. File owners appear correctly only in that
+    /// case.
     pub has_build_maps: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Images are read-only, so a shared inode cannot leak changes between them. Persistent volumes, caches and
 //! unfinished builds are never linked. Files are linked only if their content, mode, owner, modification time
-//! and extended attributes all match. The content is verified against the index first.
+//! and extended attributes all match. The content is first verified against the digests in the image's index.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -71,8 +71,9 @@ pub struct ImageHardLinker {
 }
 
 impl ImageHardLinker {
-    /// Replaces `path` in `target` with a hard link to `path` in `source`. The source is always verified
-    /// against `content`, and the target only if `check_target` is set.
+    /// Replaces the file `path` in the image `target` with a hard link to the same path in the image
+    /// `source`. The source file is always verified against the digests in `content`. The target file is
+    /// verified only if `check_target` is set.
     ///
     /// Returns file system errors, except that a deleted or unlinkable file yields
     /// `HardLinkAttemptResult::Skipped`.
@@ -127,7 +128,8 @@ impl ImageHardLinker {
         Ok(HardLinkAttemptResult::Linked)
     }
 
-    /// Returns `true` if the file's content matches the index. Each inode is read only once.
+    /// Returns `true` if the file's content matches `content`, the digests from the image's index. Each inode
+    /// is read only once.
     fn is_intact(
         &mut self,
         location: &ParentDirAndName<'_>,
@@ -170,10 +172,11 @@ fn same_metadata(a: &FileStatMetadata, b: &FileStatMetadata) -> bool {
     a.kind() == FileKind::File && key(a) == key(b)
 }
 
-/// Replaces `to` with a hard link to `from`. Returns `false` if the source was replaced after it was checked.
+/// Replaces `to` with a hard link to `from`. Returns `false` if `from` is no longer the verified file that
+/// `checked` describes.
 ///
-/// The link is created outside the root file system and then renamed, so that the image stays intact if the
-/// process is killed.
+/// The link is created outside the image's root file system and then renamed into place, so that the image
+/// stays intact if the process is killed.
 fn replace_with_link(
     from: &ParentDirAndName<'_>,
     checked: FileStatMetadata,

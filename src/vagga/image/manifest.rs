@@ -1,7 +1,8 @@
-//! The manifest of a packed image, which records the archive's container, version and digest.
+//! The manifest of an image that is packed as a tar archive. It records the container name, the version and
+//! the archive's digest.
 //!
-//! A downloaded archive is accepted if a trusted key has signed its manifest. The container name and version
-//! prevent a server from substituting a different signed archive.
+//! A downloaded archive is accepted if a trusted key has signed its manifest. Including the container name
+//! and version prevents a server from substituting a different signed archive.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -72,8 +73,8 @@ impl PackedImageManifest {
         })
     }
 
-    /// Verifies that a key in `keyring` signed `file` and parses the manifest in it. `path` is the `PATH` in
-    /// which to find the verifier, and `scratch` is a directory for temporary files.
+    /// Verifies that a key in `keyring` signed `file`, and parses the manifest in that file. `path` is the
+    /// value of `PATH` used to find `gpgv` or `sqv`. `scratch` is a directory for temporary files.
     pub fn read_signed(
         file: &Path,
         keyring: PathBuf,

@@ -1,4 +1,5 @@
-//! Operations on built images: indexing (`index.ds1`), verification, deduplication, packing and publishing.
+//! Operations on built images: listing files and their digests in an index (`index.ds1`), verification,
+//! deduplication, packing and publishing.
 //!
 //! This module does not build images. Image contents are accessed through file descriptors beneath the
 //! image's root. External input, such as an index, archive or manifest, is validated before use.
@@ -20,11 +21,11 @@ use digest::IndexHashAlgorithm;
 pub use crate::image::{digest, index};
 pub use ids::ImageFileIdMaps;
 
-/// File name of the index in an image's directory.
+/// Name of the file in an image's directory that lists the image's files and their digests.
 pub const INDEX_FILE: &str = "index.ds1";
 
-/// Indexes the files under `root` and writes the index atomically to `dir`. Must run with the container's ID
-/// maps, so that the recorded owners are correct.
+/// Lists the files under `root` with their digests, and writes this index atomically to `dir`. Must run in a
+/// user namespace with the container's UID and GID maps, so that the recorded owners are correct.
 pub fn write_index(root: &ConfinedRootDir, dir: &Path) -> std::io::Result<()> {
     let text = scan::scan(root, IndexHashAlgorithm::Blake2b, index::BLOCK_SIZE_BYTES)?;
     crate::sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)

@@ -1,7 +1,7 @@
 //! `_pack_image`, which writes an image as a tar archive.
 //!
-//! The output is reproducible: entries are sorted, times are whole seconds clamped to a fixed epoch, owners
-//! are numeric container IDs and user names are omitted.
+//! The output is reproducible. Entries are sorted, and modification times are whole seconds clamped to a
+//! fixed date. Owners are the numeric IDs that the container sees, and user names are omitted.
 //!
 //! The format is GNU tar, which stores long names in separate entries, with pax records for extended
 //! attributes. Sockets are skipped.
@@ -129,7 +129,8 @@ fn write_compressed(
     .flush()
 }
 
-/// Writes an uncompressed archive of everything under `root`. Must run with the container's ID maps.
+/// Writes an uncompressed tar archive of everything under `root`. Must run in a user namespace with the
+/// container's UID and GID maps.
 pub fn write_uncompressed(root: &ConfinedRootDir, epoch: i64, out: impl Write) -> io::Result<()> {
     write_archive(root, epoch, out).map(drop)
 }
@@ -137,8 +138,8 @@ pub fn write_uncompressed(root: &ConfinedRootDir, epoch: i64, out: impl Write) -
 /// Name resolution files that a build copies from the host.
 const HOST_RESOLVER_FILES: [&str; 2] = ["etc/resolv.conf", "etc/hosts"];
 
-/// Writes a cached layer as an OCI layer tar stream and returns `out`. Overlayfs deletion markers become OCI
-/// whiteouts. Must run with the container's ID maps.
+/// Writes a cached build layer as an OCI layer tar stream and returns `out`. Overlayfs deletion markers
+/// become OCI whiteouts. Must run in a user namespace with the container's UID and GID maps.
 pub fn write_layer<W: Write>(root: &ConfinedRootDir, epoch: i64, out: W) -> io::Result<W> {
     write_entries(root, epoch, true, out)
 }
@@ -242,9 +243,9 @@ impl<W: Write> ImageTarWriter<W> {
         }
     }
 
-    /// Returns `true` if a layer is being archived and `path` is `resolv.conf` or `hosts`. These files must
-    /// be archived as empty. They are cleared at the end of a build, but earlier layers still contain the
-    /// build host's copies.
+    /// Returns `true` if a build layer is being archived and `path` is `/etc/resolv.conf` or `/etc/hosts`.
+    /// These files must be archived as empty. vagga clears them at the end of a build, but earlier layers
+    /// still contain copies of the build host's files.
     fn is_host_resolver_file(&self, path: &Path) -> bool {
         self.whiteouts && HOST_RESOLVER_FILES.iter().any(|file| path == Path::new(file))
     }
@@ -367,7 +368,8 @@ fn copy_truncated(field: &mut [u8], text: &[u8]) {
     }
 }
 
-/// Reads exactly the number of bytes declared in the tar header. Fails if the file is shorter.
+/// A reader that yields exactly the number of bytes declared in a file's tar header. Reading fails if the
+/// file is shorter.
 struct ExactSizeFileReader {
     file: File,
     remaining: u64,

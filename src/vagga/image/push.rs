@@ -1,5 +1,5 @@
-//! `_push_image`, which packs an image into its own directory and runs the user's script to upload the
-//! archive.
+//! `vagga _push_image`, which packs an image into a tar archive in the image's directory and runs the user's
+//! script to upload the archive.
 
 use std::fs;
 use std::io;
@@ -40,7 +40,8 @@ pub fn require_script(setting: Option<&str>) -> Result<&str, VaggaError> {
     })
 }
 
-/// Packs `image` and runs `script` on the host. The archive is deleted afterwards, even on failure.
+/// Packs `image` into a tar archive and runs the upload script `script` on the host. The archive is deleted
+/// afterwards, even on failure.
 pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), VaggaError> {
     let path = image.dir.join(ARCHIVE_FILE);
     let manifest_path = with_suffix(&path, ".manifest");

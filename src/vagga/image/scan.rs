@@ -1,4 +1,5 @@
-//! Builds the index of an image from its files. The scan is read-only and does not follow symlinks.
+//! Builds the index of an image, which lists its files and their digests. The scan is read-only and does not
+//! follow symlinks.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -75,8 +76,8 @@ impl ImageIndexScanner {
         Ok(())
     }
 
-    /// Hashes the metadata that the index format omits: type, mode, owner, modification time in seconds,
-    /// device number and extended attributes.
+    /// Hashes the file metadata that the image index does not list: type, mode, owner, modification time in
+    /// seconds, device number and extended attributes.
     fn hash_attributes(&mut self, visit: &DirWalkEntry<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) {
         let s = &visit.stat;
         self.attributes.update(visit.path.as_os_str().as_bytes());
@@ -103,7 +104,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
 
-    /// Creates the directory tree of the example in the index format's documentation.
+    /// Creates the example directory tree from the documentation of the image index format.
     fn example(t: &StorageTestDir) -> ConfinedRootDir {
         for dir in ["bin", "data", "data/empty dir"] {
             fs::create_dir(t.0.join(dir)).unwrap();

@@ -1,5 +1,5 @@
-//! `_verify`, which compares the files of a container's current image with an index. The index is either the
-//! image's own or one supplied by the user.
+//! `vagga _verify`, which compares the files of a container's current image with an index (a list of files
+//! and their digests). The index is either stored with the image or supplied by the user.
 //!
 //! The exit code is 0 if the files match, 1 if they differ and 124 if no comparison is possible.
 
@@ -24,7 +24,8 @@ const MAX_INDEX_BYTES: u64 = 256 << 20;
 /// Exit code if the image differs from the index.
 const EXIT_DIFFERS: u8 = 1;
 
-/// The differences between an image and an index. All path lists are sorted.
+/// The differences between an image's files and an index, which lists the expected files and their digests.
+/// All path lists are sorted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ImageIndexDiff {
     /// Paths that are only in the index.
@@ -38,7 +39,8 @@ pub struct ImageIndexDiff {
 }
 
 impl ImageIndexDiff {
-    /// Compares two indexes. Attributes are compared only if both indexes record them.
+    /// Compares two image indexes. File modes, owners, times and extended attributes are compared only if
+    /// both indexes record them.
     pub fn between(expected: &ImageIndex, actual: &ImageIndex) -> ImageIndexDiff {
         let mut out = ImageIndexDiff::default();
         for (path, node) in &expected.nodes {
@@ -93,8 +95,8 @@ impl ImageIndexDiff {
 
 /// Reads an image's index. Returns `None` if the file does not exist.
 ///
-/// Symlinks and FIFOs are rejected, because a program could have replaced the index with one. Errors are one
-/// line and omit the path.
+/// Symlinks and FIFOs are rejected, because a program in a container could have replaced the index file with
+/// one of them. Error messages are one line and omit the path.
 pub fn read_index(path: &Path) -> Result<Option<ImageIndex>, String> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
@@ -172,8 +174,8 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
     }
 }
 
-/// Compares `image` with `index`, writes the result to `out` and returns the exit code. Must run with the
-/// container's ID maps.
+/// Compares the files of `image` with `index`, writes the result to `out` and returns the exit code. Must run
+/// in a user namespace with the container's UID and GID maps.
 fn report(
     image: &ContainerImage,
     mut index: ImageIndex,

@@ -9,7 +9,8 @@ pub trait InterpolationVariableLookup {
     /// Returns the value of the variable `name`, or `None` if it is not set.
     fn get(&self, name: &str) -> Option<&str>;
 
-    /// Returns the budget that limits the total size of all expansions of these variables.
+    /// Returns the byte counter that limits the total size of the text produced by substituting these
+    /// variables.
     fn budget(&self) -> &InputExpansionByteBudget;
 }
 

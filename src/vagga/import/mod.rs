@@ -70,8 +70,8 @@ pub enum ImportableProjectFile {
 /// Procfile names in order of preference, with the development variant first.
 const PROCFILES: [&str; 2] = ["Procfile.dev", "Procfile"];
 
-/// Returns the best source file in `dir`: a Compose file, then a Procfile, then a language marker or
-/// Dockerfile.
+/// Returns the best file in `dir` from which to generate `vagga.yaml`. A Compose file is preferred, then a
+/// Procfile, then a Dockerfile or a file that identifies the language, such as `Cargo.toml`.
 pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
     let exists = |name: &&&'static str| dir.join(name).is_file();
     let compose = compose::COMPOSE_FILE_NAMES

@@ -13,7 +13,7 @@ const PORT_BASE_AND_STEP: (u32, u32) = (5000, 100);
 /// Pairs of a name and a value, such as environment variables or Procfile processes.
 type NameValuePairs = Vec<(String, String)>;
 
-/// The process type that runs once per release instead of alongside the other processes.
+/// The Procfile process type that runs once per release instead of alongside the other processes.
 const RELEASE_PROCESS: &str = "release";
 
 /// Generates a `vagga.yaml` from a Procfile.

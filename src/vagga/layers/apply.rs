@@ -1,4 +1,5 @@
-//! Flattens layers into a plain directory by applying them to the target one at a time, lowest first.
+//! Flattens image layers into a plain directory by copying their changes into that directory one layer at a
+//! time, lowest first.
 //!
 //! Layers use the overlayfs conventions (see the kernel's `filesystems/overlayfs`). A 0:0 character device is
 //! a whiteout, which removes the lower entry. A directory with the attribute `user.overlay.opaque` hides the
@@ -57,9 +58,10 @@ fn is_whiteout(stat: &FileStatMetadata) -> bool {
     stat.kind() == FileKind::CharDevice && stat.rdev == 0
 }
 
-/// Prepares `target` for copying the layer's entry at `path`. Removes the existing entry if the layer
-/// replaces it entirely and a copy cannot overwrite it. A directory that is merged with the layer's directory
-/// is kept.
+/// Removes the existing entry at `path` in `target` if it would conflict with copying the layer's entry at
+/// the same path. That is the case if only one of the two entries is a directory, or if the layer's directory
+/// is opaque (hides the lower directory). Otherwise two directories are merged, and a file is overwritten by
+/// the copy.
 fn remove_replaced_entry(
     diff: &ConfinedRootDir,
     target: &ConfinedRootDir,

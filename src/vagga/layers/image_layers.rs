@@ -18,12 +18,12 @@ const LAYERS_FILE: &str = "layers.json";
 pub struct ImageLayerList {
     /// The layers that contain the image's files, lowest first.
     pub stack: Vec<BuildLayerId>,
-    /// The keys of all build steps, including steps that changed no files.
+    /// The layer cache keys of all build steps, including steps that changed no files.
     pub records: Vec<String>,
 }
 
 impl ImageLayerList {
-    /// Returns the keys of all layers that the image refers to.
+    /// Returns the cache keys of all layers that the image refers to.
     pub fn keys(self) -> impl Iterator<Item = String> {
         self.stack.into_iter().map(|id| id.key).chain(self.records)
     }

@@ -21,7 +21,8 @@ use crate::vagga::storage::ProjectStorage;
 pub struct CachedBuildLayerSummary {
     /// The layer's cache key.
     pub key: String,
-    /// The container that the layer was built for. Empty if no container can use the layer.
+    /// The container that the layer was built for. Empty if the layer is invalid, so that no container can
+    /// use it.
     pub container: String,
     /// The build step that produced the layer.
     pub step: String,
@@ -42,7 +43,8 @@ impl CachedBuildLayerSummary {
     }
 }
 
-/// Lists all layers in `storage`, most recently used first. References from `excluded_images` are ignored.
+/// Lists all cached layers in `storage`, most recently used first. The images in `excluded_images` are not
+/// counted as users of any layer.
 pub fn inventory(
     storage: &ProjectStorage,
     excluded_images: &BTreeSet<String>,
@@ -78,7 +80,8 @@ fn summarize_layer(
     }
 }
 
-/// Returns the time since the layer was last used, or `Duration::MAX` if its marker cannot be read.
+/// Returns the time since the layer was last used, or `Duration::MAX` if its `layer.json` file cannot be
+/// read.
 fn idle_time(root: &ConfinedRootDir, key: &BuildLayerCacheKey) -> Duration {
     let Ok(stat) = root.lstat(Path::new(key.as_str()).join(MARKER_FILE)) else {
         return Duration::MAX;

@@ -1,9 +1,10 @@
-//! Computes layer cache keys. A key is a digest of everything that a step's result depends on, including the
-//! preceding steps.
+//! Computes layer cache keys. A key is a digest of everything that a build step's result depends on,
+//! including the preceding steps.
 //!
-//! The version hash covers the configuration and the project's files. It omits some inputs, either for
-//! compatibility or because they differ between hosts. A layer key covers those too: user and group IDs, the
-//! architecture, mirrors, every option of a step, and the specific build of any other container's image.
+//! A container's version hash covers the configuration and the project's files. The version hash omits some
+//! inputs, either for compatibility or because they differ between hosts. A layer key also covers those
+//! inputs: user and group IDs, the architecture, mirrors, every option of a step, and the specific build of
+//! each referenced container's image.
 
 use std::fmt;
 
@@ -14,9 +15,9 @@ use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::version::ContainerVersionHasher;
 
-/// Prefix hashed into layer keys. It must not change between releases, or every layer would be rebuilt. If a
-/// step's output changes, raise its [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision)
-/// instead.
+/// Prefix hashed into layer cache keys. It must not change between releases, or every layer would be rebuilt.
+/// If the output of a build step changes, increase that step's
+/// [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision) instead.
 const KEY_FORMAT_TAG: &str = "vagga layer 1, 0.9.0";
 
 /// Number of hex digits in a layer key.
@@ -50,25 +51,27 @@ impl fmt::Display for BuildLayerCacheKey {
 pub struct CommonLayerKeyFields<'a> {
     /// The ID mappings, which determine the owners of files on disk.
     pub ids: &'a ContainerIdMaps,
-    /// The user's settings. Mirrors and signing keys are written into the files of base systems.
+    /// The user's settings. They affect layer keys because package mirrors and signing keys are written into
+    /// the files of the installed Linux distribution.
     pub settings: &'a VaggaSettings,
-    /// The names of the images that steps refer to, each with a string that identifies its specific build.
+    /// The names of the images that build steps refer to, each with a string that identifies the specific
+    /// build of that image.
     pub images: &'a [(String, String)],
 }
 
 /// The cache keys of all layers of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LayerCacheKeyChain {
-    /// The key of the empty root, followed by the key after each step.
+    /// The cache key of the empty root file system, followed by the cache key after each build step.
     pub steps: Vec<BuildLayerCacheKey>,
     /// The key of the finished image.
     pub finished: BuildLayerCacheKey,
 }
 
 impl LayerCacheKeyChain {
-    /// Computes the layer cache keys of the container `name`. `boundaries` holds the version digest before
-    /// the first step and after each step. If `boundaries` covers only the first steps, keys are computed
-    /// only for those steps.
+    /// Computes the layer cache keys of the container `name`. `boundaries` holds the state of the container's
+    /// version hash before the first build step and after each step. If `boundaries` covers only some leading
+    /// steps, keys are computed only for those steps.
     pub fn new(
         context: CommonLayerKeyFields,
         name: &str,
@@ -193,8 +196,8 @@ fn step_key(
     hasher.finish()
 }
 
-/// Returns the key of the finished image. Finalization depends on the container's own options and on its
-/// name, from which the machine ID is derived.
+/// Returns the layer cache key of the finished image. The final cleanup and setup of an image depends on the
+/// container's own options. It also depends on the container's name, from which `/etc/machine-id` is derived.
 fn finished_key(
     last: &BuildLayerCacheKey,
     name: &str,
@@ -213,8 +216,9 @@ fn finished_key(
         .finish()
 }
 
-/// Returns the cache key of the layer that holds the toolchain packages for `features`. `layers` are the
-/// layers below it, and `system` is the serialized state of the base system that installs the packages.
+/// Returns the cache key of the layer that holds the toolchain packages (such as compilers) for `features`.
+/// `layers` are the layers below it. `system` is the serialized state of the package manager that installs
+/// the packages.
 pub fn tools_key(layers: &[super::BuildLayerId], system: &[u8], features: &str) -> BuildLayerCacheKey {
     let hasher = LayerCacheKeyHasher::default()
         .field(KEY_FORMAT_TAG)
@@ -297,7 +301,7 @@ mod tests {
         assert_eq!(one.steps[..], longer.steps[..4]);
     }
 
-    /// The expected keys come from release 0.9.0, whose layers must remain usable.
+    /// The expected layer cache keys come from release 0.9.0, whose cached layers must remain usable.
     #[test]
     #[cfg(target_arch = "x86_64")]
     fn keys_match_release_0_9_0() {

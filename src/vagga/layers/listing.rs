@@ -7,7 +7,7 @@ use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{Left, Right};
 use crate::cli::units::{duration, size};
 
-/// Number of key digits shown to the user.
+/// Number of hex digits of a layer's cache key that are shown to the user.
 const SHORT_KEY_LENGTH: usize = 12;
 
 /// Formats a table with two lines per layer, most recently used first, followed by a total.

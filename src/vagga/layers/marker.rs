@@ -1,5 +1,5 @@
-//! The `layer.json` marker, which records a layer's identity, its parent layers and the build state after its
-//! step.
+//! The metadata file `layer.json`, which records a cached layer's identity, its parent layers and the build
+//! state after its build step.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -8,13 +8,13 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::content::BuildLayerFingerprint;
 
-/// Identifies one specific build of a layer. The key alone is not enough, because upper layers depend on the
-/// exact files that they were built on.
+/// Identifies one specific build of a layer. The cache key alone is not enough, because two builds with the
+/// same key can differ, and upper layers depend on the exact files that they were built on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BuildLayerId {
     /// The layer's cache key.
     pub key: String,
-    /// The `build_id` from the layer's marker.
+    /// The `build_id` from the layer's `layer.json` file.
     #[serde(rename = "made")]
     pub build_id: String,
 }
@@ -25,7 +25,7 @@ pub struct BuildLayerMetadata {
     /// The layer's cache key. It must equal the name of the layer's directory, so a layer whose directory was
     /// renamed or copied is rejected.
     pub key: String,
-    /// 16 random hex digits that distinguish the results of two runs of the same step.
+    /// 16 random hex digits that distinguish the results of two runs of the same build step.
     #[serde(rename = "made")]
     pub build_id: String,
     /// The container that the layer was built for.
@@ -34,7 +34,7 @@ pub struct BuildLayerMetadata {
     pub step: String,
     /// The layers that this layer was built on, lowest first.
     pub below: Vec<BuildLayerId>,
-    /// The fingerprint of the layer's files. `None` if the step did not change the root file system.
+    /// The fingerprint of the layer's files. `None` if the build step did not change the root file system.
     pub content: Option<BuildLayerFingerprint>,
     /// The build state that later steps need (see `build::snapshot`). `None` if a build cannot resume from
     /// this layer.

@@ -1,5 +1,5 @@
-//! The build cache. The changes of each build step are stored as a layer under `<base>/.layers`, so that a
-//! build can resume after the last unchanged step.
+//! The build cache. The changes of each build step are stored as a layer in `.layers` in the project's
+//! storage directory, so that a build can resume after the last unchanged step.
 //!
 //! ```text
 //! .layers/.lock            held shared by builds, and exclusively while layers are removed
@@ -8,10 +8,10 @@
 //! .layers/KEY/diff/        the step's changes in overlayfs format; missing if the step changed nothing
 //! ```
 //!
-//! A layer and its marker are created by a single rename and never modified afterwards. Images may hold hard
-//! links to a layer's files, so a layer is verified against the fingerprint in its marker before it is used.
-//! A layer that differs (edited through an image, truncated by a power failure, or owned by another user) is
-//! treated as missing.
+//! A layer and its marker file `layer.json` are created by a single rename and never modified afterwards.
+//! Images may hold hard links to a layer's files, so a layer is verified against the fingerprint in
+//! `layer.json` before it is used. A layer that differs (edited through an image, truncated by a power
+//! failure, or owned by another user) is treated as missing.
 
 mod apply;
 mod content;

@@ -12,11 +12,11 @@ use super::marker::{BuildLayerId, BuildLayerMetadata};
 use crate::sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
 
-/// Name of the marker file in a layer's directory.
+/// Name of the metadata file in a layer's directory.
 pub const MARKER_FILE: &str = "layer.json";
 /// Name of the subdirectory that holds a layer's files.
 pub const DIFF_DIR: &str = "diff";
-/// Maximum size of a marker file.
+/// Maximum size of a layer's metadata file, `layer.json`.
 const MAX_MARKER_BYTES: u64 = 8 << 20;
 /// Name prefix of build directories and of replaced layers that await removal.
 const TEMP_PREFIX: &str = ".tmp.";
@@ -66,13 +66,14 @@ impl BuildLayerCache {
         })
     }
 
-    /// Loads a layer's marker if the current user owns the layer and the marker is valid. The layer's files
-    /// are not verified.
+    /// Loads a layer's metadata file (`layer.json`) if the current user owns the layer and the metadata is
+    /// valid. The layer's files are not verified.
     pub fn load(&self, key: &str) -> Option<BuildLayerMetadata> {
         load(&self.root, key)
     }
 
-    /// Opens a layer's `diff` directory if its files still match the fingerprint in its marker.
+    /// Opens the `diff` directory, which holds a layer's files, if those files still match the fingerprint in
+    /// `layer.json`.
     pub fn open_verified(&self, id: &BuildLayerId) -> Option<ConfinedRootDir> {
         if self.broken.borrow().contains(id) {
             return None;
@@ -135,13 +136,13 @@ impl BuildLayerCache {
         Ok(BuildLayerStagingDir { name, root })
     }
 
-    /// Turns the subdirectory `part` of `draft` into a layer by writing its marker and renaming it
-    /// atomically. Nothing is synced to disk, because a layer truncated by a power failure fails
-    /// verification.
+    /// Turns the subdirectory `part` of `draft` into a cached layer. Writes the layer's metadata `marker`
+    /// into the subdirectory, and then renames the subdirectory atomically. Nothing is synced to disk,
+    /// because a layer truncated by a power failure fails verification.
     ///
-    /// If a layer with the same key exists, the existing layer is kept and its marker is returned. The
-    /// existing layer is replaced only if `replace` is set or if it fails verification. The layers below the
-    /// new layer are not verified again.
+    /// If a layer with the same key exists, that layer is normally kept and its metadata is returned. It is
+    /// replaced only if `replace` is set or if it fails verification. The layers below the new layer are not
+    /// verified again.
     pub fn commit(
         &self,
         draft: &BuildLayerStagingDir,
@@ -188,7 +189,7 @@ impl BuildLayerCache {
     }
 }
 
-/// Returns the keys of all layers in `root`, sorted.
+/// Returns the cache keys of all layers in the cache directory `root`, sorted.
 pub fn keys(root: &ConfinedRootDir) -> io::Result<Vec<BuildLayerCacheKey>> {
     let mut all: Vec<BuildLayerCacheKey> = root
         .read_dir("/")?
@@ -200,7 +201,8 @@ pub fn keys(root: &ConfinedRootDir) -> io::Result<Vec<BuildLayerCacheKey>> {
     Ok(all)
 }
 
-/// Loads the marker of the layer `key` in `root`, if the current user owns the layer and the marker is valid.
+/// Loads the metadata file (`layer.json`) of the layer `key` in `root`, if the current user owns the layer
+/// and the metadata is valid.
 pub fn load(root: &ConfinedRootDir, key: &str) -> Option<BuildLayerMetadata> {
     let dir = root.lstat(key).ok()?;
     if dir.kind() != FileKind::Dir || !is_trusted(&dir) {
@@ -226,8 +228,8 @@ fn is_name_taken(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EEXIST | libc::ENOTEMPTY))
 }
 
-/// Removes leftover temporary directories. Directories that this build's ID mapping cannot remove are left
-/// for `vagga _clean`.
+/// Removes leftover temporary directories. Directories whose files belong to IDs that are not mapped in this
+/// build's user namespace are left for `vagga _clean`.
 fn remove_leftovers(root: &ConfinedRootDir) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMP_PREFIX) {

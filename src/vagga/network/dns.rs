@@ -21,13 +21,15 @@ const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 enum ServiceDnsStrategy {
     /// Use the host's `/etc/resolv.conf` unchanged.
     Host,
-    /// The gateway redirects queries to a resolver that only listens on this loopback address of the host.
+    /// The host's resolver listens only on this loopback address. Packet filter rules redirect the DNS
+    /// queries that arrive through vagga's gateway network namespace to this address.
     Redirect(Ipv4Addr),
     /// Query these name servers directly.
     Servers(Vec<IpAddr>),
 }
 
-/// Returns the address of the host's resolver if the gateway has to redirect DNS queries to it.
+/// Returns the loopback address of the host's resolver, if DNS queries from services must be redirected to
+/// that address.
 pub fn local_resolver() -> Option<Ipv4Addr> {
     match detect_strategy(&read("/etc/resolv.conf")) {
         ServiceDnsStrategy::Redirect(resolver) => Some(resolver),
@@ -35,7 +37,8 @@ pub fn local_resolver() -> Option<Ipv4Addr> {
     }
 }
 
-/// Returns `/etc/resolv.conf` for services behind a gateway, or `None` if the host's file works unchanged.
+/// Returns the contents of `/etc/resolv.conf` for services that reach the host through the gateway network
+/// namespace. Returns `None` if the host's file works unchanged.
 pub fn resolv_conf() -> Option<Vec<u8>> {
     let text = read("/etc/resolv.conf");
     match detect_strategy(&text) {

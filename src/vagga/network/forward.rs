@@ -1,9 +1,9 @@
 //! Publishes service ports on the host. A helper process listens on 127.0.0.1 and relays the bytes to the
 //! services' network. This needs no privileges, except for ports below 1024.
 //!
-//! A socket belongs to the network namespace in which it was created. The listeners are therefore created
-//! before the process enters the bridge's namespace, and the connections to services afterwards. The process
-//! sleeps while idle and is killed when vagga exits.
+//! A socket belongs to the network namespace in which it was created. The listening sockets are therefore
+//! created before the process enters the namespace of the services' bridge device. The connections to
+//! services are created afterwards. The process sleeps while idle and is killed when vagga exits.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -38,8 +38,8 @@ pub struct PublishedPorts(Vec<(TcpListener, SocketAddr)>);
 pub struct PortForwarder(ChildProcess);
 
 impl PublishedPorts {
-    /// Listens on the published ports of all services in a group. A port that cannot be bound is logged and
-    /// skipped, because the other ports are still useful.
+    /// Listens on the published ports of all services in a service group. A port that cannot be bound is
+    /// logged and skipped, because the other ports are still useful.
     pub fn open(topology: &ServiceNetworkTopology) -> PublishedPorts {
         let mut listeners = Vec::new();
         for node in &topology.nodes {
@@ -96,8 +96,8 @@ fn bind_error_message(service: &str, address: SocketAddr, service_port: u16, e: 
     format!("cannot publish port {service_port} of service {service:?} on {address}: {advice}")
 }
 
-/// Enters the bridge's namespaces and closes the file descriptors inherited from the launcher, except the
-/// listeners.
+/// Enters the namespaces of the services' network bridge. Closes the file descriptors inherited from the
+/// parent vagga process, except the listening sockets.
 fn enter_bridge(bridge: &JoinableNetworkNamespaces, ports: &PublishedPorts) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
@@ -178,8 +178,8 @@ struct RelayedConnection {
     connected: bool,
     to_service: PortRelayBuffer,
     to_client: PortRelayBuffer,
-    /// The events that each of the two sockets is registered for in the poller. A socket that needs no events
-    /// is deregistered, because the poller would otherwise report its hang-up forever.
+    /// The epoll events for which the client socket and the service socket are registered. A socket that
+    /// needs no events is deregistered, because epoll would otherwise report its hang-up forever.
     registered: [EpollInterest; 2],
 }
 
@@ -237,8 +237,8 @@ impl RelayedConnection {
     }
 }
 
-/// The event loop that relays connections from published host ports to services. The poller token of a
-/// listener is its index in `ports`. Connections use higher tokens.
+/// The event loop that relays connections from published host ports to services. The epoll token of a
+/// listening socket is its index in `ports`. Connections use higher tokens.
 struct PortRelayEventLoop {
     poller: EpollPoller,
     ports: PublishedPorts,
@@ -273,7 +273,8 @@ impl PortRelayEventLoop {
                     .and_then(|n| self.ports.0.get(n));
                 match listener.map(|(listener, to)| (stream::accept(listener), *to)) {
                     Some((Ok(client), to)) => self.add_connection(client, to),
-                    // The client has already disconnected, or no file descriptor is available at the moment.
+                    // `accept` failed, because the client has already disconnected or no file descriptor is
+                    // available at the moment.
                     Some((Err(_), _)) => {}
                     None => self.step(event.token),
                 }
@@ -323,7 +324,8 @@ mod tests {
     use super::*;
     use std::thread;
 
-    /// Starts a relay in a thread. Returns the server that it forwards to and the relay's address.
+    /// Starts a port forwarder in a thread. Returns the listener that it forwards connections to, and the
+    /// address on which the forwarder listens.
     fn start_relay() -> (TcpListener, SocketAddr) {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let fd = listen::tcp("127.0.0.1:0".parse().unwrap(), &LISTEN_OPTIONS).unwrap();

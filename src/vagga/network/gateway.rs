@@ -39,35 +39,38 @@ const NSFS_MAGIC: FsType = FsType(0x6e73_6673);
 /// Placeholder process ID for the output of `--dry-run`.
 const PLACEHOLDER_PID: i32 = 123_456;
 
-/// A user's network gateway, identified by the directory that holds its namespace files.
+/// A user's gateway: the persistent network namespace that connects the networks of services to the host. It
+/// is identified by the directory on whose files its namespaces are mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkGateway {
     dir: PathBuf,
 }
 
-/// Open file descriptors for the gateway's namespaces.
+/// Open file descriptors for the namespaces of the gateway, which connects the networks of services to the
+/// host.
 #[derive(Debug)]
 pub struct GatewayNamespaces {
-    /// The gateway's user namespace, which maps all of the user's IDs.
+    /// The user namespace that owns the gateway network namespace. It maps all of the user's UIDs and GIDs.
     pub user: OwnedFd,
-    /// The gateway's network namespace.
+    /// The network namespace that routes between the host and the networks of services.
     pub net: OwnedFd,
 }
 
 /// Options of `_create_netns` and `_destroy_netns`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkGatewayOptions {
-    /// Print the steps without applying them.
+    /// Print the changes to the host's network without applying them.
     pub dry_run: bool,
     /// Do not change the host's packet filter rules.
     pub no_iptables: bool,
-    /// If set, only the privileged steps are run, on behalf of the user who invoked `sudo`. The format is
-    /// `PID:DIRECTORY`.
+    /// If set, this process was started through `sudo` and makes only the changes that need root, on behalf
+    /// of the invoking user. The format is `PID:DIRECTORY`.
     pub host_part: Option<String>,
 }
 
 impl NetworkGateway {
-    /// Returns the current user's gateway, which is in `$XDG_RUNTIME_DIR/vagga` or else in `/tmp/vagga-EUID`.
+    /// Returns the current user's gateway network namespace, whose files are in `$XDG_RUNTIME_DIR/vagga` or
+    /// else in `/tmp/vagga-EUID`.
     pub fn for_current_user() -> NetworkGateway {
         let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
         let dir = match runtime.filter(|d| d.is_absolute()) {
@@ -77,8 +80,8 @@ impl NetworkGateway {
         NetworkGateway { dir }
     }
 
-    /// Opens the gateway's namespaces. Returns `None` if the gateway does not exist or the current user does
-    /// not own its directory.
+    /// Opens the gateway's user and network namespaces. Returns `None` if the gateway has not been created or
+    /// the current user does not own its directory.
     pub fn open(&self) -> Option<GatewayNamespaces> {
         check_owner(&self.dir).ok()?;
         Some(GatewayNamespaces {
@@ -91,7 +94,8 @@ impl NetworkGateway {
         self.dir.join(format!("{kind}ns"))
     }
 
-    /// Creates the gateway's directory and the two files on which its namespaces are mounted.
+    /// Creates the directory and the two files on which the gateway's user and network namespaces are
+    /// bind-mounted.
     fn prepare(&self) -> io::Result<()> {
         match fs::DirBuilder::new().mode(0o700).create(&self.dir) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
@@ -107,7 +111,8 @@ impl NetworkGateway {
         Ok(())
     }
 
-    /// Returns the host changes that create the gateway. `pid` is the process that holds the namespaces.
+    /// Returns the changes to the host that create the gateway network namespace. `pid` is the helper process
+    /// that is running in the new namespaces.
     fn creation_steps(&self, pid: i32, no_iptables: bool) -> Vec<GatewaySetupStep> {
         let mut steps = Vec::new();
         if fs::read_to_string(IP_FORWARD).is_ok_and(|text| text.trim() == "0") {
@@ -127,9 +132,10 @@ impl NetworkGateway {
         steps
     }
 
-    /// Returns the host changes that destroy the gateway.
+    /// Returns the changes to the host that destroy the gateway network namespace.
     fn destruction_steps(&self, no_iptables: bool) -> Vec<GatewaySetupStep> {
-        // Remove the veth pair first, because it disappears by itself once the namespace is released.
+        // Remove the veth pair before unmounting the network namespace. Once the namespace is released, the
+        // pair disappears by itself.
         let mut steps = vec![GatewaySetupStep::RemoveVeth];
         steps.extend(["net", "user"].map(|kind| GatewaySetupStep::UnmountNamespace(self.file(kind))));
         if !no_iptables {
@@ -196,8 +202,8 @@ pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     .map(|()| 0)
 }
 
-/// Implements `vagga _destroy_netns`. A step that fails is only logged. If `sudo` fails, vagga exits with
-/// code 121.
+/// Implements `vagga _destroy_netns`. If one of the removal steps fails, the error is only logged. If `sudo`
+/// fails, vagga exits with code 121.
 pub fn destroy(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     let gateway = match &options.host_part {
         Some(part) => parse_host_part(part)?.1,
@@ -230,7 +236,7 @@ fn run_best_effort(steps: &[GatewaySetupStep]) {
 fn apply(steps: &[GatewaySetupStep]) -> Result<(), VaggaError> {
     for (number, step) in steps.iter().enumerate() {
         if let Err(e) = step.run() {
-            // Roll back, because a partly created gateway is unusable.
+            // Undo the completed steps, because a partly configured gateway network namespace is unusable.
             roll_back(steps.get(..number).unwrap_or_default());
             return Err(setup_failure(format!("{step}: {e}")));
         }
@@ -262,8 +268,8 @@ fn setup_failure(message: String) -> VaggaError {
     VaggaError::new(format!("cannot set up the network namespace: {message}"))
 }
 
-/// Calls `direct` if vagga runs as root. Otherwise runs the same privileged steps in a second vagga process
-/// through `sudo`.
+/// Makes the network changes that need root. Calls `direct` if vagga already runs as root. Otherwise makes
+/// the same changes in a second vagga process that is started through `sudo`.
 fn as_root(
     builtin: &str,
     gateway: &NetworkGateway,
@@ -304,8 +310,8 @@ fn parse_host_part(text: &str) -> Result<(i32, NetworkGateway), VaggaError> {
     part.ok_or_else(|| VaggaError::new("--host-part: expected PID:DIRECTORY").with_exit(exit::USAGE))
 }
 
-/// Creates the gateway's namespaces in a helper process. The helper waits while `configure_host` runs, and
-/// then configures the network inside the namespaces.
+/// Creates the gateway's user and network namespaces in a helper process. The helper waits while
+/// `configure_host` runs, and then configures the network inside the namespaces.
 fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>) -> Result<(), VaggaError> {
     let io_error = |e: io::Error| setup_failure(e.to_string());
     let maps = ids::maximal_maps()?;
@@ -339,8 +345,8 @@ fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>)
     result
 }
 
-/// Runs in the gateway's namespaces. Waits until the parent has created the veth pair, then configures the
-/// network.
+/// Configures the network inside the new gateway network namespace. First waits until the parent process has
+/// created the veth pair to the host.
 fn configure_guest(socket: &FdPassingSocket) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     if socket.receive()?.is_none() {
@@ -368,7 +374,8 @@ fn table(chains: Vec<NftablesChain>) -> NftablesTable {
     }
 }
 
-/// Returns the rules inside the gateway, which masquerade all traffic that leaves for the host.
+/// Returns the packet filter rules for the gateway network namespace. They masquerade all traffic that leaves
+/// for the host.
 fn guest_rules() -> NftablesTable {
     table(vec![NftablesChain {
         hook: NetfilterHook::Postrouting,
@@ -379,8 +386,8 @@ fn guest_rules() -> NftablesTable {
     }])
 }
 
-/// Returns the rules on the host, which masquerade traffic from the gateway. If `resolver` is set, DNS
-/// queries are redirected to that loopback address.
+/// Returns the packet filter rules for the host, which masquerade traffic from the gateway network namespace.
+/// If `resolver` is set, DNS queries are redirected to that loopback address.
 fn host_rules(resolver: Option<Ipv4Addr>) -> NftablesTable {
     let source = NftablesMatchCondition::Source(GATEWAY_SUBNET.0, GATEWAY_SUBNET.1);
     let mut chains = vec![NftablesChain {
@@ -415,7 +422,7 @@ fn host_rules(resolver: Option<Ipv4Addr>) -> NftablesTable {
     table(chains)
 }
 
-/// Prints all setup steps, including the ones inside the gateway.
+/// Prints all setup steps, including those that run inside the gateway network namespace.
 fn print_plan(steps: &[GatewaySetupStep], pid: i32) {
     print_best_effort(&format!(
         "# namespaces of process {pid}; on the host, as root:\n{}# in the new network namespace:\n\
@@ -431,7 +438,8 @@ fn format_steps(steps: &[GatewaySetupStep]) -> String {
     steps.iter().map(|step| format!("{step}\n")).collect()
 }
 
-/// Prints `text` and ignores write errors, because the steps do not depend on whether the output is read.
+/// Prints `text` and ignores write errors, because the network setup must continue even if nobody reads the
+/// output.
 fn print_best_effort(text: &str) {
     let _ = print(text);
 }

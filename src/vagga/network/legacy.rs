@@ -1,10 +1,10 @@
 //! Installs packet filter rules with the legacy ip_tables, for kernels built without nf_tables.
 //!
 //! The binary interface of ip_tables is tied to the kernel, so this module runs the host's
-//! `iptables-restore`. Each table's rules go into dedicated chains named after the table, and other rules are
-//! left alone. Only IPv4 NAT is supported, because no legacy interface can both filter traffic between bridge
-//! ports and replace its rules atomically. The rules outlive vagga. The next run that uses the same veth pair
-//! replaces them.
+//! `iptables-restore`. The rules of each `NftablesTable` go into dedicated chains named after that table, and
+//! other rules are left alone. Only IPv4 NAT is supported, because no legacy interface can both filter
+//! traffic between bridge ports and replace its rules atomically. The rules stay installed after vagga exits.
+//! The next run that uses the same veth pair replaces them.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::sys::netlink::nftables::{
 /// Names of the program that loads iptables rules, in order of preference. `iptables-restore` comes second
 /// because it may use nf_tables, which the kernel lacks when this fallback is needed.
 const RESTORE_PROGRAMS: [&str; 2] = ["iptables-legacy-restore", "iptables-restore"];
-/// Directories to search for the restore program, because they may be missing from an ordinary user's `PATH`.
+/// Directories to search for `iptables-restore`, because they may be missing from an ordinary user's `PATH`.
 const SBIN_DIRS: [&str; 2] = ["/usr/sbin", "/sbin"];
 /// Environment variable and value that disable the xtables lock. Only root can open the lock file. The lock
 /// is not needed, because it protects the host's network namespace and not vagga's.
@@ -29,8 +29,8 @@ const HOOKS: [NetfilterHook; 4] = [
     NetfilterHook::Postrouting,
 ];
 
-/// Installs the rules of `table`, replacing earlier rules of the same name. On failure, returns the error of
-/// the last program tried.
+/// Installs the rules of `table` with `iptables-restore`, replacing the rules of any earlier table with the
+/// same name. If every variant of that program fails, returns the error of the last one.
 pub fn install(table: &NftablesTable) -> io::Result<()> {
     let hooks = HOOKS
         .into_iter()
@@ -112,8 +112,8 @@ fn rule_arguments(rule: &NftablesRule) -> String {
     conditions.chain([verdict]).collect()
 }
 
-/// Passes `script` to the first restore program that accepts it. Each table in the script is applied
-/// atomically.
+/// Passes `script` to each of `RESTORE_PROGRAMS` (variants of `iptables-restore`) until one succeeds. Each
+/// table in the script is applied atomically.
 fn restore(script: &str) -> io::Result<()> {
     let mut last_error = io::Error::new(
         io::ErrorKind::NotFound,

@@ -1,8 +1,9 @@
 //! Networks for service groups: a bridge with a veth pair to each service.
 //!
-//! The network is first planned as a value (`topology`). Then `setup` creates the namespaces and devices
-//! inside the caller's user namespace, without any privileges on the host. Only the launcher's file
-//! descriptors keep the network alive, so the kernel removes it when vagga exits for any reason.
+//! The `topology` module first plans the network without any I/O. The `setup` module then creates the
+//! namespaces and devices inside the caller's user namespace, without any privileges on the host. Only the
+//! file descriptors of the main vagga process keep the network alive, so the kernel removes it when vagga
+//! exits for any reason.
 
 pub mod dns;
 pub mod forward;
@@ -77,7 +78,8 @@ fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
     }
 }
 
-/// Directory in which a `!BridgeCommand` finds the namespace files and the list of the network's services.
+/// Directory in which a `!BridgeCommand` (a service that controls the network bridge) finds the namespace
+/// files and the list of the network's services.
 pub const BRIDGE_INFO_DIR: &str = "/tmp/vagga";
 /// Directory with the network and UTS namespace files of all services: `bridge`, `net.IP` and `uts.IP`.
 pub const NAMESPACES_DIR: &str = "/tmp/vagga/namespaces";

@@ -13,7 +13,7 @@ pub struct JoinableNetworkNamespaces {
     pub net: OwnedFd,
     /// The UTS namespace, which holds the hostname.
     pub uts: Option<OwnedFd>,
-    /// The UID and GID maps of the namespace `user`, if each container gets its own user namespace nested
-    /// inside it. `None` if containers run directly in `user`.
+    /// If each container gets its own user namespace nested inside the namespace `user`, holds the UID and
+    /// GID maps of `user`. `None` if containers run directly in `user`.
     pub outer_id_maps: Option<(UserNamespaceIdMap, UserNamespaceIdMap)>,
 }

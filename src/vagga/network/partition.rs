@@ -1,4 +1,5 @@
-//! Implements `vagga _network`, which a bridge command uses to partition the network of a service group.
+//! Implements `vagga _network`, which simulates network partitions between the services of a service group.
+//! It is called from a `!BridgeCommand`, a service that runs in the namespace of the network bridge.
 //!
 //! Each call atomically replaces all rules on the bridge, which carries every packet between services. The
 //! result does not depend on earlier calls, and the services need not cooperate. Packets on a cut link are
@@ -25,10 +26,10 @@ use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
 /// Name of the packet filter tables that hold the partition rules.
 const PARTITION_TABLE: &str = "vagga_partition";
-/// Command-line argument that separates groups of services.
+/// Command-line argument that separates the sets of services that can reach each other.
 const SEPARATOR: &str = "--";
 
-/// A service attached to the bridge, as listed in the network table file.
+/// A service attached to the network bridge, as listed in the file `/tmp/vagga/network`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct BridgeAttachedService {
     ip: Ipv4Addr,
@@ -41,7 +42,8 @@ struct BridgeAttachedService {
 struct NetworkPartition {
     /// Index pairs of services that can reach each other. Each pair is present in both orders.
     connected: BTreeSet<(usize, usize)>,
-    /// Indices of the services that can reach only the bridge.
+    /// Indices of the services that are cut off from all other services and from outside networks. They can
+    /// reach only the address of the network bridge.
     isolated: BTreeSet<usize>,
 }
 
@@ -79,7 +81,7 @@ fn fail(message: String) -> VaggaError {
     VaggaError::new(format!("_network: {message}")).with_exit(exit::NETWORK)
 }
 
-/// Reads the services of the current group from the network table file.
+/// Reads the services of the current service group from the file `/tmp/vagga/network`.
 fn load_nodes() -> Result<Vec<BridgeAttachedService>, VaggaError> {
     match fs::read_to_string(NETWORK_TABLE_FILE) {
         Ok(text) => Ok(text.lines().filter_map(parse_node).collect()),
@@ -144,8 +146,8 @@ fn parse_partition(
     }
 }
 
-/// Builds a partition in which the services of each group can reach each other. Services in no group are
-/// isolated.
+/// Builds a network partition from `groups`, which are sets of service indices. The services within each set
+/// can reach each other. Services that are in no set are isolated.
 fn connect_groups(nodes: &[BridgeAttachedService], groups: &[Vec<usize>]) -> NetworkPartition {
     let pairs = |cluster: &Vec<usize>| -> Vec<(usize, usize)> {
         let with_all = |a: &usize| cluster.iter().map(|b| (*a, *b)).collect::<Vec<_>>();
@@ -234,8 +236,8 @@ fn apply(tables: &[NftablesTable]) -> io::Result<()> {
     tables.iter().try_for_each(install_rules)
 }
 
-/// Implements `run NODE CMD ARG…`. Executes the program in the service's network and UTS namespaces, but with
-/// the caller's file system.
+/// Implements `vagga _network run NODE CMD ARG…`. Executes the program in the network and UTS namespaces of
+/// the service `NODE`, but with the caller's file system.
 fn run(nodes: &[BridgeAttachedService], args: &[String]) -> Result<u8, NetworkCommandError> {
     let Some((name, words)) = args.split_first().filter(|(_, words)| !words.is_empty()) else {
         return Err(NetworkCommandError::Usage);

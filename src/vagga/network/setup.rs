@@ -7,9 +7,10 @@
 //!   └ … of the second service
 //! ```
 //!
-//! One helper process per level creates the namespaces, sends their file descriptors to the launcher and
-//! exits. A service's root user has all capabilities in its own network namespace and none in the others. The
-//! root user of a bridge command has all capabilities in every network namespace of the group.
+//! One helper process per nesting level creates the namespaces, sends their file descriptors to the main
+//! vagga process and exits. A service's root user has all capabilities in its own network namespace and none
+//! in the others. A bridge command (`!BridgeCommand`) is a service that controls the network. Its root user
+//! has all capabilities in every network namespace of the service group.
 
 use std::fs;
 use std::io;
@@ -38,7 +39,8 @@ use super::{fall_back_to_ip_tables, install_rules};
 
 /// Maximum time to wait until a network device can carry packets.
 const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// First byte of an error message between the setup processes. Success is reported with `DONE`.
+/// First byte of an error message between the processes that set up the network. Success is reported with
+/// `DONE`.
 const ERROR_PREFIX: u8 = b'!';
 const DONE: &[u8] = b"done";
 
@@ -58,21 +60,22 @@ pub struct ServiceNamespaces {
 #[derive(Debug)]
 pub struct ServiceGroupNamespaces {
     outer: OwnedFd,
-    /// The user namespace of bridge commands.
+    /// The user namespace of `!BridgeCommand` services, which control the network of all other services.
     pub bridge_user: OwnedFd,
     /// The network namespace of the bridge.
     pub bridge: OwnedFd,
-    /// The namespaces of the services, in topology order.
+    /// The namespaces of the services, in the same order as in `ServiceNetworkTopology`.
     pub nodes: Vec<ServiceNamespaces>,
-    /// The netlink socket that owns this group's packet filter rules in the gateway. The kernel removes the
-    /// rules when the socket is closed, even if vagga is killed.
+    /// The netlink socket that owns this service group's packet filter rules in the gateway network
+    /// namespace. The kernel removes the rules when the socket is closed, even if vagga is killed.
     _rules: Option<OwnedFd>,
 }
 
 impl ServiceGroupNamespaces {
-    /// Creates all namespaces and devices of a service group's network. `maps` holds the ID mappings of the
-    /// services' containers, in topology order. If there is a `gateway`, the namespaces are nested in its
-    /// user namespace, and a veth pair connects the gateway to the bridge.
+    /// Creates all namespaces and devices of a service group's network. `maps` holds the UID and GID maps of
+    /// the services' containers, in the order of `topology`. `gateway` is the persistent network namespace
+    /// that provides external access. If it is given, the new namespaces are nested in its user namespace,
+    /// and a veth pair connects it to the bridge.
     ///
     /// Failures exit with code 121 and name the operation that the kernel refused.
     pub fn create(
@@ -120,8 +123,8 @@ impl ServiceGroupNamespaces {
         }))
     }
 
-    /// Returns the namespaces in which a `!BridgeCommand` is started. The user namespace `bridge_user` is not
-    /// among them, because the command enters it later.
+    /// Returns the namespaces in which a `!BridgeCommand` (a service that controls the network bridge) is
+    /// started. The user namespace `bridge_user` is not among them, because the command enters it later.
     pub fn bridge_namespaces(&self) -> io::Result<JoinableNetworkNamespaces> {
         Ok(JoinableNetworkNamespaces {
             user: Some(self.outer.try_clone()?),
@@ -132,8 +135,8 @@ impl ServiceGroupNamespaces {
     }
 }
 
-/// Receives the namespace file descriptors in the launcher, in the order in which the helper processes send
-/// them.
+/// Receives the namespace file descriptors in the main vagga process, in the order in which the helper
+/// processes send them.
 fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGroupNamespaces, VaggaError> {
     let next = || -> Result<std::vec::IntoIter<OwnedFd>, VaggaError> {
         match from.receive().map_err(setup_failure)? {
@@ -203,8 +206,9 @@ fn exit_helper(to: &FdPassingSocket, result: io::Result<()>) -> ! {
     process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
 }
 
-/// Runs in the outer user namespace. Creates the bridge's namespaces, connects them to the gateway and lets
-/// the bridge's helper process continue.
+/// Creates the namespaces of the network bridge and connects them to the gateway network namespace. Then lets
+/// the helper process in the bridge's namespaces continue. Runs in the outermost user namespace of the
+/// service group.
 fn set_up_outer(
     to: &FdPassingSocket,
     gateway: Option<&GatewayNamespaces>,
@@ -242,7 +246,8 @@ fn set_up_outer(
     process::wait(Some(helper.pid), ChildWaitOptions::default()).map(drop)
 }
 
-/// Enters the gateway's namespaces and returns the ID mappings that apply there.
+/// Enters the namespaces of the gateway, which connects services to the host, and returns the UID and GID
+/// maps that apply there.
 fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
     namespace::setns(gateway.user.as_fd(), NamespaceFlags::USER)?;
     namespace::setns(gateway.net.as_fd(), NamespaceFlags::NET)?;
@@ -254,11 +259,11 @@ fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Resu
     })
 }
 
-/// Runs in the gateway. Creates a veth pair to the bridge and the rules that forward this group's published
-/// ports.
+/// Creates a veth pair to a service group's bridge, and the packet filter rules that forward the group's
+/// published ports. Runs in the gateway network namespace, which connects services to the host.
 ///
-/// The rules are removed when the returned socket is closed. On kernels before 5.12 and with ip_tables, they
-/// remain until another service group reuses the same veth pair name and subnet.
+/// The rules are removed when the returned socket is closed. On kernels before 5.12 and with ip_tables, the
+/// rules remain until another service group reuses the same veth pair name and subnet.
 fn connect_gateway(
     bridge: BorrowedFd<'_>,
     topology: &ServiceNetworkTopology,
@@ -298,8 +303,8 @@ fn install_socket_owned_rules(table: &NftablesTable) -> io::Result<Option<Netlin
     Ok(Some(filter))
 }
 
-/// Reserves the first free uplink, which is a numbered veth pair between the gateway and a service group's
-/// bridge. Creating the veth pair reserves its number.
+/// Reserves the first free uplink. An uplink is a numbered veth pair between the gateway network namespace
+/// and a service group's bridge. Creating the veth pair reserves its number.
 fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Result<GatewayUplink> {
     for uplink in (0..GatewayUplink::MAX_COUNT).map(GatewayUplink) {
         let (peer, netns) = (&uplink.peer(), Some(bridge));
@@ -314,8 +319,8 @@ fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Resu
     )))
 }
 
-/// Runs in the bridge's namespace. Sets up the default route to the gateway and the forwarding of published
-/// ports.
+/// Sets up the default route to the gateway network namespace and the forwarding of published ports. Runs in
+/// the network namespace of the service group's bridge.
 fn connect_uplink(
     netlink: &mut NetlinkSocket,
     uplink: GatewayUplink,
@@ -369,7 +374,8 @@ fn table(name: String, chains: Vec<(NetfilterHook, Vec<NftablesRule>)>) -> Nftab
     }
 }
 
-/// Runs in the bridge's namespaces. Creates the bridge, then creates and attaches each service's namespaces.
+/// Creates the bridge device, then creates each service's namespaces and connects them to the bridge. Runs in
+/// the bridge's own user and network namespaces.
 fn set_up_bridge(
     from: &FdPassingSocket,
     to: &FdPassingSocket,
@@ -463,7 +469,7 @@ fn create_service_namespaces(
 /// The sysctl that sets the lowest port that an unprivileged process can bind in a network namespace.
 const UNPRIVILEGED_PORT_START_SYSCTL: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
 
-/// Runs in a service's new namespaces. Configures them and sends their file descriptors to the parent.
+/// Configures a service's new namespaces from inside and sends their file descriptors to the parent process.
 fn send_service_namespaces(to: &FdPassingSocket, hostname: &str) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     wait_for_parent(to)?;
@@ -504,8 +510,8 @@ fn attach_service(
     inside.add_route(&NetworkRoute::default_via(BRIDGE_ADDRESS.into()))
 }
 
-/// Waits until the parent has written this process's ID maps. Returns the uplink to the gateway if the parent
-/// sent one.
+/// Waits until the parent process has written this process's UID and GID maps. Returns the veth pair that
+/// connects the bridge to the gateway network namespace, if the parent sent one.
 fn wait_for_parent(from: &FdPassingSocket) -> io::Result<Option<GatewayUplink>> {
     match from.receive()? {
         Some((text, _)) => Ok(String::from_utf8_lossy(&text).parse().ok().map(GatewayUplink)),

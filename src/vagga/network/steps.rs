@@ -1,4 +1,5 @@
-//! The individual changes that creating or destroying the gateway makes to the host.
+//! The individual changes to the host that create or destroy the gateway, the network namespace that connects
+//! services to the host.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -14,22 +15,24 @@ use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, Network
 
 use super::{format_rules, install_rules, legacy, uses_ip_tables};
 
-/// Name of the host's end of the veth pair to the gateway.
+/// Name of the host's end of the veth pair to the gateway network namespace.
 pub const HOST_DEVICE: &str = "vagga";
-/// Name of the gateway's end of the veth pair to the host.
+/// Name of the veth device inside the gateway network namespace that connects it to the host.
 pub const GUEST_DEVICE: &str = "vagga_guest";
-/// Address of the host's end of the veth pair to the gateway.
+/// Address of the host's end of the veth pair to the gateway network namespace.
 pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 1);
-/// Address of the gateway. The host reaches forwarded ports at this address.
+/// Address of the gateway network namespace on its link to the host. The host reaches the forwarded ports of
+/// services at this address.
 pub const GUEST_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 2);
-/// Network address and prefix length of the link between the host and the gateway.
+/// Network address and prefix length of the link between the host and the gateway network namespace.
 pub const GATEWAY_SUBNET: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 23, 255, 0), 30);
 /// Name of vagga's packet filter tables.
 pub const FILTER_TABLE: &str = "vagga";
 /// The sysctl that enables IPv4 forwarding on the host.
 pub const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// One change to the host that creates or destroys part of the gateway.
+/// One change to the host that creates or destroys part of the gateway, the network namespace that connects
+/// services to the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GatewaySetupStep {
     EnableForwarding,

@@ -19,15 +19,16 @@ pub const SERVICE_DEVICE: &str = "eth0";
 /// Maximum length of a hostname that the kernel accepts.
 const MAX_HOSTNAME_BYTES: usize = 64;
 
-/// The veth pair between the gateway and the bridge of one service group. The wrapped number selects one of
-/// the 2048 subnets of 172.23.192.0/19.
+/// The veth pair between the gateway network namespace and the bridge of one service group. The number
+/// selects one of the 2048 subnets of 172.23.192.0/19.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayUplink(pub u16);
 
 impl GatewayUplink {
-    /// Maximum number of uplinks, and therefore of service groups that can use the gateway at the same time.
+    /// Maximum number of veth pairs to the gateway network namespace. This is also the number of service
+    /// groups that can use the gateway at the same time.
     pub const MAX_COUNT: u16 = 2048;
-    /// Prefix length of an uplink's subnet.
+    /// Prefix length of the subnet on the veth pair between the gateway network namespace and a bridge.
     pub const PREFIX_LEN: u8 = 30;
 
     /// Returns the device name of the veth pair's end in the gateway namespace.
@@ -66,7 +67,7 @@ pub struct NetworkedService {
     pub ports: Vec<(u16, u16)>,
 }
 
-/// All services of a group that have their own network namespace, ordered by name.
+/// All services of a service group that have their own network namespace, ordered by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceNetworkTopology {
     pub nodes: Vec<NetworkedService>,
@@ -142,9 +143,9 @@ impl ServiceNetworkTopology {
     }
 }
 
-/// Returns `/etc/hosts` for services that share one network: `host_file`, plus the service names at the
-/// loopback address. Names that the host already lists are not overridden. Returns `None` if there is nothing
-/// to add.
+/// Returns `/etc/hosts` for services that share one network namespace. It consists of `host_file`, plus
+/// entries that map the service names to the loopback address. Names that `host_file` already lists are not
+/// overridden. Returns `None` if there is nothing to add.
 pub fn shared_hosts<'a>(host_file: &str, services: impl Iterator<Item = &'a str>) -> Option<String> {
     let existing = hosts::names(host_file);
     let names: Vec<&str> = services

@@ -1,5 +1,6 @@
-//! Runs Docker credential helpers, which store passwords in place of a file. `docker-credential-NAME get`
-//! reads a registry address and writes JSON (docker-credential-helpers, "Development").
+//! Runs Docker credential helpers, which are programs that store registry passwords so that the passwords
+//! need not be in a file. `docker-credential-NAME get` reads a registry address and writes JSON (see
+//! "Development" in the docker-credential-helpers documentation).
 
 use std::io::{self, Write};
 use std::process::{Command, Output, Stdio};
@@ -8,7 +9,8 @@ use serde_derive::Deserialize;
 
 use super::credentials::RegistryCredentials;
 
-/// The user name that marks the secret as an identity token.
+/// The special user name with which a credential helper indicates that the returned secret is an identity
+/// token and not a password.
 const IDENTITY_TOKEN_USERNAME: &str = "<token>";
 
 #[derive(Deserialize)]
@@ -46,7 +48,7 @@ fn run(program: &str, server: &str) -> io::Result<Output> {
         .stdout(Stdio::piped())
         .spawn()?;
     if let Some(mut input) = child.stdin.take() {
-        // Ignore write errors, because a helper that closes its input reports the reason itself.
+        // Ignore write errors. A credential helper that closes its stdin early prints the reason itself.
         let _ = input.write_all(server.as_bytes());
     }
     child.wait_with_output()

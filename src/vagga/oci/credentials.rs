@@ -100,7 +100,8 @@ pub fn find(
 }
 
 /// Returns the default registry for image names without a host, if the user has logged in to that registry
-/// with Docker. Docker stores its credentials under a distinctive key that ends in `/v1/`.
+/// with Docker. Docker stores the credentials of its default registry under a distinctive key that ends in
+/// `/v1/`.
 pub fn default_registry(auth_files: &[PathBuf]) -> Option<String> {
     let registry_from_key = |key: &String| {
         let host = host_of(key.strip_suffix("/v1/")?);
@@ -155,9 +156,11 @@ fn read(path: &Path) -> Result<Option<RegistryAuthFile>, VaggaError> {
         }),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         // Running `sudo podman` once makes Podman's runtime directory inaccessible to all other users. Treat
-        // the file as missing, because the error occurs whether or not this user has a file there.
+        // the credentials file as missing, because the permission error occurs even if this user has no file
+        // there.
         Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(PODMAN_RUNTIME_DIR) => Ok(None),
-        // `sudo docker login` leaves unreadable files behind. Most images can be pulled without credentials.
+        // `sudo docker login` leaves unreadable credentials files behind. Only warn, because most images can
+        // be pulled without credentials.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             log::warn!(
                 "ignoring the credentials file {}: {e}; make it readable if the image requires a login",
@@ -169,8 +172,9 @@ fn read(path: &Path) -> Result<Option<RegistryAuthFile>, VaggaError> {
     }
 }
 
-/// Returns the credentials with the most specific matching key: the repository, then its parents, then the
-/// host. Keys can also be URLs, as Docker writes them.
+/// Returns the credentials in `file` whose key matches the image `name` most specifically. Keys are tried in
+/// this order: the full repository path, its parent paths, and the registry host. Keys can also be URLs, as
+/// Docker writes them.
 fn lookup(file: &RegistryAuthFile, name: &RegistryImageRef) -> Option<RegistryCredentials> {
     let auths = file.auths.as_ref()?;
     let hosts = name.credential_hosts();

@@ -69,8 +69,8 @@ impl OciExportParams<'_> {
         removed.map_err(|e| fail(format!("{}: {e}", dir.display())))
     }
 
-    /// Writes the layout from within the image's user namespace, so that file owners are recorded as the
-    /// container sees them.
+    /// Writes the OCI layout from a user namespace with the image's UID and GID maps, so that file owners are
+    /// recorded as the container sees them.
     fn write_in_namespace(&self, dir: &Path) -> Result<(), VaggaError> {
         let view = ImageFileIdMaps::for_image(&self.image.dir)?;
         if !view.has_build_maps {
@@ -142,8 +142,8 @@ impl OciExportParams<'_> {
         )
     }
 
-    /// Returns the directories of the image's layers if all of them pass verification. Otherwise returns the
-    /// image's root as a single layer.
+    /// Returns the directories of the image's cached build layers, if none of the layers has been modified.
+    /// Otherwise returns the image's root file system as a single layer.
     fn layer_roots(&self) -> io::Result<Vec<ConfinedRootDir>> {
         let cached = image_layers::read(&self.image.dir).and_then(|layers| {
             let store = BuildLayerCache::open(self.layers).ok()?;
@@ -191,7 +191,8 @@ fn finish(dir: &Path, target: &Path) -> io::Result<()> {
     if target.extension().is_none_or(|e| e != "tar") {
         return fs::rename(dir, target);
     }
-    // Write next to the layout and then rename, so that the archive appears atomically.
+    // Write the archive next to the OCI layout directory and then rename it, so that the archive appears
+    // atomically.
     let file = dir.with_extension("archive");
     let write = || {
         let mut out = io::BufWriter::new(File::create(&file)?);

@@ -26,7 +26,8 @@ pub struct HostRegistryConfig {
     search: Vec<String>,
     /// Full image names, keyed by short name.
     aliases: BTreeMap<String, String>,
-    /// Rules keyed by image name prefix. A later rule for the same prefix replaces the earlier one.
+    /// The `[[registry]]` entries of `registries.conf`, keyed by image name prefix. A later entry for the
+    /// same prefix replaces the earlier one.
     rules: BTreeMap<String, RegistryPrefixRule>,
     /// The Docker daemon's mirrors, which apply to image names without a host.
     mirrors: Vec<String>,
@@ -36,9 +37,9 @@ pub struct HostRegistryConfig {
 /// prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct RegistryPrefixRule {
-    /// The replacement for the matched prefix.
+    /// The registry location that replaces the matched prefix of an image name.
     location: Option<String>,
-    /// Replacements for the matched prefix that are tried before `location`.
+    /// Mirror locations that replace the matched prefix of an image name. They are tried before `location`.
     mirrors: Vec<String>,
     blocked: bool,
 }
@@ -95,8 +96,9 @@ impl HostRegistryConfig {
             .extend(texts.flat_map(|text| parse_daemon_mirrors(&text)));
     }
 
-    /// If no registry is configured for image names without a host, infers one. Uses the default registry
-    /// that the user has logged in to with Docker, or else the host in an alias for an official image.
+    /// Infers a registry for image names without a host, if none is configured. The first choice is the
+    /// default registry that the user has logged in to with Docker. The second choice is the registry that a
+    /// `registries.conf` alias names for an official (`library/`) image.
     fn infer_search_registry(&mut self, auth_files: &[PathBuf]) {
         if self.search.is_empty() {
             let official = || self.aliases.values().find_map(|name| official_image_host(name));
@@ -166,15 +168,16 @@ impl HostRegistryConfig {
             candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
         }
         if candidates.is_empty() {
-            // No registry is known for this name. Parse it without one, because that produces an error with a
-            // hint for the user.
+            // No registry is known for this image name. Parse the name without a default registry, because
+            // that produces an error with a hint for the user.
             RegistryImageRef::parse(text, None).map(|name| vec![name])
         } else {
             Ok(candidates)
         }
     }
 
-    /// Returns the mirrors for `name`, followed by its primary location.
+    /// Returns the references under which to look for the image `name`: first on its mirrors, then at its
+    /// primary location.
     fn with_mirrors(&self, name: RegistryImageRef) -> Result<Vec<RegistryImageRef>, VaggaError> {
         let full_name = format!("{}/{}", name.registry, name.repository);
         // Returns the length of the part of the name that `prefix` matches.
@@ -212,8 +215,9 @@ impl HostRegistryConfig {
 }
 
 /// Returns the references under which the image `name` may be found at `location`, which has the form
-/// `HOST[/PATH]`. `rest` is the repository path below that location. Mirrors keep official images in
-/// `library/`, which users omit, so a one-component `rest` is tried with and without that prefix.
+/// `HOST[/PATH]`. `rest` is the repository path below that location. Mirrors keep official images under
+/// `library/`, but users omit that prefix. If `rest` has only one component, it is therefore tried with and
+/// without the prefix.
 fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<RegistryImageRef> {
     let folders = if rest.is_empty() || rest.contains('/') {
         &[""][..]

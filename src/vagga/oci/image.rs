@@ -13,7 +13,7 @@ use crate::vagga::failure::VaggaError;
 pub const MANIFEST_ACCEPT_HEADER: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
-/// Annotation that holds the tag of an image in a layout.
+/// Annotation that holds the tag of an image in an OCI image layout.
 pub const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
 /// Annotation that `docker save` adds with the image's full name.
@@ -32,7 +32,7 @@ pub struct OciDescriptor {
     /// Arbitrary metadata, such as the image's name or tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// The platform that the image runs on. Only set in an index.
+    /// The platform that the image runs on. Set only if this descriptor is an entry of an OCI image index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<OciPlatform>,
 }
@@ -167,7 +167,8 @@ pub struct OciManifest {
     pub layers: Vec<OciDescriptor>,
 }
 
-/// A JSON document from a registry or layout: an image manifest, or an index that refers to manifests.
+/// A JSON document from a registry or an OCI image layout: an image manifest, or an index that refers to
+/// manifests.
 pub enum OciManifestOrIndex {
     Index(OciImageIndex),
     Manifest(OciManifest),

@@ -16,7 +16,8 @@ use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::failure::VaggaError;
 
-/// A directory that contains an image. Symlinks in it cannot escape the directory.
+/// A directory in OCI image layout, or an unpacked `docker save` archive. Symlinks in the directory cannot
+/// escape from it.
 pub struct OciLayoutDir {
     root: ConfinedRootDir,
 }
@@ -86,8 +87,8 @@ impl OciLayoutDir {
         ))
     }
 
-    /// Selects an entry of `index` by the name in its annotations. Entries that are unnamed or share a name
-    /// are selected by platform.
+    /// Selects the entry of `index` whose name annotation matches `tag`. If the entries have no names or
+    /// several share the name, `platform` decides among them.
     fn select_by_tag<'i>(
         &self,
         index: &'i OciImageIndex,
@@ -188,7 +189,8 @@ impl OciLayoutDir {
     }
 }
 
-/// Returns the names of an index entry: the full name if Docker wrote the entry, then the tag.
+/// Returns the names of an entry in an OCI image index: the full image name if Docker wrote the entry,
+/// followed by the tag.
 fn names(entry: &OciDescriptor) -> impl Iterator<Item = &str> {
     let annotations = [FULL_NAME_ANNOTATION, REF_NAME_ANNOTATION].into_iter();
     annotations.filter_map(|key| entry.annotations.get(key).map(String::as_str))

@@ -1,6 +1,6 @@
 //! Authenticates to an image registry. Responds to the registry's challenge with a token or a password. Uses
-//! the credentials from the host's files, or else requests anonymous access (Distribution, "Token
-//! Authentication").
+//! the credentials from the host's files, or else requests anonymous access. See "Token Authentication" in
+//! the documentation of the Distribution registry.
 
 use std::path::PathBuf;
 
@@ -35,8 +35,8 @@ struct RegistryTokenRequest<'a> {
 }
 
 impl RegistryAuthenticator {
-    /// Creates a login for `name`. No credentials are read or sent until the registry requests
-    /// authentication.
+    /// Creates an authenticator for the repository of the image `name`. No credentials are read or sent until
+    /// the registry requests authentication.
     pub fn new(client: DownloadClient, name: RegistryImageRef) -> RegistryAuthenticator {
         RegistryAuthenticator {
             client,
@@ -101,8 +101,8 @@ impl RegistryAuthenticator {
         }
     }
 
-    /// Checks that credentials are sent over HTTPS, unless both the registry and the token server are on the
-    /// loopback interface.
+    /// Checks that the token server URL `realm` uses HTTPS, because credentials are sent to it. Plain HTTP is
+    /// allowed only if both the registry and the token server are on the loopback interface.
     fn check_realm(&self, realm: &str) -> Result<(), FileFetchError> {
         let plain = realm.strip_prefix("http://").map(|rest| rest.split('/').next());
         let local = plain.flatten().is_some_and(is_loopback) && is_loopback(&self.name.registry);
@@ -174,7 +174,8 @@ pub fn user_auth_files() -> Vec<PathBuf> {
     credentials::auth_file_paths(&path_from_env, host_uid())
 }
 
-/// Returns the user's ID on the host. A build runs as UID 0 of a user namespace, so the ID is mapped back.
+/// Returns the user's UID on the host. A build runs as UID 0 in a user namespace, so the UID is translated
+/// through the namespace's ID map.
 fn host_uid() -> u32 {
     let uid = nix::unistd::getuid().as_raw();
     let map = read_small("/proc/self/uid_map").unwrap_or_default();

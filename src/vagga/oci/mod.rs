@@ -4,7 +4,7 @@
 //! 1.1). It comes from a registry (OCI distribution specification 1.1), from a directory in OCI layout, or
 //! from an archive that contains such a directory or was written by `docker save`. The manifest, the
 //! compressed layers and the uncompressed layers are all verified against their digests. Layers are unpacked
-//! by the archive writer, which is confined to the target directory.
+//! by vagga's archive extraction code, which cannot write outside the target directory.
 
 mod challenge;
 mod credential_helper;
@@ -27,7 +27,7 @@ pub use reference::{has_registry_host, is_file, RegistryImageRef};
 pub use registry::OciRegistryClient;
 pub use rootfs::unpack;
 
-/// Maximum size of an index, manifest or configuration. Registries accept 4 MiB.
+/// Maximum size of an OCI image index, manifest or configuration. Registries accept up to 4 MiB.
 pub const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 /// Maximum number of layers in an image.
 pub const MAX_LAYERS: usize = 1000;

@@ -8,16 +8,18 @@ const DEFAULT_TAG: &str = "latest";
 /// Maximum length of a repository name (OCI distribution specification).
 const MAX_REPOSITORY_LEN: usize = 255;
 
-/// Host name prefix of the API server for registries such as Docker Hub, where the public host name is only a
-/// website. Docker and Podman hard-code this convention for their default registry, whereas vagga detects it.
+/// Prefix that turns a registry's public host name into the host name of its API server. It is needed for
+/// registries such as Docker Hub, whose public host serves only a website. Docker and Podman hard-code this
+/// convention for their default registry, whereas vagga detects when it applies.
 const API_HOST_PREFIX: &str = "registry-1.";
 /// Prefix of the host under which `docker login` stores the credentials for a registry such as Docker Hub.
 pub const LOGIN_HOST_PREFIX: &str = "index.";
 /// Repository prefix of official images, whose names have a single component.
 pub const OFFICIAL_IMAGE_PREFIX: &str = "library/";
 
-/// Returns `true` if `text` is a path in the project or in an external volume, or the URL of an archive.
-/// Otherwise `text` names an image in a registry.
+/// Returns `true` if the image reference `text` is a file: a path in the project, a path under `/volumes`
+/// (host directories from the user's settings), or the URL of an archive. Otherwise `text` names an image in
+/// a registry.
 pub fn is_file(text: &str) -> bool {
     ["http://", "https://", ".", "/"]
         .iter()

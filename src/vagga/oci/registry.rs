@@ -37,7 +37,8 @@ impl<'a> OciRegistryClient<'a> {
         }
     }
 
-    /// Returns `true` if the host responds to HTTP requests but is not a registry.
+    /// Returns `true` if the registry's host name leads to an ordinary web server, which responds to HTTP
+    /// requests but does not implement the registry API.
     pub fn is_plain_web_server(&self) -> bool {
         let response = self.client.get_buffered(
             &format!("{}/v2/", self.name.base_url()),
@@ -123,7 +124,8 @@ impl<'a> OciRegistryClient<'a> {
         OciImageConfig::parse(&bytes).map_err(|e| self.with_image_name(e))
     }
 
-    /// Fetches a document and verifies it against `digest`, if one is given.
+    /// Fetches a manifest, index or image configuration from `url`, and verifies it against `digest` if one
+    /// is given.
     fn document(&self, url: &str, accept: &str, digest: Option<&OciDigest>) -> Result<Vec<u8>, VaggaError> {
         let response = self.client.get_buffered(url, accept, MAX_DOCUMENT_BYTES);
         let response = response.map_err(|e| self.with_image_name(VaggaError::new(e.to_string())))?;

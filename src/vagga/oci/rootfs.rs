@@ -17,7 +17,7 @@ use crate::vagga::failure::VaggaError;
 /// Statistics about an unpacked image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageUnpackSummary {
-    /// Number of entries written.
+    /// Number of archive entries (files, directories and links) that were unpacked.
     pub entries: u64,
     /// Number of device nodes that were skipped.
     pub devices: u64,

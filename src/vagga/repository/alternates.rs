@@ -2,9 +2,9 @@
 //! (`git clone --reference` or `--shared`, common on build servers). They are mounted read-only, with an
 //! `info/alternates` file that lists the mount points.
 //!
-//! Containers can write to the project, so its alternates file is trusted only if it is older than `.vagga`,
-//! and thus older than the first container. Otherwise a program in a container could gain access to any of
-//! the user's repositories on the next run.
+//! Containers can write to the project, so they could edit its alternates file to gain access to any of the
+//! user's repositories on the next run. The file is therefore trusted only if it is older than `.vagga`,
+//! which means that it predates the first container.
 
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -41,8 +41,8 @@ struct GitAlternateObjectDir {
 pub(super) struct GitAlternates(Vec<GitAlternateObjectDir>);
 
 impl GitAlternates {
-    /// Finds the alternates of the repository at the host path `git_dir`. Returns `None` if it has none that
-    /// can be trusted.
+    /// Finds the alternates (borrowed object directories) of the Git repository at the host path `git_dir`.
+    /// Returns `None` if the repository has no alternates that can be trusted.
     pub fn detect(git_dir: &Path, project: &Path) -> Option<GitAlternates> {
         let objects = git_dir.join("objects");
         let list = fs::symlink_metadata(objects.join(ALTERNATES_FILE))
@@ -76,8 +76,8 @@ impl GitAlternates {
         (!stores.is_empty()).then_some(GitAlternates(stores))
     }
 
-    /// Returns the operations that mount the alternates for the repository at the container path `git_dir`.
-    /// `/dev` must already be mounted.
+    /// Returns the operations that mount the borrowed object directories for the Git repository at the
+    /// container path `git_dir`. `/dev` must already be mounted.
     pub fn ops(&self, git_dir: &Path) -> Vec<MountOperation> {
         let mount_root = Path::new(GENERATED_FILES_DIR).join("objects");
         let file = |name: &str, content: Vec<u8>| MountOperation::File {

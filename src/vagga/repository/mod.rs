@@ -25,7 +25,8 @@ use alternates::GitAlternates;
 
 /// The project's mount point inside a container.
 const WORK_DIR: &str = "/work";
-/// Maximum number of bytes read from a Git pointer file or configuration file.
+/// Maximum number of bytes read from a Git configuration file, or from a file such as `.git` or `commondir`
+/// that holds the path of another directory.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 /// Entries that every Git repository contains.
 const REQUIRED_ENTRIES: [&str; 3] = ["HEAD", "objects", "refs"];
@@ -54,8 +55,9 @@ struct ExternalGitDir {
 }
 
 impl GitRepositoryMounts {
-    /// Detects the external parts of the project's repository. Returns `None` if the repository is
-    /// self-contained, missing, or does not record this project as its worktree.
+    /// Detects the parts of the project's Git repository that are outside the project directory. Returns
+    /// `None` if the repository is self-contained, is missing, or does not record this project as its
+    /// worktree.
     pub fn detect(project: &Path) -> Option<GitRepositoryMounts> {
         let git_dir = project.join(".git");
         let kind = fs::symlink_metadata(&git_dir).ok()?.file_type();
@@ -75,9 +77,9 @@ impl GitRepositoryMounts {
         })
     }
 
-    /// Returns the operations that mount the repository and point Git at it. `/dev` and `/work` must already
-    /// be mounted. The operations are valid only while this value exists, and only in the mount namespace
-    /// where it was detected.
+    /// Returns the operations that mount the repository into a container and point Git at it. `/dev` and
+    /// `/work` must already be mounted. The operations are valid only while this value exists, and only in
+    /// the mount namespace in which `detect` was called.
     pub fn ops(&self) -> Vec<MountOperation> {
         let git_dir = match &self.external {
             Some(external) => external.container_path(),

@@ -49,8 +49,8 @@ pub struct UserCommandArguments {
     pub exclude: Vec<String>,
 }
 
-/// Runs a top-level command (`!Command` or `!Supervise`) and prints its epilog. The command's containers must
-/// be up to date.
+/// Runs a top-level command (`!Command` or `!Supervise`) and then prints the text of its `epilog` key. The
+/// command's containers must be up to date.
 ///
 /// Returns the program's exit code, or 128 plus the signal number.
 pub fn run_command(
@@ -63,8 +63,8 @@ pub fn run_command(
     run_with_control_socket(project, globals, name, args, prerequisites, None)
 }
 
-/// Starts a service group as a prerequisite, or joins it if it is already running, and waits until its
-/// services are ready. The group's containers must be up to date.
+/// Starts a service group as a prerequisite of another command, or reuses the group if it is already running.
+/// Waits until its services are ready. The group's containers must be up to date.
 pub fn start_or_join_services(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
@@ -93,7 +93,8 @@ pub fn start_or_join_services(
     })
 }
 
-/// Runs a command. Other commands that depend on its services connect through `control_socket`.
+/// Runs a project command. If the command is a service group, other commands that depend on its services
+/// connect through `control_socket`.
 fn run_with_control_socket(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,

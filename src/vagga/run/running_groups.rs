@@ -15,7 +15,8 @@ use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::storage::ProjectStorage;
 
-/// Time that an exiting process is given to release its registry file.
+/// Time to wait for an exiting vagga process to release the lock on its file in the registry of running
+/// service groups.
 const LOCK_RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// All running service groups and single commands of a project.
@@ -26,12 +27,13 @@ pub struct RunningServiceGroups(Vec<RegisteredServiceGroup>);
 #[derive(Debug, Clone, Copy)]
 pub struct SelectedServiceOrGroup<'a> {
     pub group: &'a RegisteredServiceGroup,
-    /// Name of the service, or `None` if the whole group is the target.
+    /// Name of the service, or `None` if the whole service group is the target.
     pub child: Option<&'a str>,
 }
 
 impl RunningServiceGroups {
-    /// Lists the running groups of `project`. Groups of other checkouts that share its volumes are excluded.
+    /// Lists the running service groups of `project`. Groups that belong to other checkouts are excluded,
+    /// even if those checkouts share this project's volumes.
     pub fn for_project(project: &VaggaProject) -> Result<RunningServiceGroups, VaggaError> {
         let registry = ServiceGroupRegistry::open(&ProjectStorage::open(project)?)?;
         let mut groups = registry.list()?;
@@ -53,8 +55,8 @@ impl RunningServiceGroups {
         self.iter().any(|entry| !entry.record.single)
     }
 
-    /// Resolves names of the form `COMMAND`, `SERVICE` or `GROUP/SERVICE`. Returns all groups if `names` is
-    /// empty.
+    /// Resolves names of the form `COMMAND`, `SERVICE` or `GROUP/SERVICE` to running commands, service groups
+    /// and services. Returns all running service groups if `names` is empty.
     ///
     /// Fails with exit code 121 if a name is ambiguous or matches nothing that is running.
     pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<SelectedServiceOrGroup<'a>>, VaggaError> {
@@ -135,12 +137,12 @@ fn ambiguous_name_hint(candidates: &[(&str, Option<&str>)]) -> String {
 }
 
 impl RegisteredServiceGroup {
-    /// Returns the name of the command.
+    /// Returns the name of the `vagga.yaml` command that defines this service group.
     pub fn name(&self) -> &str {
         &self.record.command
     }
 
-    /// Sends `request` and waits for the response. Returns `None` if the group has exited.
+    /// Sends `request` and waits for the response. Returns `None` if the service group has exited.
     pub fn call(
         &self,
         request: &ServiceGroupControlRequest,
@@ -156,7 +158,8 @@ impl RegisteredServiceGroup {
         Ok(stream)
     }
 
-    /// Interprets the result of a request. Returns `None` if the group has exited.
+    /// Interprets the result of a control request to this service group. Returns `None` if the group has
+    /// exited.
     ///
     /// Fails with exit code 121 if the group rejected the request or is unreachable.
     pub fn check_response(
@@ -169,9 +172,9 @@ impl RegisteredServiceGroup {
                 error: Some(error), ..
             })) => Err(VaggaError::new(format!("{name:?}: {error}"))),
             Ok(response) => Ok(response),
-            // Check the lock on the group's registry file to see whether the group has exited. A missing
-            // socket does not prove that, because each user and each container has a separate socket
-            // directory.
+            // A running service group holds a lock on its file in the registry of running groups, so check
+            // that lock to see whether the group has exited. A missing control socket is no proof of an exit,
+            // because each user and each container has a separate socket directory.
             Err(_) if self.has_exited() => Ok(None),
             Err(e) => Err(VaggaError::new(format!(
                 "{name:?} is running as process {process}, but cannot be reached: {e}"
@@ -183,8 +186,8 @@ impl RegisteredServiceGroup {
         }
     }
 
-    /// Returns whether the group has exited. The lock is checked twice, because a killed process closes its
-    /// socket shortly before it releases its lock.
+    /// Returns whether the service group has exited, which releases the lock on its registry file. The lock
+    /// is checked twice, because a killed process closes its socket shortly before it releases its lock.
     fn has_exited(&self) -> bool {
         let is_unlocked = || matches!(self.is_running(), Ok(false));
         is_unlocked() || {
@@ -193,7 +196,7 @@ impl RegisteredServiceGroup {
         }
     }
 
-    /// Returns the status of each service, or an empty list if the group has exited.
+    /// Returns the status of each service, or an empty list if the service group has exited.
     pub fn service_statuses(&self) -> Result<Vec<ServiceStatusResponse>, VaggaError> {
         let response = self.call(&ServiceGroupControlRequest::Children)?;
         Ok(response.map(|response| response.children).unwrap_or_default())

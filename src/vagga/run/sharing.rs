@@ -1,5 +1,6 @@
-//! Shares service groups between commands. Before a group starts, this module checks the registry for a
-//! running instance. New groups are registered so that other commands can find them.
+//! Shares service groups between commands. Before a service group starts, this module looks for a running
+//! instance in the registry of running groups. New groups are registered so that other commands can find
+//! them.
 
 use std::io;
 use std::thread;
@@ -17,30 +18,34 @@ use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
 
-/// Number of times to retry connecting to a registered group, which may have just exited.
+/// Number of times to retry connecting to a registered service group, which may have just exited.
 const MAX_CONNECT_RETRIES: u32 = 25;
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The result of requesting a prerequisite group: a running instance was joined, or the caller may start one.
+/// The result of requesting a service group as a prerequisite: either a running instance is reused, or the
+/// caller may start one.
 pub enum JoinOrStartGroup {
-    /// The group was already running and has been joined.
+    /// The service group was already running, and this process has connected to it.
     Joined(BackgroundGroupStartResult),
-    /// The group is not running, so the caller may start it. The value holds the locked registry, if it is
-    /// available. No other group can start while the caller holds that lock.
+    /// The service group is not running, so the caller may start it. The value holds the locked registry of
+    /// running groups, if that registry is available. No other group can start while the caller holds the
+    /// lock.
     MayStart(Option<(ServiceGroupRegistry, ServiceGroupRecord)>),
 }
 
-/// The result of checking a requested group against the registry of running groups.
+/// The result of checking a requested service group against the registry of running groups.
 enum ServiceGroupLookupResult {
-    /// The registry is unavailable, so other commands will not be able to find the group.
+    /// The registry of running service groups cannot be opened, so other commands will not be able to find
+    /// the requested group.
     Unavailable,
-    /// No running group conflicts with the requested group.
+    /// No running service group conflicts with the requested group.
     MayStart(ServiceGroupRegistry, ServiceGroupRecord),
-    /// This running group already provides the requested services.
+    /// This running service group already provides the requested services.
     AlreadyRunning(RegisteredServiceGroup),
 }
 
-/// Builds the registry record of a group, including the volumes that its images declare.
+/// Builds the record that describes a service group in the registry of running groups. The record includes
+/// the volumes that the group's images declare.
 pub fn group_record(
     project: &VaggaProject,
     storage: &ProjectStorage,
@@ -83,10 +88,10 @@ pub fn group_record(
     Ok(record)
 }
 
-/// If the requested service group is already running, joins it and waits until it is ready. Otherwise claims
-/// the right to start it.
+/// If the requested service group is already running, connects to it and waits until it is ready. Otherwise
+/// locks the registry of running groups, so that the caller can start the group.
 ///
-/// Fails with exit code 121 if a running group conflicts with it and cannot be reused.
+/// Fails with exit code 121 if a running group conflicts with the requested one and cannot be reused.
 pub fn join_or_claim(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
@@ -112,8 +117,8 @@ pub fn join_or_claim(
     }
 }
 
-/// Registers a group that the user started directly. Fails with exit code 121 if one of its services is
-/// already running.
+/// Adds a service group that the user started directly to the registry of running groups. Fails with exit
+/// code 121 if one of its services is already running.
 pub fn register_group(
     project: &VaggaProject,
     requested: ServiceGroupRecord,
@@ -127,8 +132,8 @@ pub fn register_group(
     Ok(entry.map(ServiceGroupControlSocket::for_standalone))
 }
 
-/// Registers a single command so that other terminals can find it. Errors are ignored, because the command is
-/// already running.
+/// Adds a single command to the registry of running commands, so that vagga in other terminals can find it.
+/// Errors are ignored, because the command is already running.
 pub fn register_command(
     storage: &ProjectStorage,
     project: &VaggaProject,
@@ -159,7 +164,7 @@ fn check_registry(
     });
     let (registry, mut found) = match listed {
         Ok(listed) => listed,
-        // The registry cannot be opened, for example on a read-only file system.
+        // The registry of running service groups cannot be opened, for example on a read-only file system.
         Err(failure) => {
             if requested.uses_exclusive_resources() {
                 log::warn!("{failure}")

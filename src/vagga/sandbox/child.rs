@@ -1,4 +1,4 @@
-//! Runs the builder as a forked child process in new user, mount, PID and IPC namespaces.
+//! Runs the image builder as a forked child process in new user, mount, PID and IPC namespaces.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -104,7 +104,8 @@ pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Waits for the child to exit. On a termination signal, sends SIGTERM to all processes in the child's PID
 /// namespace. After the grace period or a second signal, kills the child and with it all of its processes.
 ///
-/// The outer error is a system error. The inner error is the interruption, with exit code 128 + signal.
+/// The outer error is a failed system call. The inner error means that a signal interrupted the child, and
+/// has exit code 128 + the signal number.
 fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<ChildWaitStatus, VaggaError>> {
     let mut interrupted = None;
     let mut deadline: Option<Instant> = None;
@@ -114,8 +115,8 @@ fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<Chi
             .into_iter()
             .find(|signal| TERMINATION_SIGNALS.contains(signal));
         if signal.is_some() || deadline.is_some_and(|at| at <= Instant::now()) {
-            // The child itself does not exit on SIGTERM. The signal stays pending there, so that
-            // `is_interrupted` can detect it.
+            // The child process blocks SIGTERM and does not exit on it. The signal stays pending in the
+            // child, so that `is_interrupted` can detect it.
             let sent_sigterm = interrupted.is_none()
                 && process::kill(child, libc::SIGTERM).is_ok()
                 && process::kill_all_except_init(child, libc::SIGTERM).is_ok();
@@ -147,7 +148,7 @@ fn wait_for_child(child: i32, signals: &SignalReceiver) -> io::Result<Result<Chi
 fn interruption(signal: i32) -> VaggaError {
     let code = u8::try_from(signal).unwrap_or_default();
     if tty::is_terminal(io::stderr().as_fd()) {
-        // Finish the current line, which holds the build's status line or the terminal's `^C`.
+        // Finish the current terminal line, which holds the build's progress message or the echoed `^C`.
         crate::tell!("");
     }
     let message = match signal {
@@ -157,23 +158,23 @@ fn interruption(signal: i32) -> VaggaError {
     VaggaError::new(message).with_exit(code.saturating_add(128))
 }
 
-/// Returns `true` in the builder if a termination signal is pending. The parent also received the signal and
-/// will kill the builder. Until then, commands terminated by the same signal should not be reported as
-/// failures.
+/// Returns `true` if a termination signal is pending in the child process that builds the image. The parent
+/// process also received the signal and will kill the child. Until then, build commands that the same signal
+/// terminated should not be reported as failures.
 pub fn is_interrupted() -> bool {
     poll::is_pending(&TERMINATION_SIGNALS)
 }
 
-/// Runs in the child. Waits until the ID maps are written (end of file means that writing them failed),
-/// becomes UID 0 and calls `work`.
+/// Runs in the child process. Waits on the pipe `ready` until the parent has written the UID and GID maps,
+/// then becomes UID 0 and calls `work`. End of file on `ready` means that writing the maps failed.
 fn child_main(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
     let mut byte = [0];
     match File::from(ready).read(&mut byte) {
         Ok(1) => {}
         _ => return EXIT_SETUP_FAILED,
     }
-    // Block the signals so that they stay pending. Otherwise the kernel would not deliver them to PID 1 of a
-    // namespace at all.
+    // Block the termination signals so that they stay pending. This process is PID 1 of its namespace, so the
+    // kernel would otherwise discard them.
     let held = termination_signals().collect::<Vec<_>>();
     let _signals = SignalReceiver::new(&held);
     let result = process::set_ids(0, 0, None)

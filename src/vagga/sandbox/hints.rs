@@ -6,7 +6,8 @@
 
 use super::restrictions::HostUserNamespaceRestrictions;
 
-/// The namespace limit suggested in hints. It is enough for many containers, and every kernel accepts it.
+/// The value for the `user.max_*_namespaces` sysctls that hints suggest. It is enough for many containers,
+/// and every kernel accepts it.
 const RECOMMENDED_NAMESPACE_LIMIT: u32 = 15000;
 
 /// A step of container setup that can fail.
@@ -37,7 +38,7 @@ pub enum ContainerSetupStage {
 }
 
 impl ContainerSetupStage {
-    /// The stages that are tested inside a new user namespace, in order.
+    /// The setup stages that `vagga _doctor` tests inside a new user namespace, in order.
     pub const IN_USER_NAMESPACE: [ContainerSetupStage; 4] = [
         ContainerSetupStage::Ids,
         ContainerSetupStage::Mount,
@@ -45,7 +46,7 @@ impl ContainerSetupStage {
         ContainerSetupStage::Overlay,
     ];
 
-    /// The stages that are tested inside a new network namespace, in order.
+    /// The setup stages that `vagga _doctor` tests inside a new network namespace, in order.
     pub const IN_NETWORK_NAMESPACE: [ContainerSetupStage; 4] = [
         ContainerSetupStage::Bridge,
         ContainerSetupStage::Veth,
@@ -148,7 +149,7 @@ fn namespace_limit_hint(s: &HostUserNamespaceRestrictions) -> String {
     }
 }
 
-/// Returns a hint for a host that denies clone(2) itself.
+/// Returns a hint for a host that denies the clone(2) call that creates a user namespace.
 fn clone_denied_hint(s: &HostUserNamespaceRestrictions) -> Option<String> {
     if s.unprivileged_userns_clone == Some(0) && !s.privileged {
         return Some(sysctl_command("kernel.unprivileged_userns_clone", 1));

@@ -11,8 +11,8 @@ use super::failure::VaggaError;
 pub use child::{is_interrupted, run, DEFAULT_GRACE_PERIOD};
 pub use hints::ContainerSetupStage;
 
-/// Converts a failed clone(2) into a `CONTEXT: ERROR` failure with exit code 121. The hint suggests a fix, or
-/// else running `vagga _doctor`.
+/// Converts an error from clone(2) into a `VaggaError` with the message `CONTEXT: ERROR` and exit code 121.
+/// The hint suggests a fix if one is known, and otherwise suggests running `vagga _doctor`.
 pub fn namespaces_refused(context: &str, error: &io::Error) -> VaggaError {
     let hint = hint_for(ContainerSetupStage::Clone, error);
     VaggaError::new(format!("{context}: {error}")).with_hint(

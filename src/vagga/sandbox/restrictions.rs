@@ -1,5 +1,5 @@
-//! Collects facts about the host's restrictions: sysctls, outer containers and seccomp filters. Interpreting
-//! them is left to `hints`.
+//! Collects facts about the host's restrictions on user namespaces: sysctls, enclosing containers and seccomp
+//! filters. The `hints` module interprets these facts.
 
 use std::env;
 use std::fs;
@@ -66,7 +66,8 @@ fn is_initial_namespace_map(uid_map: &str) -> bool {
     uid_map.split_whitespace().eq(["0", "0", "4294967295"])
 }
 
-/// Returns `true` if `mountinfo` lists a mount at `/`. There is none in a chroot into a plain directory.
+/// Returns `true` if `mountinfo` lists a mount at `/`. A process that is chrooted into a plain directory has
+/// no such mount.
 fn has_root_mount(mountinfo: &str) -> bool {
     mountinfo.lines().any(|line| line.split(' ').nth(4) == Some("/"))
 }

@@ -16,7 +16,8 @@ const VAGGA_DIR: &str = ".vagga";
 /// expression is the line's pattern.
 type DockerignoreRule = (bool, Regex);
 
-/// A `.dockerignore` file. Its patterns are compiled on first use, and only once for all clones.
+/// A `.dockerignore` file. Its patterns are compiled on first use, and all clones of this value share the
+/// compiled patterns.
 #[derive(Debug, Clone, Default)]
 pub struct DockerignoreFile {
     text: Arc<str>,
@@ -32,7 +33,8 @@ impl PartialEq for DockerignoreFile {
 impl Eq for DockerignoreFile {}
 
 impl DockerignoreFile {
-    /// Creates the file from its `text`. Invalid patterns are reported when the file is first used.
+    /// Wraps `text`, the contents of a `.dockerignore` file. Invalid patterns are reported when the rules are
+    /// first used.
     pub fn new(text: &str) -> DockerignoreFile {
         DockerignoreFile {
             text: text.into(),
@@ -64,7 +66,8 @@ fn compile<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<DockerignoreR
     Ok(rules)
 }
 
-/// The `.dockerignore` rules for one source of a `COPY`. The last matching rule wins.
+/// The `.dockerignore` rules for one source path of a Dockerfile `COPY` instruction. The last matching rule
+/// wins.
 #[derive(Debug)]
 pub(super) struct DockerignoreMatcher {
     file_rules: Arc<[DockerignoreRule]>,
@@ -76,8 +79,8 @@ pub(super) struct DockerignoreMatcher {
 }
 
 impl DockerignoreMatcher {
-    /// Combines the rules of `file` with the `extra` lines that follow them. `source_dir` is relative to the
-    /// build context.
+    /// Combines the rules of `file` with `extra`, which holds further `.dockerignore` lines to append.
+    /// `source_dir` is the directory to copy, relative to the Docker build context.
     pub(super) fn new(
         file: &DockerignoreFile,
         extra: &[String],
@@ -96,7 +99,7 @@ impl DockerignoreMatcher {
         })
     }
 
-    /// Decides whether to select `path`. An empty path means the source directory itself.
+    /// Decides whether to include `path` in the copy. An empty path means the copied directory itself.
     pub(super) fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         let full_path = match (self.source_dir.as_str(), path) {
             ("" | ".", path) => path.to_string(),
@@ -152,7 +155,7 @@ mod tests {
         ] {
             assert!(!is_selected(path), "{path}");
         }
-        // An excluded directory is still traversed, because an exception may select a file in it.
+        // An excluded directory is still traversed, because a `!` exception may include a file in it.
         assert!(ignored.decide("docs", true).descend);
         assert!(!ignored.decide(".vagga", true).descend);
         let in_docs = DockerignoreMatcher::new(&DockerignoreFile::new("docs\n!.git"), &[], "docs/").unwrap();

@@ -71,8 +71,8 @@ impl GlobRuleList {
         self.0.iter().any(|rule| rule.include)
     }
 
-    /// Decides whether to select an entry. A rule that matches the entry itself takes precedence over a rule
-    /// that matches a parent directory. Otherwise the later rule wins.
+    /// Decides whether to include a file or directory. A rule that matches `path` itself takes precedence
+    /// over a rule that matches a parent directory. Otherwise the later rule wins.
     pub(super) fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         let direct = self.0.iter().rev().find_map(|rule| rule.direct(path, is_dir));
         let applied = direct.or_else(|| self.0.iter().rev().find_map(|rule| rule.inherited(path)));
@@ -104,8 +104,8 @@ impl GlobRule {
         (is_dir && self.leading.iter().any(|r| r.is_match(path))).then_some(GlobRuleMatch::Traverse)
     }
 
-    /// Returns the rule's effect if it matches a parent directory of `path`. The source directory, whose path
-    /// is empty, counts as a parent.
+    /// Returns the rule's effect if it matches a parent directory of `path`. The top directory of the walk,
+    /// whose path is empty, counts as a parent.
     fn inherited(&self, path: &str) -> Option<GlobRuleMatch> {
         let parent_ends = path.match_indices('/').map(|(i, _)| i).chain([0]);
         parent_ends

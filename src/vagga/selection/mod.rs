@@ -1,8 +1,8 @@
 //! Selects the files of a directory tree that a build step uses, by `ignore-regex` and `include-regex` or by
 //! glob `rules`.
 //!
-//! A selection only decides about relative paths and performs no I/O. Version hashes depend on its decisions,
-//! so they must never change for a given configuration.
+//! A file filter looks only at relative paths and performs no I/O. The version hashes of containers depend on
+//! which files are selected, so the result must never change for a given configuration.
 
 mod dockerignore;
 mod filter;
@@ -46,8 +46,8 @@ const DEFAULT_RULES: [&str; 10] = [
 /// Name of the empty file that Vim creates on every save to test whether a directory is writable.
 const VIM_PROBE_FILE: &str = "4913";
 
-/// Returns `true` for entries that exist only while a program runs: sockets, named pipes and Vim's probe
-/// file. They are never copied, regardless of the rules.
+/// Returns `true` for files that exist only while a program runs: sockets, named pipes and the temporary file
+/// `4913` with which Vim tests write access. They are never copied, regardless of the filter rules.
 pub fn is_transient(path: &Path, stat: &FileStatMetadata) -> bool {
     match stat.kind() {
         FileKind::Socket | FileKind::Fifo => true,
@@ -56,7 +56,7 @@ pub fn is_transient(path: &Path, stat: &FileStatMetadata) -> bool {
     }
 }
 
-/// The result of applying a file selection to one directory entry.
+/// The result of applying a file filter to one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileFilterDecision {
     /// Whether the entry is selected. Selecting an entry also includes its parent directories.
@@ -118,8 +118,8 @@ impl CompiledFileFilter {
         Ok(CompiledFileFilter(FileFilterMode::Rules(rules)))
     }
 
-    /// Compiles glob rules without the default rules, as `!Build` needs them. An empty list selects
-    /// everything.
+    /// Compiles glob rules without adding the default exclusions, as the `!Build` step requires. An empty
+    /// list selects everything.
     pub fn from_rules(list: &[String]) -> Result<CompiledFileFilter, String> {
         if list.is_empty() {
             return Ok(CompiledFileFilter(FileFilterMode::Everything));
@@ -131,8 +131,8 @@ impl CompiledFileFilter {
         Ok(CompiledFileFilter(FileFilterMode::Rules(rules)))
     }
 
-    /// Selects the entries that neither `file` nor the `extra` lines exclude. `source_dir` is the path of the
-    /// source, relative to the build context.
+    /// Creates a filter that selects everything that is not excluded by the `.dockerignore` rules in `file`
+    /// and `extra`. `source_dir` is the directory to copy, relative to the Docker build context.
     pub fn unless_ignored(
         file: &DockerignoreFile,
         extra: &[String],
@@ -142,7 +142,7 @@ impl CompiledFileFilter {
             .map(|ignored| CompiledFileFilter(FileFilterMode::Ignored(ignored)))
     }
 
-    /// Returns `true` if the source directory itself is selected.
+    /// Returns `true` if the filter selects the top directory of the filtered tree itself.
     pub fn selects_source(&self) -> bool {
         match &self.0 {
             FileFilterMode::Ignored(ignored) => ignored.decide("", false).select,
@@ -150,8 +150,8 @@ impl CompiledFileFilter {
         }
     }
 
-    /// Decides whether to select an entry. `path` is relative to the source, is not empty and has no leading
-    /// slash.
+    /// Decides whether to select a file or directory. `path` is relative to the top of the filtered tree, is
+    /// not empty and has no leading slash.
     pub fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         match &self.0 {
             FileFilterMode::Everything => FileFilterDecision {

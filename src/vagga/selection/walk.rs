@@ -1,4 +1,5 @@
-//! Walks a directory tree with a file selection, in the order that version hashing uses.
+//! Walks a directory tree and applies a file filter. Entries are visited in the order in which they are added
+//! to a container's version hash.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -19,7 +20,7 @@ const OPEN_DIR_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OF
 /// An I/O error that stopped the walk of a directory tree.
 #[derive(Debug)]
 pub struct FilteredDirWalkError {
-    /// Path of the entry that failed, within the root.
+    /// Path of the entry that failed, relative to the `root` directory that was passed to `walk`.
     pub path: PathBuf,
     /// The cause. Its kind is `InvalidData` for a file name that is not UTF-8.
     pub error: io::Error,
@@ -74,12 +75,14 @@ struct FilteredDirWalker<'a, E> {
     /// The open directories from `source` down to the current one. Using descriptors avoids limits on tree
     /// depth and path length.
     dirs: DirTraversalStack,
-    /// For each open directory, the length of its path and its remaining entries.
+    /// For each open directory, the length of the directory's path and the entries that have not been
+    /// processed yet.
     frames: Vec<(usize, vec::IntoIter<(String, bool)>)>,
     /// Path of the current entry, relative to `source`.
     relative: String,
-    /// The parent directories that have been entered but not yet passed to the visitor, because nothing in
-    /// them has been selected so far. Each element holds the length of the directory's path and its metadata.
+    /// The parent directories that have been entered but not yet passed to the `visit` callback, because
+    /// nothing in them has been selected so far. Each element holds the length of the directory's path and
+    /// the directory's metadata.
     pending: Vec<(usize, FileStatMetadata)>,
 }
 
@@ -154,7 +157,8 @@ impl<E: From<FilteredDirWalkError>> FilteredDirWalker<'_, E> {
         self.list()
     }
 
-    /// Visits the pending parent directories, followed by the current entry.
+    /// Calls the `visit` callback for each parent directory that has not been passed to it yet, and then for
+    /// the current entry.
     fn visit_pending(&mut self) -> Result<(), E> {
         for (length, stat) in self.pending.drain(..) {
             let relative = self.relative.get(..length).unwrap_or_default();
@@ -163,7 +167,7 @@ impl<E: From<FilteredDirWalkError>> FilteredDirWalker<'_, E> {
         Ok(())
     }
 
-    /// Removes the current entry from `pending` if it was never visited.
+    /// Removes the current entry from `pending` if it was never passed to the `visit` callback.
     fn discard_pending(&mut self) {
         let length = self.relative.len();
         if self.pending.last().is_some_and(|(last, _)| *last == length) {

@@ -61,14 +61,15 @@ pub fn split(message: &[u8]) -> Option<ClearSignedMessage> {
     })
 }
 
-/// Concatenates `Release` and `Release.gpg`, so that both are always stored together in one file.
+/// Concatenates a Debian `Release` file and its signature `Release.gpg`, so that both are always stored
+/// together in one file.
 pub fn append(mut text: Vec<u8>, signature: &[u8]) -> Vec<u8> {
     text.extend_from_slice(signature);
     text
 }
 
 /// Splits a Debian `Release` file with an appended signature into text and signature. The text consists of
-/// fields, so it cannot contain the `BEGIN` line that starts the signature.
+/// `Name: value` fields, so it cannot contain the `BEGIN` line that starts the signature.
 pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     for line in message.split_inclusive(|byte| *byte == b'\n') {
@@ -80,8 +81,8 @@ pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     None
 }
 
-/// Returns the text of a message *without* verifying its signature, for `trusted: true`. Unsigned text is
-/// returned unchanged.
+/// Returns the text of a signed message *without* verifying its signature. Used for package repositories that
+/// are configured with `trusted: true`. Unsigned text is returned unchanged.
 pub fn unverified_text(message: &[u8]) -> Vec<u8> {
     match split(message) {
         Some(signed) => signed.text,

@@ -22,7 +22,8 @@ pub enum SignatureVerifyError {
     Unsigned,
     /// No key in the keyring signed the file. Holds the IDs of the signing keys, if known.
     UnknownKey(Vec<String>),
-    /// The signature is valid but its key has expired, which is common for end-of-life releases.
+    /// The signature is valid but its key has expired, which is common for distribution releases that have
+    /// reached end of life.
     ExpiredKey,
     /// Any other failure, such as an invalid signature or a malformed file.
     Bad(String),
@@ -134,7 +135,8 @@ fn read(file: &Path) -> Result<Vec<u8>, SignatureVerifyError> {
         .map_err(|e| SignatureVerifyError::Bad(format!("cannot read the file {}: {e}", file.display())))
 }
 
-/// Calls `check` with key files in a format that the verifiers can read, and with a temporary directory.
+/// Calls `check` with the keys of `keyring` as files that `gpgv` and `sqv` can read, and with a temporary
+/// directory.
 fn with_keys(
     keyring: &OpenPgpKeyring,
     scratch: &Path,
@@ -217,7 +219,7 @@ fn keyring_options(keys: &[PathBuf]) -> Vec<OsString> {
         .collect()
 }
 
-/// Writes the signature and the text to files. Returns their paths in the order that the verifiers expect.
+/// Writes the signature and the text to files. Returns their paths in the order that `gpgv` and `sqv` expect.
 fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString; 2], SignatureVerifyError> {
     let files = [dir.join("Release.gpg"), dir.join("Release")];
     write(&files[0], signature)?;
@@ -294,8 +296,8 @@ fn parse_gpgv_status(status: &str, messages: usize) -> Result<Vec<String>, Signa
     }
 }
 
-/// Returns the keyring as binary key files, as `gpgv` requires. Armored files are decoded and embedded keys
-/// are written to `dir`.
+/// Returns the keyring as binary key files, as `gpgv` requires. ASCII-armored key files are decoded into
+/// `dir`. Keys that are embedded in this program are also written to `dir`.
 fn binary_keyrings(keyring: &OpenPgpKeyring, dir: &Path) -> Result<Vec<PathBuf>, SignatureVerifyError> {
     let files = match keyring {
         OpenPgpKeyring::Shipped(keys) => {

@@ -1,7 +1,8 @@
 //! Names of anonymous volumes: an image's `VOLUME`s, and Compose volumes without a source.
 //!
-//! A name has the form `OWNER.MOUNT-POINT.DIGEST`, for example `up.db.var-lib-mysql.0123abcd`. It does not depend
-//! on the image, so the data survives rebuilds and upgrades. Changing the form would detach existing volumes.
+//! A name has the form `OWNER.MOUNT-POINT.DIGEST`, for example `up.db.var-lib-mysql.0123abcd`. `OWNER` is the
+//! command, or the service group and service. The name does not depend on the image, so the data survives
+//! rebuilds and upgrades. If this format changed, vagga would no longer find existing volumes.
 
 use std::path::Path;
 
@@ -21,7 +22,7 @@ pub struct AnonymousVolumeOwner<'a> {
 }
 
 impl<'a> AnonymousVolumeOwner<'a> {
-    /// Returns the owner for a top-level command.
+    /// Returns the volume owner that stands for the top-level command `command`.
     pub fn command(command: &'a str) -> AnonymousVolumeOwner<'a> {
         AnonymousVolumeOwner {
             command,
@@ -29,9 +30,10 @@ impl<'a> AnonymousVolumeOwner<'a> {
         }
     }
 
-    /// Returns the volume owner for `service` in the service group `group`. Each group has separate volumes,
-    /// so that tests cannot reset a development database. The exception is a group named `up-PROFILE`, which
-    /// shares the volumes of `up`. `_import` generates such groups for Compose profiles.
+    /// Returns the volume owner that stands for `service` in the service group `group`. Each service group
+    /// has separate volumes, so that tests cannot reset a development database. The exception is a group
+    /// named `up-PROFILE`, which shares the volumes of the group `up`. `vagga _import` generates such groups
+    /// for Compose profiles.
     pub fn service(group: &'a str, service: &'a str) -> AnonymousVolumeOwner<'a> {
         AnonymousVolumeOwner {
             command: if group.starts_with("up-") { "up" } else { group },
@@ -39,10 +41,11 @@ impl<'a> AnonymousVolumeOwner<'a> {
         }
     }
 
-    /// Returns the name of this owner's volume at `mount_point`.
+    /// Returns the name of the anonymous volume that this command or service mounts at `mount_point`.
     pub fn volume_name(&self, mount_point: &Path) -> String {
         let path = mount_point.to_string_lossy();
-        // The digest distinguishes paths whose readable forms are equal, such as `/a/b` and `/a-b`.
+        // The digest distinguishes mount points that produce the same text in the volume name, such as `/a/b`
+        // and `/a-b`.
         let identity = [self.command, self.service.unwrap_or_default(), &path].join("\0");
         let mut digest = Blake2b512::digest(identity).as_slice().to_hex();
         digest.truncate(DIGEST_CHARS);
@@ -50,7 +53,8 @@ impl<'a> AnonymousVolumeOwner<'a> {
         format!("{}{path}.{digest}", self.prefix())
     }
 
-    /// Returns `true` if `volume` is the name of one of this owner's volumes, at any mount point.
+    /// Returns `true` if `volume` is the name of an anonymous volume of this command or service, at any mount
+    /// point.
     pub fn owns(&self, volume: &str) -> bool {
         let rest = volume.strip_prefix(&self.prefix());
         let digest = rest.and_then(|rest| Some(rest.split_once('.')?.1));

@@ -9,9 +9,9 @@ use std::path::{Component, Path, PathBuf};
 
 use super::{check_real_dir, fail, ProjectStorage, VaggaError};
 
-/// The cache directories into which vagga downloads files. Each comes with the number of levels below it that
-/// must be free of symbolic links, because vagga writes to them by path. Deeper levels hold checkouts and
-/// unpacked archives, where links are legitimate.
+/// The cache directories into which vagga downloads files. Each name is paired with the number of directory
+/// levels below it that must be free of symlinks, because vagga writes there by path and would follow them.
+/// Deeper levels hold Git checkouts and unpacked archives, where symlinks are legitimate.
 const DOWNLOAD_DIRS: [(&str, u32); 5] = [
     ("debian", 2),
     ("downloads", 1),
@@ -59,7 +59,7 @@ impl ProjectStorage {
     }
 }
 
-/// Returns `path` if it is a symbolic link, or else a link at most `levels` below it.
+/// Finds a symlink that is `path` itself or is at most `levels` directory levels below `path`.
 fn find_link(path: &Path, levels: u32) -> Option<PathBuf> {
     if path.is_symlink() {
         return Some(path.into());

@@ -1,7 +1,8 @@
-//! Locates the cached Git checkouts that provide configuration files (`!SubConfig` with `source: !Git`).
+//! Locates the cached Git checkouts from which `!SubConfig` build steps with `source: !Git` read vagga
+//! configuration files.
 //!
 //! Checkouts are stored in the project's or the user's cache, keyed by URL, revision and branch. Only a build
-//! fetches them. Other commands read them as they are.
+//! fetches them from the repository. Other commands use the cached checkouts without updating them.
 
 use std::path::PathBuf;
 
@@ -12,7 +13,7 @@ use super::ProjectStorage;
 use crate::vagga::build::step::containers::sub_config::SubConfigRepository;
 
 impl ProjectStorage {
-    /// Returns the directory that holds all checkouts, `<cache>/git-config`. It may not exist.
+    /// Returns the directory that holds all cached Git checkouts, `<cache>/git-config`. It may not exist.
     pub fn checkouts(&self) -> PathBuf {
         self.cache.join("git-config")
     }
@@ -26,8 +27,8 @@ impl ProjectStorage {
             source.branch.as_ref(),
         ];
         for field in fields {
-            // Hash missing fields too, so that a revision and a branch of the same name get different
-            // directories.
+            // Hash a placeholder for each unset field, so that a revision and a branch of the same name get
+            // different directories.
             digest.update(field.map_or(String::from("-"), |w| format!("+{w}")));
             digest.update([0]);
         }

@@ -15,7 +15,8 @@ use crate::sys::fs::{try_lock_file, FileLock};
 pub struct ContainerImage {
     /// Container name.
     pub name: String,
-    /// Directory of the version, `<base>/.roots/NAME.HASH8`.
+    /// The image's directory, `.roots/NAME.HASH8` in the project's storage. `HASH8` is the first 8 hex digits
+    /// of the version hash.
     pub dir: PathBuf,
 }
 
@@ -26,14 +27,15 @@ impl ContainerImage {
     }
 
     /// Returns the latest modification time allowed in an archive of the image, in Unix seconds. This is
-    /// `epoch`, unless the image has files with later times that were copied with `preserve-times`.
+    /// normally `epoch`. If files were copied into the image with the `preserve-times` option and have later
+    /// times, it is the latest of those times.
     pub fn max_mtime(&self, epoch: i64) -> i64 {
         epoch.max(super::metadata::preserved_time(&self.dir))
     }
 }
 
 impl ProjectStorage {
-    /// Returns the image that `.vagga/NAME` points to, if any.
+    /// Returns the current image of the container `name`, which the symlink `.vagga/NAME` points to, if any.
     pub fn current_image(&self, name: &str) -> Option<ContainerImage> {
         let version = self.linked_version(name)?;
         let dir = self.roots().join(version);
@@ -43,14 +45,14 @@ impl ProjectStorage {
         })
     }
 
-    /// Returns whether `dir` and `.roots` are real directories and not symlinks. This matters because using
-    /// an image writes to its directory.
+    /// Returns whether the image directory `dir` and its parent `.roots` are real directories and not
+    /// symlinks. This matters because vagga writes to an image's directory when it uses the image.
     pub fn is_image_dir(&self, dir: &Path) -> bool {
         is_real_dir(dir) && is_real_dir(&self.roots())
     }
 
-    /// Returns the directory name (`NAME.HASH8`) that the container's symlink points to. The directory may
-    /// not exist.
+    /// Returns the name of the image directory (`NAME.HASH8`, with the abbreviated version hash) that the
+    /// symlink `.vagga/NAME` points to. The directory may not exist.
     pub fn linked_version(&self, name: &str) -> Option<PathBuf> {
         let target = fs::read_link(self.link_path(name)).ok()?;
         let rest = target
@@ -65,7 +67,7 @@ impl ProjectStorage {
         (parts.as_path() == Path::new("root")).then(|| version.into())
     }
 
-    /// Returns the path of the container's symlink in the project, `.vagga/NAME`.
+    /// Returns the path of `.vagga/NAME`, the symlink to the current image of the container `name`.
     pub fn link_path(&self, name: &str) -> PathBuf {
         self.vagga_dir.join(name)
     }
@@ -129,8 +131,8 @@ fn mark_used(dir: &Path) -> io::Result<Option<FileLock>> {
     try_lock_file(file, false)
 }
 
-/// Atomically replaces the symlink `link`. The temporary name contains the full link name and the PID to
-/// avoid collisions.
+/// Atomically replaces the symlink `link` by renaming a temporary symlink over it. The temporary name
+/// contains the full link name and the PID to avoid collisions.
 fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
     let name = link.file_name().unwrap_or_default().to_string_lossy();
     let temporary = link.with_file_name(format!(".tmp.{name}.{}.lnk", std::process::id()));

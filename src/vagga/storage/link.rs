@@ -1,9 +1,9 @@
 //! Determines which project owns the storage directory that `.vagga/.lnk` points to.
 //!
 //! The symlink alone is not trusted, because a copied project or a cloned repository can contain it. A
-//! project owns the directory if the directory links back to the project. The back link may instead name
-//! another path, where no project uses the directory any more. The project is then considered to have moved
-//! from that path, and it also owns the directory.
+//! storage directory therefore has its own symlink (the back link) to the project that owns it. If the back
+//! link points to another path and no project at that path uses the directory, the project is assumed to have
+//! moved from there. It then still owns the directory.
 
 use std::fs;
 use std::io;
@@ -11,27 +11,29 @@ use std::path::{Path, PathBuf};
 
 use super::{fail, VaggaError};
 
-/// Maximum number of projects that can share a directory through `_init_storage_dir --allow-multiple`.
+/// Maximum number of projects that can share a storage directory through `_init_storage_dir
+/// --allow-multiple`.
 const MAX_SHARING_PROJECTS: u32 = 100;
 
 /// Ownership of the storage directory that a project's `.vagga/.lnk` points to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StorageDirOwnership {
-    /// The project has no `.lnk` symlink.
+    /// The project has no `.vagga/.lnk` symlink to a storage directory.
     Unlinked,
-    /// The directory belongs to this project or is shared.
+    /// The storage directory belongs to this project, or is shared between several projects.
     Owned(PathBuf),
-    /// The directory belongs to this project, but its back link still names the project's previous location.
+    /// The storage directory belongs to this project, but its symlink back to the project still points to the
+    /// project's previous location.
     Moved(PathBuf),
-    /// The directory belongs to another project.
+    /// The storage directory belongs to another project.
     Foreign {
         dir: PathBuf,
-        /// Root of the project that uses the directory.
+        /// Root directory of the project that owns the storage directory.
         owner: PathBuf,
     },
 }
 
-/// Returns the ownership of the directory that the project at `root` links to.
+/// Determines who owns the storage directory that `.vagga/.lnk` of the project at `root` points to.
 ///
 /// Fails if the link target does not exist or is not a subdirectory of `storage`.
 pub(super) fn read_ownership(root: &Path, storage: &Path) -> Result<StorageDirOwnership, VaggaError> {
@@ -61,10 +63,10 @@ pub(super) fn read_ownership(root: &Path, storage: &Path) -> Result<StorageDirOw
     ownership(storage.join(name), root)
 }
 
-/// Determines who owns `dir`, which the project at `root` links to.
+/// Determines who owns the storage directory `dir`, which `.vagga/.lnk` of the project at `root` points to.
 fn ownership(dir: PathBuf, root: &Path) -> Result<StorageDirOwnership, VaggaError> {
     let Some(owner) = read_link(&dir.join(".lnk"))? else {
-        // A directory without a back link was created for several projects to share.
+        // A storage directory without a symlink back to a project was created for several projects to share.
         return Ok(StorageDirOwnership::Owned(dir));
     };
     if owner == root
@@ -80,7 +82,8 @@ fn ownership(dir: PathBuf, root: &Path) -> Result<StorageDirOwnership, VaggaErro
     })
 }
 
-/// Returns whether the project `owner` still links to `dir`. An unreadable link is assumed to do so.
+/// Returns whether `.vagga/.lnk` of the project at `owner` still points to the storage directory `dir`. Also
+/// returns `true` if that symlink cannot be read.
 fn is_used_by(dir: &Path, owner: &Path) -> bool {
     let vagga_dir = owner.join(".vagga");
     match fs::read_link(vagga_dir.join(".lnk")) {
@@ -92,7 +95,8 @@ fn is_used_by(dir: &Path, owner: &Path) -> bool {
     }
 }
 
-/// Lets the project at `root` share `dir` with its owner by adding a `.lnk-N` back link.
+/// Lets the project at `root` share the storage directory `dir` with its owner. Adds a numbered symlink
+/// `.lnk-N` in `dir` that points to the project.
 pub(super) fn share(dir: &Path, root: &Path) -> Result<(), VaggaError> {
     let candidates = (1..=MAX_SHARING_PROJECTS).map(|n| dir.join(format!(".lnk-{n}")));
     for link in candidates {
@@ -108,7 +112,8 @@ pub(super) fn share(dir: &Path, root: &Path) -> Result<(), VaggaError> {
     )))
 }
 
-/// Returns the additional back links (`.lnk-N`) in `dir`, each with the project that it points to.
+/// Returns the numbered symlinks (`.lnk-N`) that point from the storage directory `dir` to additional
+/// projects that share it. Each symlink is paired with its project.
 fn extra_back_links(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let links = (1..=MAX_SHARING_PROJECTS).map(|n| format!(".lnk-{n}"));
     let dir = dir.to_path_buf();
@@ -153,8 +158,9 @@ mod tests {
         symlink(at("S/app"), at("copy/.vagga/.lnk")).unwrap();
         let ownership_of = |project: &str| read_ownership(&at(project), &at("S")).unwrap();
         assert_eq!(ownership_of("app"), StorageDirOwnership::Unlinked);
-        // The back link names `app`, but `app` does not link to the directory. `copy` therefore counts as the
-        // owner, which has moved away from that path.
+        // The storage directory's symlink points to the project `app`, but `app` does not link to that
+        // directory. The project `copy` does, so it counts as the owner and is assumed to have been moved
+        // from `app`.
         assert_eq!(ownership_of("copy"), StorageDirOwnership::Moved(at("S/app")));
         symlink("../../S/app", at("app/.vagga/.lnk")).unwrap();
         assert_eq!(ownership_of("app"), StorageDirOwnership::Owned(at("S/app")));

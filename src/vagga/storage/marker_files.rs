@@ -12,8 +12,8 @@ use super::is_real_dir;
 
 /// Contents of `.vagga/.gitignore` and of `.vagga/.ignore`, which is for search tools (ripgrep, fd, ag).
 ///
-/// Container symlinks and dotfiles belong to vagga and are ignored. Configuration files and directories may
-/// belong to the project.
+/// The symlinks to images and the dotfiles in `.vagga` belong to vagga and are ignored. Configuration files
+/// and directories there may belong to the project, so they are not ignored.
 const IGNORE_FILE_CONTENTS: &str = "\
 # vagga stores images, layers, caches and volumes here. Do not commit or search them.
 /*
@@ -34,8 +34,9 @@ Signature: 8a477f597d28d172789f06886806bc55
 ";
 const REBUILDABLE_DIRS: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
 
-/// Writes the ignore files and `CACHEDIR.TAG` files if the project does not have them yet. This also covers
-/// directories that another program created. Costs one system call if the files already exist.
+/// Writes `.gitignore`, `.ignore` and the `CACHEDIR.TAG` files if the project's `.vagga` does not have them
+/// yet. This also works if another program created the directories. Costs one system call if the files
+/// already exist.
 pub(super) fn write_if_missing(vagga_dir: &Path, base: &Path) {
     let [first, ..] = IGNORE_FILES;
     match vagga_dir.join(first).symlink_metadata() {
@@ -45,7 +46,8 @@ pub(super) fn write_if_missing(vagga_dir: &Path, base: &Path) {
     for name in REBUILDABLE_DIRS {
         tag_if_rebuildable(&base.join(name));
     }
-    // Write `.gitignore` last, because its presence means that all markers were written.
+    // Write `.gitignore` last, because later runs take its presence to mean that all other files were written
+    // too.
     for name in IGNORE_FILES.into_iter().rev() {
         write_new(&vagga_dir.join(name), IGNORE_FILE_CONTENTS);
     }

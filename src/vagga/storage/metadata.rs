@@ -14,7 +14,8 @@ use crate::vagga::ids::{self, ContainerIdMaps};
 /// Writes the files `uid_map` and `gid_map` into the image directory `dir`, in the format of
 /// `/proc/PID/uid_map`.
 ///
-/// No `fsync` is needed. If a power failure leaves a file empty, that file matches no ID map.
+/// No `fsync` is needed. If a power failure leaves a file empty, the image only looks as if it had been built
+/// with different ID maps.
 pub fn write_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
     let (uid, gid) = ids::to_parent_namespace(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
@@ -37,8 +38,8 @@ pub fn same_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Name of the marker file that reveals a copied image. The file belongs to a non-root user of the container,
-/// so a copy that does not preserve ownership changes its owner.
+/// Name of the marker file that shows whether an image was copied without its file owners. The file belongs
+/// to a non-root user of the container, so such a copy changes its owner.
 const OWNER_MARKER_FILE: &str = "owner";
 
 /// Writes the marker file with which `is_copy` detects an image that was copied without its file owners.
@@ -84,7 +85,7 @@ fn first_non_root_uid(ids: &ContainerIdMaps) -> Option<u32> {
     ids.uid.0.iter().find_map(first)
 }
 
-/// Name of the file that stores the environment variables of the base OCI image.
+/// Name of the file that stores the environment variables of the OCI image that the container is based on.
 const ENVIRON_FILE: &str = "environ.json";
 /// Maximum size of `environ.json`. An OCI image configuration is at most 4 MiB.
 const MAX_ENVIRON_BYTES: u64 = 8 << 20;

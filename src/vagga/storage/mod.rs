@@ -36,11 +36,12 @@ use super::failure::VaggaError;
 pub struct ProjectStorage {
     /// The directory `PROJECT/.vagga`.
     pub vagga_dir: PathBuf,
-    /// The directory that contains `.roots`, `.volumes` and `.transient`: either `vagga_dir` or a
-    /// subdirectory of `storage-dir`.
+    /// The directory that holds the project's images (`.roots`), volumes (`.volumes`) and temporary writable
+    /// image copies (`.transient`). It is either `vagga_dir` or a subdirectory of the `storage-dir` setting.
     pub base: PathBuf,
-    /// Prefix of the target path of each `.vagga/NAME` symlink, which points to a container's image. The
-    /// prefix is `.lnk` if `storage-dir` is set, and empty otherwise.
+    /// Prefix of the target path of each `.vagga/NAME` symlink, which points to a container's image. If the
+    /// `storage-dir` setting is used, the prefix is `.lnk`, the symlink to the project's storage directory.
+    /// Otherwise the prefix is empty.
     pub link_prefix: PathBuf,
     /// The cache directory: `cache-dir` if it is set, otherwise `.cache` in `base`.
     pub cache: PathBuf,
@@ -90,13 +91,13 @@ impl ProjectStorage {
         })
     }
 
-    /// Returns `<base>/.roots`, which holds all images and running builds. It may not exist before the first
-    /// build.
+    /// Returns the storage subdirectory `.roots`, which holds all images and running builds. It may not exist
+    /// before the first build.
     pub fn roots(&self) -> PathBuf {
         self.base.join(".roots")
     }
 
-    /// Returns the layer cache directory, `<base>/.layers`. It may not exist.
+    /// Returns the storage subdirectory `.layers`, which holds the layer cache. It may not exist.
     pub fn layers(&self) -> PathBuf {
         self.base.join(".layers")
     }
@@ -107,14 +108,15 @@ impl ProjectStorage {
         self.roots().join(format!("{name}.{short}"))
     }
 
-    /// Returns the directory `<base>/.home-cache`, which may not exist. Each subdirectory `NAME.UID` holds
-    /// the `~/.cache` of one user in one container. This directory is never shared between projects.
+    /// Returns the storage subdirectory `.home-cache`, which may not exist. Each subdirectory `NAME.UID` in
+    /// it holds the `~/.cache` of one user in one container. This directory is never shared between projects.
     pub fn home_caches(&self) -> PathBuf {
         self.base.join(".home-cache")
     }
 
-    /// Returns the directory in which the container `name` is built. `short`, the abbreviated version hash,
-    /// is given if `versioned-build-dir` is set.
+    /// Returns the directory in which the container `name` is built. If the `versioned-build-dir` setting is
+    /// enabled, the caller passes the abbreviated version hash as `short`, and it becomes part of the
+    /// directory name.
     pub fn build_dir(&self, name: &str, short: Option<&str>) -> Result<PathBuf, VaggaError> {
         check_container_name(name)?;
         Ok(self.roots().join(match short {

@@ -1,7 +1,7 @@
 //! Restricts access to a project's storage directories to their owner and to the project directory's group.
 //!
 //! Images contain setuid programs. Inside a container, these programs run as the container's root. On the
-//! host, any user who can reach them would gain the privileges of the user who built the image.
+//! host, any user who can execute them would gain the privileges of the user who built the image.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -27,7 +27,7 @@ pub(super) fn restrict_access(dir: &Path, project: &Path) {
 
 fn try_restrict_access(dir: &Path, project: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(dir)?;
-    // Usually the permissions are already correct.
+    // Fast path: usually the directory's permissions are already correct.
     if metadata.mode() & FORBIDDEN_MODE_BITS == 0
         || !metadata.is_dir()
         || metadata.uid() != nix::unistd::geteuid().as_raw()

@@ -1,5 +1,5 @@
-//! The cache that all projects of a user share by default. It holds Debian and Ubuntu packages and the base
-//! systems built from them.
+//! The cache that all projects of a user share by default. It holds Debian and Ubuntu packages and the
+//! minimal root file systems built from them.
 //!
 //! The cache is in the user's cache directory. Only vagga writes to it and every file is content-addressed,
 //! so one project cannot inject files into another. The directory must not be writable by other users.

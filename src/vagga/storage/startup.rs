@@ -1,7 +1,7 @@
-//! Startup configuration for commands with `run: !Image`.
+//! The image defaults (entrypoint, user and so on) that commands with `run: !Image` are started with.
 //!
-//! The configuration comes from an OCI image or a Dockerfile and is stored next to the image's root
-//! directory.
+//! The defaults come from an OCI image or a Dockerfile. They are stored in `startup.json`, next to the
+//! image's root directory.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,8 +29,8 @@ pub struct ImageStartupConfig {
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
-    /// Whether the image or layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`
-    /// instructions and did not write this field.
+    /// Whether the image or cached layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`
+    /// instructions and did not write this field, so a missing field is read as `true`.
     #[serde(default = "true_if_absent")]
     pub predates_volumes: bool,
 }
@@ -61,8 +61,8 @@ impl ImageStartupConfig {
         self.predates_volumes && !self.is_empty()
     }
 
-    /// Returns whether the startup configuration is empty, as it is for containers that are not based on an
-    /// OCI image or a Dockerfile.
+    /// Returns whether the image sets no entrypoint, command or other defaults. That is the case for
+    /// containers that are not based on an OCI image or a Dockerfile.
     fn is_empty(&self) -> bool {
         let empty = ImageStartupConfig {
             predates_volumes: self.predates_volumes,

@@ -1,5 +1,5 @@
-//! Assigns each project a subdirectory of `storage-dir` and maintains the symlinks between the project and
-//! that subdirectory.
+//! Assigns each project a subdirectory of the directory in the `storage-dir` setting, and maintains the
+//! symlinks between the project and that subdirectory.
 
 use std::fs;
 use std::io;
@@ -17,8 +17,8 @@ const MAX_SUFFIX: u32 = 100;
 /// Exit code of `_init_storage_dir` for an invalid name or a missing `storage-dir` setting.
 const EXIT_INVALID_USAGE: u8 = 1;
 
-/// Returns the project's subdirectory of `storage`. Creates and links a new one on first use, or if the
-/// project is a copy of another project.
+/// Returns the project's subdirectory of `storage`. Creates a new subdirectory and links the project to it on
+/// first use, or if the project is a copy of another project.
 pub(super) fn find_or_create(
     project: &VaggaProject,
     vagga_dir: &Path,
@@ -36,7 +36,8 @@ pub(super) fn find_or_create(
     let _lock = lock(&storage.join("."), true, true);
     let replace =
         |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| create_error(link, &e));
-    // Check again under the lock, because another process may have created the link.
+    // Check the project's storage symlink again under the lock, because another process may have created it
+    // in the meantime.
     match link::read_ownership(&project.root, storage)? {
         StorageDirOwnership::Owned(dir) => return Ok(dir),
         StorageDirOwnership::Moved(dir) => {
@@ -66,8 +67,8 @@ fn copied_project_warning(root: &Path, dir: &Path, owner: &Path) -> String {
     )
 }
 
-/// Returns the path of another project if that project owns the storage directory to which the project at
-/// `root` is linked. This happens when a project is copied.
+/// Checks whether the project at `root` links to a storage directory that another project owns, and returns
+/// that project's path. This happens when a project is copied.
 pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, VaggaError> {
     Ok(match link::read_ownership(root, storage)? {
         StorageDirOwnership::Foreign { owner, .. } => Some(owner),
@@ -77,7 +78,8 @@ pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, Vag
 
 /// Implements `_init_storage_dir`: links the project to the subdirectory `name` of `storage-dir`.
 ///
-/// Existing correct links are accepted. Using the directory of another project requires `allow_multiple`.
+/// Existing symlinks are accepted if they already point to the right place. Using the storage directory of
+/// another project requires `allow_multiple`.
 ///
 /// Fails with exit code 1 if `name` is invalid or `storage-dir` is not set, and with 121 if an existing link
 /// points elsewhere. Nothing is created in these cases.
@@ -165,7 +167,8 @@ fn shared_dir(
     }
 }
 
-/// Creates a new subdirectory that is named after the project and links back to it.
+/// Creates a subdirectory of `storage` that is named after the project and contains a symlink back to the
+/// project.
 fn create_project_dir(project: &VaggaProject, storage: &Path) -> Result<PathBuf, VaggaError> {
     let name = project.root.file_name().unwrap_or("root".as_ref());
     for suffix in 0..=MAX_SUFFIX {

@@ -1,4 +1,5 @@
-//! Exports the volumes of `run: !Image` processes.
+//! Exports the volumes of commands and services that use `run: !Image` to lithos, the production container
+//! supervisor.
 //!
 //! vagga initializes a new volume with the files and the owner of the image's directory. lithos creates an
 //! empty directory instead. The export therefore takes the owner from the image and warns about files that a
@@ -19,11 +20,11 @@ use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::run::planning::image_volumes;
 use crate::vagga::storage::ContainerImage;
 
-/// Paths at which every exported process has a tmpfs.
+/// Paths at which every process exported to lithos has a tmpfs.
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 
 /// Adds the volumes that the image declares with `VOLUME` to `resolved`, and returns warnings. `resolved` is
-/// the configuration of `process`, already completed with the image's default program and user.
+/// the configuration of `process` after the image's default program and user have been filled in.
 pub fn add_volumes(
     process: &LithosExportableCommand,
     resolved: &mut ContainerCommandConfig,
@@ -47,7 +48,8 @@ pub fn add_volumes(
         let has_files = match root.read_dir(&path) {
             Ok(entries) => Some(!entries.is_empty()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Some(false),
-            // The directory is unreadable because it is private to a subordinate UID.
+            // The directory is unreadable, because it belongs to a non-root user of the container and is
+            // private. Whether it has files is unknown.
             Err(_) => None,
         };
         if is_anonymous && TEMPORARY_DIRS.iter().any(|dir| path == Path::new(dir)) {
@@ -56,7 +58,7 @@ pub fn add_volumes(
             continue;
         }
         // If the image has files at the path of an anonymous volume, they are typically dependencies such as
-        // `node_modules`. Each release must update them, so no volume may hide them.
+        // `node_modules`. Each deployment must update them, so no volume may hide them.
         if is_anonymous && has_files == Some(true) {
             warn("not exported, because it would hide files of the image; the directory is read-only unless you mount a named !Persistent volume there");
             resolved.volumes.remove(&path);
@@ -87,8 +89,8 @@ fn set_owner(
     }
     let owner = image.stat(path).ok().and_then(|stat| {
         let owner = (ids.uid.to_inside(stat.uid)?, ids.gid.to_inside(stat.gid)?);
-        // Exported volumes have mode 755. If the image's directory belongs to root and is world-writable,
-        // give the volume to the process's user, so that the process can still write to it.
+        // lithos creates the exported volumes with mode 755. If the image's directory belongs to root and is
+        // world-writable, give the volume to the process's user, so that the process can still write to it.
         let is_shared = owner.0 == 0 && stat.mode & 0o002 != 0;
         (!is_shared).then_some(owner)
     });

@@ -1,7 +1,8 @@
-//! Implements `_to_lithos`, which exports a development container for lithos.
+//! Implements `vagga _to_lithos`, which exports a development container for lithos, the production container
+//! supervisor.
 //!
-//! The export consists of an image directory that includes the process configurations, and the files that a
-//! node needs to run it:
+//! The export consists of an image directory that includes the process configurations, and the configuration
+//! files that a cluster node needs to run the image:
 //!
 //! ```text
 //! DIR/images/NAME.ID/       the image, owned according to the container's ID maps,
@@ -11,8 +12,9 @@
 //! DIR/.gitignore …          ignore files for tools that scan the project
 //! ```
 //!
-//! ID is a hash of the image's content (see [`crate::image::description`]). Changing an argument therefore
-//! produces a new image, which lithos starts. The same content always gets the same name.
+//! `ID` is a hash of the image's content (see [`crate::image::description`]). The image includes the process
+//! configurations, so changing a program argument produces a new image name, and lithos starts the new image.
+//! The same content always gets the same name.
 //!
 //! An export never overwrites existing files and leaves nothing behind if it fails.
 
@@ -73,7 +75,8 @@ pub struct LithosExportResult {
     /// The container's UID and GID maps. In a user namespace with these maps, every file of the export is
     /// readable. File owners also appear there as they do inside the container.
     pub ids: ContainerIdMaps,
-    /// Path of each daemon's container configuration file inside the image, by process name.
+    /// Path of the lithos container configuration file of each long-running process, by process name. The
+    /// paths are inside the image.
     pub daemons: BTreeMap<String, String>,
     /// Names of the exported services that run to completion instead of running permanently. In production,
     /// these services are not started automatically.
@@ -150,8 +153,8 @@ pub fn export(
     })
 }
 
-/// Builds the list of processes to export. `build_argv` computes the command line of each process. If the
-/// process's volumes have init commands, the command line is extended to run those commands first.
+/// Builds the list of processes to export to lithos. `build_argv` computes the command line of each process.
+/// If a process has volumes with an `init-command`, its command line is extended to run those commands first.
 fn processes_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
     commands: &[processes::LithosExportableCommand<'a>],
@@ -212,8 +215,8 @@ fn check_does_not_exist(dir: &Path) -> Result<(), VaggaError> {
     }
 }
 
-/// Merges warnings that differ only in their subject. For example, `A: text` and `B: text` become `A, B:
-/// text`.
+/// Merges warnings that differ only in the name before the colon. For example, `A: text` and `B: text` become
+/// `A, B: text`.
 fn merge_notes(notes: Vec<String>) -> Vec<String> {
     let mut merged: Vec<(String, String)> = Vec::new();
     for note in notes {
@@ -310,7 +313,7 @@ fn staging_dir(dir: &Path) -> PathBuf {
     dir.with_file_name(format!(".tmp.{name}.{}", std::process::id()))
 }
 
-/// Writes the image and the configuration files of an export.
+/// Writes the image and the configuration files when a container is exported for lithos.
 struct LithosExportWriter<'a> {
     /// Name of the container.
     name: &'a str,
@@ -323,7 +326,8 @@ struct LithosExportWriter<'a> {
 }
 
 impl LithosExportWriter<'_> {
-    /// Writes the export to `dir` atomically and returns the name of the image.
+    /// Writes the image and the lithos configuration files to `dir` atomically, and returns the name of the
+    /// image.
     fn write(&self, dir: &Path) -> Result<String, VaggaError> {
         let staging = staging_dir(dir);
         let result = self.write_into(&staging).and_then(|name| {
@@ -359,8 +363,8 @@ impl LithosExportWriter<'_> {
         Ok(name)
     }
 
-    /// Writes the image into `target` and returns its short content ID, which becomes the suffix of the image
-    /// name.
+    /// Writes the image into `target` and returns an abbreviated hash of its content, which becomes the
+    /// suffix of the image name.
     fn write_image(&self, target: &Path) -> Result<String, VaggaError> {
         let (read, write) = process::pipe().map_err(|e| {
             fail(format!(
@@ -391,8 +395,8 @@ impl LithosExportWriter<'_> {
         }
     }
 
-    /// Copies the image to `target`, adds the process configurations and mount points, and returns the short
-    /// content ID. Runs as the container's root user.
+    /// Copies the image to `target`, adds the process configurations and mount points, and returns an
+    /// abbreviated hash of the resulting content. Runs as the container's root user.
     fn populate_image(&self, target: &Path) -> io::Result<String> {
         let (from, to) = (
             ConfinedRootDir::open(self.image.root())?,

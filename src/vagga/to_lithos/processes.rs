@@ -1,6 +1,6 @@
-//! Selects the commands that are exported as lithos processes.
+//! Selects the vagga commands that are exported as processes for lithos, the production container supervisor.
 //!
-//! Services become daemons, commands that run to completion are started on demand, and tests are not
+//! Long-running services become daemons. Commands that run to completion are started on demand. Tests are not
 //! exported.
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub struct LithosExportableCommand<'a> {
     pub group: Option<&'a ServiceGroupConfig>,
     /// Name of the command, or of the service group if this is a service.
     command: &'a str,
-    /// The reason to skip this process unless the user selects it by name.
+    /// If set, the reason why this process is not exported unless the user selects it by name.
     skip_reason: Option<String>,
 }
 
@@ -87,9 +87,10 @@ pub fn select<'a>(
 
 impl LithosExportableCommand<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
-    /// volumes are derived from that owner.
+    /// volumes are derived from that command or service.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
-        // A service is named `GROUP-SERVICE`; a command has no suffix.
+        // The process name of a service is `GROUP-SERVICE`. The process name of a command is the command's
+        // name without a suffix.
         match self.name.get(self.command.len() + 1..) {
             Some(service) => AnonymousVolumeOwner::service(self.command, service),
             None => AnonymousVolumeOwner::command(self.command),
@@ -184,10 +185,11 @@ fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> Ex
     }
 }
 
-/// Returns whether a service in a `wait-all-successful` group runs permanently rather than to completion.
+/// Returns whether a service runs permanently rather than to completion. Used for service groups with `mode:
+/// wait-all-successful`.
 ///
-/// The group's mode does not answer this. Batch jobs use that mode, but `_import` also uses it for every
-/// Docker Compose file, because a Compose service may exit without stopping the others.
+/// That mode alone does not decide the question. Batch jobs use it, but `vagga _import` also uses it for
+/// every Docker Compose file, because a Compose service may exit without stopping the others.
 fn is_long_running(info: &ContainerCommandConfig) -> bool {
     let is_imported = matches!(info.run, CommandScriptOrArgv::Image(_))
         && (info.network.is_some() || info.write_mode != RootfsWriteMode::read_only);
@@ -197,10 +199,12 @@ fn is_long_running(info: &ContainerCommandConfig) -> bool {
         || info.common.pass_tcp_socket.is_some()
 }
 
-/// Returns the reason to leave a service out of the default export, or `None` if the service is exported.
+/// Returns the reason why a service is not exported to lithos by default, or `None` if the service is
+/// exported.
 ///
-/// Tests are left out, because lithos would run them in a loop against production data. A server that an
-/// earlier group already contains is left out, because it would run twice on the same data.
+/// Tests are left out, because lithos would run them in a loop against production data. A server that is
+/// already exported as part of an earlier service group is left out, because it would run twice on the same
+/// data.
 fn skip_reason(
     command: &str,
     group: &ServiceGroupConfig,

@@ -27,7 +27,8 @@ enum ConfigKeyExportEffect {
 }
 use ConfigKeyExportEffect::{DevelopmentOnly, Reported, Translated};
 
-/// The base `vagga.yaml` that each sample modifies. The YAML comments are placeholders for additional keys.
+/// The base `vagga.yaml` that each test case modifies. The YAML comments in it mark where test cases insert
+/// additional keys.
 const PROJECT: &str = "
 containers:
   app:
@@ -53,8 +54,8 @@ commands:
         #child
 ";
 
-/// Test cases: the key, its expected treatment, a substring of [`PROJECT`], and the replacement that sets the
-/// key.
+/// The test cases. Each has a `vagga.yaml` key, the key's expected effect on the lithos export, a substring
+/// of [`PROJECT`], and a replacement for that substring that sets the key.
 #[rustfmt::skip]
 const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("container.environ", Translated, "#container", "environ: { A: b }"),
@@ -119,7 +120,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!VaggaBin", Reported, "#container", "volumes: { /x: !VaggaBin }"),
 ];
 
-/// Keys of commands and groups that only concern vagga's own command line and terminal output.
+/// Keys of commands and service groups that affect only vagga's own command line and terminal output.
 const PRESENTATION_KEYS: [(&str, &str); 9] = [
     ("description", "x"),
     ("group", "x"),

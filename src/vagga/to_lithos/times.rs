@@ -17,7 +17,7 @@ use crate::vagga::build::reproducibility;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
-/// from the file's content, and lies at most about six months before `epoch`.
+/// from a hash of the file's content. It lies between `epoch` and about six months before `epoch`.
 pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {

@@ -1,8 +1,8 @@
-//! Exports the `subdirs` and `files` of tmpfs volumes.
+//! Exports the initial contents of tmpfs volumes (their `subdirs` and `files` keys) to lithos.
 //!
-//! lithos can only mount an empty tmpfs. The exported command line therefore starts a shell, which creates
-//! the contents and then executes the program. A new lithos key for the contents would make the export
-//! unusable on nodes with an older lithos.
+//! lithos can mount only an empty tmpfs. The exported command line therefore starts a shell, which creates
+//! the contents and then executes the program. Adding a lithos configuration key for the contents instead
+//! would make the export unusable on nodes that run an older lithos.
 
 use std::collections::BTreeMap;
 use std::path::Path;

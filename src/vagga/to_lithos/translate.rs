@@ -22,11 +22,12 @@ use crate::vagga::yaml::{render_compact_document, GeneratedYamlValue};
 pub const CONFIG_DIR: &str = "/config";
 /// Default size of a tmpfs volume, the same as in vagga.
 const DEFAULT_TMPFS_BYTES: u64 = 100 << 20;
-/// Smallest tmpfs size that acts as a limit. A size of 0 means unlimited.
+/// Smallest tmpfs size that the kernel enforces as a limit. A size of 0 would mean unlimited.
 const MIN_TMPFS_BYTES: u64 = 1;
 
 /// Default value of vagga's `kill-unresponsive-after` key. This short timeout is meant for Ctrl-C in a
-/// terminal. The default is therefore not exported, and lithos applies its own, longer default.
+/// terminal. If a command uses the default, the timeout is not exported, and lithos applies its own, longer
+/// default.
 const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 
 /// The lithos `kind` of an exported process.
@@ -64,8 +65,8 @@ pub struct LithosExportContainer<'a> {
     /// Name of the container.
     pub name: &'a str,
     pub container: &'a VaggaContainerConfig,
-    /// Base environment of every process: automatic variables, variables of the OCI image and the
-    /// `environ-file`. The container's `environ` overrides it.
+    /// Base environment variables of every process: vagga's defaults, the variables of the OCI image and
+    /// those in `environ-file`. The container's `environ` key overrides them.
     pub environ: BTreeMap<String, String>,
     /// Mapping from container UIDs and GIDs to host IDs.
     pub ids: &'a ContainerIdMaps,
@@ -77,12 +78,14 @@ pub struct LithosExportContainer<'a> {
 /// The generated lithos configuration for one container.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct GeneratedLithosConfig {
-    /// Contents of the container configuration files, by process name. The files go into [`CONFIG_DIR`] of
-    /// the image.
+    /// Contents of the lithos container configuration files, by process name. The files go into
+    /// [`CONFIG_DIR`] of the image.
     pub configs: BTreeMap<String, String>,
-    /// Contents of the sandbox configuration file.
+    /// Contents of the lithos sandbox file, which lists the user IDs, ports and host paths that the processes
+    /// may use.
     pub sandbox: String,
-    /// Name and kind of each process, for the processes file.
+    /// Name and kind (daemon or command) of each process, for the lithos file that lists the processes to
+    /// run.
     pub entries: Vec<(String, ExportedProcessKind)>,
     /// Directories that must exist in the image as mount points.
     pub mount_points: BTreeSet<PathBuf>,
@@ -90,7 +93,8 @@ pub struct GeneratedLithosConfig {
     pub notes: Vec<String>,
 }
 
-/// The paths, IDs and ports that the sandbox must allow for the exported processes.
+/// The host paths, user and group IDs and ports that the exported processes need. The lithos sandbox file (a
+/// security policy) must allow them.
 #[derive(Default)]
 struct RequiredSandboxPermissions {
     readable: BTreeMap<String, String>,
@@ -100,7 +104,8 @@ struct RequiredSandboxPermissions {
     ports: BTreeSet<u16>,
 }
 
-/// Generates the container configuration files and the sandbox file for `input`.
+/// Generates the lithos configuration for `input`: one container configuration file per process, and the
+/// sandbox file that lists the allowed IDs, ports and paths.
 pub fn translate(input: &LithosExportContainer) -> GeneratedLithosConfig {
     let mut out = GeneratedLithosConfig::default();
     let mut requirements = RequiredSandboxPermissions::default();
@@ -334,8 +339,8 @@ fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -
     Some(GeneratedYamlValue::map(keys))
 }
 
-/// Returns `text` unchanged and warns if it contains `@{`. In lithos this sequence starts a variable and
-/// cannot be escaped.
+/// Returns `text` unchanged and warns if it contains `@{`. In lithos configuration, this sequence starts a
+/// variable reference and cannot be escaped.
 fn check_variable_syntax(text: &str, note: &mut impl FnMut(&str)) -> String {
     if text.contains("@{") {
         note("lithos interprets `@{` as the start of a variable; remove it from the command");
@@ -426,9 +431,9 @@ fn data_dir(container: &str) -> String {
 
 /// Returns the UID that lithos should set as the owner of a new persistent volume.
 ///
-/// This is normally the volume's configured owner. However, in vagga a process with `external-user-id`
-/// creates files under that external UID, and lithos has no such mapping. If the configured owner is such an
-/// external UID, the process's own UID is returned instead.
+/// This is normally the volume's configured owner. However, a vagga process that sets `external-user-id`
+/// creates its files under that UID instead of its own, and lithos has no such mapping. If the configured
+/// owner is the `external-user-id` of a process, that process's own UID is returned instead.
 fn volume_owner_uid(input: &LithosExportContainer, volume: &PersistentVolumeOptions) -> u32 {
     let is_external_owner = |process: &&ProcessExportedToLithos| {
         let mut volumes = volume_init::persistent_volumes(input.container, process.info);
@@ -459,12 +464,13 @@ fn translate_volume(
             if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
                 note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
             } else if tmpfs::has_contents(t) && !is_writable {
-                // The process creates the initial contents itself, so it must own the tmpfs.
+                // The process creates the initial contents of the tmpfs itself, so it must own the tmpfs.
                 keys.push(("user", GeneratedYamlValue::number(info.user_id.into())));
             }
             Some(GeneratedYamlValue::tagged_map("Tmpfs", keys))
         }
-        // A tmpfs size of 0 would mean unlimited.
+        // Export an `!Empty` volume as a tmpfs of the smallest size, because a size of 0 would mean
+        // unlimited.
         VaggaVolumeConfig::Empty => Some(GeneratedYamlValue::tagged_map(
             "Tmpfs",
             vec![
@@ -520,7 +526,8 @@ fn translate_volume(
     }
 }
 
-/// Translates the source of a bind mount and adds it to the `allowed` paths of the sandbox.
+/// Translates the source of a bind mount for lithos. Also adds the source to `allowed`, the host paths that
+/// the lithos sandbox file permits.
 ///
 /// Only `/volumes/NAME/…` is supported, because the project directory does not exist in production.
 fn translate_bind_source(
@@ -564,7 +571,8 @@ fn sandbox_file(input: &LithosExportContainer, requirements: &RequiredSandboxPer
         ("writable-paths", paths(&requirements.writable)),
     ];
     if is_identity(&input.ids.uid) && requirements.users.contains(&0) {
-        // Without an ID map, UID 0 is the host's root user, which the sandbox must allow explicitly.
+        // Without a UID map, UID 0 is the host's root user. The lithos sandbox file (a security policy) must
+        // allow running as root explicitly.
         keys.push(("allow-root", GeneratedYamlValue::boolean(true)));
     }
     for (name, map) in [("uid-map", &input.ids.uid), ("gid-map", &input.ids.gid)] {

@@ -1,7 +1,8 @@
-//! Exports the `init-command` of persistent volumes.
+//! Exports the `init-command` of persistent volumes to lithos.
 //!
-//! A daemon initializes its own empty volumes before its program starts. The operator does not have to run
-//! commands in a particular order, and a server never starts during initialization.
+//! Each exported long-running process initializes its own empty volumes before its program starts. The
+//! operator therefore does not have to run commands in a particular order, and a server never starts during
+//! initialization.
 
 use std::path::{Path, PathBuf};
 
@@ -21,8 +22,8 @@ pub struct VolumeInitCommand<'a> {
     pub mount_point: &'a Path,
     /// Name of the command.
     pub command: &'a str,
-    /// The configuration of the init command. `None` if the exported daemon cannot run the command before its
-    /// own program, for example because the command needs a different user or container.
+    /// The configuration of the init command. `None` if the process that is exported to lithos cannot run the
+    /// command before its own program, for example because the command needs a different user or container.
     pub info: Option<&'a ContainerCommandConfig>,
 }
 

@@ -18,14 +18,17 @@ use crate::vagga::config::{SetupStep, VaggaProject};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::ProjectStorage;
 
-/// Maximum total size of the encoded steps and file contents in the cache.
+/// Maximum total size of the cached version hash input, which consists of serialized build steps and file
+/// contents.
 const MAX_CACHED_BYTES: usize = 64 << 20;
-/// Limit on the number of containers that a container's references expand to, counting repeats. Above this
-/// limit, the version hash includes only the digest of the referenced container instead of all its steps.
-/// Without the limit, hashing can take minutes before each command.
+/// Maximum number of containers that one container may refer to, directly or indirectly, before it is hashed
+/// differently. Repeated references count each time. The version hash normally includes all build steps of a
+/// referenced container. Above this limit, it includes only that container's digest. Without the limit,
+/// hashing can take minutes before each command.
 const MAX_CONTAINER_USES: u64 = 1 << 17;
-/// Limit on the number of stages that a Dockerfile stage's references expand to, counting repeats. Above this
-/// limit, the version hash includes only the digest of the stage instead of all its steps. The limit is low
+/// Maximum number of Dockerfile stages that one stage may refer to, directly or indirectly, before it is
+/// hashed differently. Repeated references count each time. The version hash normally includes all build
+/// steps of a referenced stage. Above this limit, it includes only that stage's digest. The limit is low
 /// because every repeat hashes a stage's files again, and a stage often contains the whole build context.
 const MAX_STAGE_USES: u64 = 64;
 /// Time spent reading files after which a progress message is printed.
@@ -34,16 +37,16 @@ const PROGRESS_MESSAGE_DELAY: Duration = Duration::from_secs(2);
 /// Intermediate results of version hashing, cached for one vagga run.
 #[derive(Default)]
 pub struct VersionHashCache {
-    /// The encoded steps of each container.
+    /// The version hash input for the build steps of each container, by container name.
     encoded: RefCell<BTreeMap<String, Rc<EncodedBuildSteps>>>,
-    /// The state of the hasher after a container's steps were added. The key identifies the container and the
-    /// state of the hasher before those steps.
+    /// The state of the hasher after a container's build steps were hashed. The map key identifies the
+    /// container and the state of the hasher before those steps.
     states: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// For each container, the total number of containers that it refers to directly or indirectly. The count
     /// includes the container itself and every repeated reference.
     use_counts: RefCell<BTreeMap<String, u64>>,
-    /// Digests of referenced containers that are too large to expand. The version hash includes such a digest
-    /// in place of the container's steps.
+    /// Digests of referenced containers that have too many nested references to hash step by step. The
+    /// version hash includes such a digest in place of the container's build steps.
     pub(super) digests: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// File metadata fingerprints of the containers that other containers refer to, by container name.
     pub(super) stamps: RefCell<BTreeMap<String, BuildInputMetadataFingerprint>>,
@@ -77,8 +80,8 @@ impl VersionHashCache {
         self.reading_since.set(None);
     }
 
-    /// Returns the version that an earlier run recorded for the container `name`, if its files are unchanged.
-    /// Does not read the files.
+    /// Returns the version hash that an earlier vagga run saved for the container `name`, if the container's
+    /// input files are unchanged. Checks only file metadata and does not read the files.
     pub fn recorded_version(
         &self,
         project: &VaggaProject,
@@ -115,7 +118,8 @@ impl VersionHashCache {
         scan
     }
 
-    /// Returns the version of the container `name`, computing it only if no earlier run has recorded it.
+    /// Returns the version hash of the container `name`. The hash is computed only if no earlier vagga run
+    /// has saved it.
     pub fn version(
         &self,
         project: &VaggaProject,
@@ -133,17 +137,17 @@ impl VersionHashCache {
         Ok(version)
     }
 
-    /// Saves a computed version on disk for later vagga runs. Does nothing unless the container's file
-    /// metadata was scanned before the computation and has not changed since.
+    /// Saves a computed version hash on disk for later vagga runs. The hash is saved only if the metadata of
+    /// the container's input files was scanned before the computation and has not changed since.
     pub fn record_version(&self, storage: &ProjectStorage, name: &str, recorded: &RecordedContainerHashes) {
         if let Some(Some((stamp, started))) = self.scans.borrow().get(name) {
             record::add(&storage.vagga_dir, stamp, *started, recorded);
         }
     }
 
-    /// Returns whether the references of the container `name` expand to more containers than
-    /// `MAX_CONTAINER_USES` allows (`MAX_STAGE_USES` for a Dockerfile stage). The version hash then includes
-    /// the container's digest instead of its steps.
+    /// Returns whether the container `name` has too many direct and indirect references to other containers,
+    /// counting repeats. The limit is `MAX_CONTAINER_USES`, or `MAX_STAGE_USES` for a Dockerfile stage. Above
+    /// the limit, version hashes include the container's digest instead of its build steps.
     pub(super) fn is_too_large_to_inline(&self, project: &VaggaProject, name: &str) -> bool {
         let mut steps = project
             .config
@@ -164,7 +168,8 @@ impl VersionHashCache {
             return *uses;
         }
         let container = project.config.containers.get(name);
-        // Stop at the depth limit. Reference cycles are reported elsewhere.
+        // Stop following container references at the depth limit, so that a cycle cannot cause endless
+        // recursion. Cycles are reported elsewhere.
         let steps = container
             .filter(|_| depth <= super::encode::MAX_NESTING_DEPTH)
             .map(|c| &c.setup);
@@ -176,8 +181,8 @@ impl VersionHashCache {
         uses
     }
 
-    /// Writes the cached encoding of the steps of the container `name` to `sink`, and also returns that
-    /// encoding. Returns `None` if the encoding is not cached.
+    /// Writes the cached version hash input for the build steps of the container `name` to `sink`, and also
+    /// returns that input. Returns `None` if it is not cached.
     pub(super) fn replay(
         &self,
         name: &str,
@@ -188,7 +193,7 @@ impl VersionHashCache {
         Some(encoded)
     }
 
-    /// Caches the encoded steps of a container if they fit within `MAX_CACHED_BYTES`.
+    /// Caches the version hash input for a container's build steps, if it fits within `MAX_CACHED_BYTES`.
     pub(super) fn store_encoded(&self, name: &str, encoded: &Rc<EncodedBuildSteps>) {
         let total = self.cached_bytes.get() + encoded.own_bytes;
         if total <= MAX_CACHED_BYTES && !encoded.truncated {
@@ -199,8 +204,8 @@ impl VersionHashCache {
         }
     }
 
-    /// Returns the cached state that the hasher had after a container's steps were added. `key` identifies
-    /// the container and the state of the hasher before those steps.
+    /// Returns the cached state that the hasher had after a container's build steps were hashed. `key`
+    /// identifies the container and the state of the hasher before those steps.
     pub(super) fn state(&self, key: &str) -> Option<ContainerVersionHasher> {
         self.states.borrow().get(key).cloned()
     }
@@ -209,7 +214,8 @@ impl VersionHashCache {
         self.states.borrow_mut().insert(key, state);
     }
 
-    /// Registers a file read, and prints a progress message once if hashing takes long.
+    /// Called for each file that is read for a version hash. Prints a progress message once if hashing takes
+    /// long.
     pub(super) fn report_progress(&self) {
         let since = self.reading_since.get().unwrap_or_else(Instant::now);
         self.reading_since.set(Some(since));
@@ -222,13 +228,14 @@ impl VersionHashCache {
     }
 }
 
-/// The encoded build steps of a container, with references to the encodings of nested containers.
+/// The version hash input for a container's build steps. The input of other containers that those steps refer
+/// to is stored by reference.
 #[derive(Debug, Default)]
 pub(super) struct EncodedBuildSteps {
     parts: Vec<EncodedBuildStepsPart>,
-    /// Size in bytes, excluding nested containers.
+    /// Size of this container's hash input in bytes, excluding the containers that it refers to.
     own_bytes: usize,
-    /// Whether the encoding exceeded the size limit and cannot be cached.
+    /// Whether the hash input exceeded the cache's size limit, so that it is incomplete and cannot be cached.
     pub truncated: bool,
 }
 
@@ -333,7 +340,7 @@ mod tests {
 
     #[test]
     fn exponentially_nested_containers_have_a_version() {
-        // Fully expanded, these containers would have more than 2^60 steps.
+        // If every container reference were expanded, these containers would have more than 2^60 build steps.
         let f = chained_containers(60);
         assert_eq!(f.version("part59"), f.version("part59"));
         assert_ne!(f.version("part59"), f.version("part58"));

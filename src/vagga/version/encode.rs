@@ -40,12 +40,13 @@ pub struct VersionHashInputEncoder<'a> {
     pub ids: &'a ContainerIdMaps,
     /// The project directory. All project files are opened relative to it.
     pub work: Rc<ConfinedRootDir>,
-    /// Current nesting depth of containers and sub-configurations, used to detect cycles.
+    /// Current nesting depth of container references and `!SubConfig` steps, used to detect cycles.
     depth: u32,
     /// Collects the input files while a metadata fingerprint is computed. If this field is set, the encoder
     /// hashes the metadata of each file instead of its contents.
     pub(super) stamp_collector: Option<&'a InputFileMtimeCollector>,
-    /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
+    /// The hash input that is being recorded for the cache, with one element per nested container. The
+    /// innermost container is last.
     recordings: Vec<EncodedBuildSteps>,
     sink: &'a mut dyn VersionHashInputSink,
     item: Vec<u8>,
@@ -110,14 +111,14 @@ impl<'a> VersionHashInputEncoder<'a> {
         self.bytes(title, path.as_os_str().as_bytes());
     }
 
-    /// Encodes a field if `value` is `Some`.
+    /// Writes a field to the version hash input if `value` is `Some`.
     pub fn opt(&mut self, title: &str, value: &Option<impl Display>) {
         if let Some(value) = value {
             self.field(title, value);
         }
     }
 
-    /// Encodes a path field if `path` is `Some`.
+    /// Writes a path field to the version hash input if `path` is `Some`.
     pub fn opt_path(&mut self, title: &str, path: &Option<PathBuf>) {
         if let Some(path) = path {
             self.path(title, path);
@@ -136,20 +137,21 @@ impl<'a> VersionHashInputEncoder<'a> {
         self.send_item();
     }
 
-    /// Encodes a list of decimal numbers.
+    /// Writes a list of numbers to the version hash input, in decimal.
     pub fn numbers(&mut self, title: &str, list: &[u32]) {
         let text: Vec<String> = list.iter().map(u32::to_string).collect();
         self.list(title, &text);
     }
 
-    /// Encodes a list of ID ranges as `start-end`, where `end` is exclusive.
+    /// Writes a list of ID ranges to the version hash input. Each range has the form `start-end`, where `end`
+    /// is exclusive.
     pub fn ranges(&mut self, title: &str, ranges: &[ConfiguredIdRange]) {
         let text: Vec<String> = ranges.iter().map(|r| format!("{}-{}", r.start, r.end)).collect();
         self.list(title, &text);
     }
 
-    /// Streams the raw contents of `file` to the sink. When computing a metadata stamp, encodes the file's
-    /// metadata instead.
+    /// Writes the raw contents of `file` to the version hash input. If the encoder is computing a fingerprint
+    /// of file metadata, writes the file's metadata instead.
     pub fn contents(&mut self, file: &mut File) -> io::Result<()> {
         if self.stamp_collector.is_some() {
             self.try_encode_metadata(&at::fstat(file.as_fd())?);
@@ -174,7 +176,7 @@ impl<'a> VersionHashInputEncoder<'a> {
         }
     }
 
-    /// Encodes `bytes` without any framing.
+    /// Writes `bytes` to the version hash input, without a title or NUL terminator.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.sink.contents(bytes);
         if let Some(recording) = self.recordings.last_mut() {
@@ -234,7 +236,8 @@ impl<'a> VersionHashInputEncoder<'a> {
         }
     }
 
-    /// Marks the start of a top-level build step, or the end of the last one.
+    /// Marks the start of a top-level build step, or the end of the last step, so that the sink can save the
+    /// hasher state there.
     pub fn boundary(&mut self) {
         self.sink.boundary();
     }
@@ -267,8 +270,8 @@ impl<'a> VersionHashInputEncoder<'a> {
             .ok_or_else(|| VersionHashError::failed(format!("container {name:?} not found")))
     }
 
-    /// Returns the directory name and the open root directory of the up-to-date image of the container
-    /// `name`. Fails with `NotReady` if that image is not built.
+    /// Finds the up-to-date image of the container `name`. Returns the name of the image's directory and its
+    /// opened root file system. Fails with `NotReady` if that image is not built.
     pub fn image(&self, name: &str) -> Result<(PathBuf, ConfinedRootDir), VersionHashError> {
         let version = self.cache.version(self.project, self.storage, self.ids, name)?;
         let dir = self.storage.image_dir(name, &version.short());
@@ -278,8 +281,8 @@ impl<'a> VersionHashInputEncoder<'a> {
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
     }
 
-    /// Encodes `steps` in order, including the containers that they refer to. An error names the failing
-    /// step.
+    /// Writes the build steps `steps` to the version hash input in order, including the containers that they
+    /// refer to. An error names the failing step.
     pub fn steps(&mut self, steps: &[SetupStep]) -> Result<(), VersionHashError> {
         if self.depth > MAX_NESTING_DEPTH {
             return Err(VersionHashError::failed(
@@ -297,8 +300,8 @@ impl<'a> VersionHashInputEncoder<'a> {
         Ok(())
     }
 
-    /// Encodes the steps of the container `name`. The result is cached, so each container's files are read
-    /// only once.
+    /// Writes the build steps of the container `name` to the version hash input. The result is cached, so
+    /// each container's files are read only once.
     pub fn container_steps(&mut self, name: &str) -> Result<(), VersionHashError> {
         let steps = &self.container(name)?.setup;
         let cache_key = format!("{name}\n{}\n{}", self.ids.uid, self.ids.gid);
@@ -411,7 +414,8 @@ impl<'a> VersionHashInputEncoder<'a> {
             .map_err(|error| VersionHashError::failed(format!("cannot open project {path:?}: {error}")))
     }
 
-    /// Opens a project file in the same way as a build. Symlinks may point anywhere inside the project.
+    /// Opens a project file with the same path rules that a build uses. Symlinks may point anywhere inside
+    /// the project.
     fn open(&self, path: &Path) -> io::Result<File> {
         let file = self.work.read_inside(path.strip_prefix("/").unwrap_or(path));
         file.map_err(|e| {
@@ -423,7 +427,8 @@ impl<'a> VersionHashInputEncoder<'a> {
         })
     }
 
-    /// Encodes the contents of a project file. `description` names the kind of file in error messages.
+    /// Writes the contents of a project file to the version hash input. `description` names the kind of file
+    /// in error messages.
     pub fn project_file(&mut self, description: &str, path: &Path) -> Result<(), VersionHashError> {
         self.open(path)
             .and_then(|mut file| self.contents(&mut file))
@@ -453,7 +458,8 @@ impl<'a> VersionHashInputEncoder<'a> {
     }
 }
 
-/// Prefixes a fatal error with the step's name, unless the error already names a more deeply nested step.
+/// Prefixes a fatal error with the build step's name, unless the error already names a more deeply nested
+/// step.
 fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
     match error {
         VersionHashError::Failed(failure) => {

@@ -5,8 +5,8 @@
 //! use the same images. With `␀` as a NUL byte, a step is `COMMAND ␀ name ␀`, followed by `title ␀ value ␀`
 //! for each field. A list is `title ␀ element ␀ …`. Files contribute their raw contents.
 //!
-//! Hashing runs in the launcher, outside any namespace. File owners are translated to container IDs through
-//! the ID map.
+//! Hashing runs in the main vagga process, outside any container namespace. File owners are translated to the
+//! UIDs and GIDs that the container sees, using the container's ID maps.
 
 mod cache;
 mod encode;
@@ -54,7 +54,7 @@ impl ContainerVersionHash {
         self.0.to_hex()
     }
 
-    /// Returns a random version, for an image that does not correspond to any configuration.
+    /// Returns a random version hash, for an image that does not correspond to any configuration.
     pub fn random() -> io::Result<ContainerVersionHash> {
         crate::sys::random::bytes().map(ContainerVersionHash)
     }
@@ -76,7 +76,8 @@ impl fmt::Debug for ContainerVersionHash {
 /// An error that prevents computing the version hash of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionHashError {
-    /// The hash can only be computed after a build. The string describes the missing input.
+    /// The hash can be computed only after a build has produced a missing input. The string describes that
+    /// input.
     NotReady(String),
     /// The hash cannot be computed, for example because of invalid JSON, a missing requirements file or a git
     /// error.
@@ -86,13 +87,13 @@ pub enum VersionHashError {
 }
 
 impl VersionHashError {
-    /// Creates a fatal error for the step that is being encoded.
+    /// Creates a fatal error for the build step that is being hashed.
     pub fn failed(message: impl Into<String>) -> VersionHashError {
         VersionHashError::Failed(VaggaError::new(message).with_exit(exit::SETUP))
     }
 
-    /// Converts an error from reading `subject`. A missing file becomes `NotReady`, and any other error
-    /// becomes `Failed`.
+    /// Converts an I/O error from reading the file that `subject` names. A missing file becomes `NotReady`,
+    /// and any other error becomes `Failed`.
     pub fn missing_or_failed(subject: impl fmt::Display, e: &io::Error) -> VersionHashError {
         match e.kind() {
             io::ErrorKind::NotFound => VersionHashError::NotReady(format!("{subject} does not exist")),
@@ -103,8 +104,8 @@ impl VersionHashError {
 
 /// Computes the version hash of `container`.
 ///
-/// Fails with exit code 121 if the container does not exist. An error in a build step has exit code 124 (in
-/// `_version_hash`) and names the step.
+/// Fails with exit code 121 if the container does not exist. An error in a build step names that step, and
+/// makes `vagga _version_hash` exit with code 124.
 pub fn version(
     project: &VaggaProject,
     storage: &ProjectStorage,
@@ -126,8 +127,8 @@ pub fn version(
 /// Computes the version hash of `container`. Also returns the state of the hasher before each build step and
 /// after the last step.
 ///
-/// The layer cache uses these states to name its layers. If hashing fails, the list of states ends before the
-/// first step whose inputs are not available yet.
+/// The layer cache derives the keys of its layers from these hasher states. If hashing fails, the list of
+/// states ends before the first step whose inputs are not available yet.
 pub fn version_by_steps(
     cache: &VersionHashCache,
     project: &VaggaProject,
@@ -144,8 +145,8 @@ pub fn version_by_steps(
     (encoded.map(|()| version), boundaries)
 }
 
-/// Continues hashing from the state `before` by adding `step`, and returns the new hasher state. The step's
-/// files are read as they are now.
+/// Adds the build step `step` to a version hash whose state is `before`, and returns the new hasher state.
+/// The step's input files are read in their current state.
 pub fn hash_next_step(
     project: &VaggaProject,
     storage: &ProjectStorage,
@@ -159,7 +160,7 @@ pub fn hash_next_step(
     Ok(digest)
 }
 
-/// Returns the version of `container`, given the hasher state `last` after its final step (see
+/// Returns the version hash of `container`, given the hasher state `last` after its final build step (see
 /// [`version_by_steps`]).
 pub fn finish_version(
     project: &VaggaProject,
@@ -183,7 +184,7 @@ fn encode_trailer(encoder: &mut VersionHashInputEncoder, container: &VaggaContai
     }
 }
 
-/// Writes the encoded form of `container` to `sink`.
+/// Writes the bytes from which the version hash of `container` is computed to `sink`.
 pub fn encode_container(
     cache: &VersionHashCache,
     project: &VaggaProject,

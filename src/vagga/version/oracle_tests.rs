@@ -1,7 +1,8 @@
-//! Compares version hashes of public configurations with those recorded from the original vagga.
+//! Compares the version hashes of a corpus of public `vagga.yaml` files with the hashes that the original
+//! vagga implementation computed.
 //!
-//! Hashes that depend on nothing outside the corpus must match. The corpus is not part of the repository, and
-//! the test is skipped without it.
+//! A hash must match unless it depends on something outside the corpus. The corpus is not part of the
+//! repository, and the test is skipped without it.
 
 use std::path::{Path, PathBuf};
 
@@ -17,8 +18,9 @@ fn corpus() -> Option<PathBuf> {
     Some(shared.join("corpus")).filter(|dir| dir.join("oracle.json").exists())
 }
 
-/// Computes the version hash of `container`, and returns it in the format of `oracle.json`, which holds the
-/// results of the original vagga. The value is the hash on success, or the exit code on failure.
+/// Computes the version hash of `container`, and returns it in the format of `oracle.json`. That file holds
+/// the results of the original vagga implementation. The value is the hash on success, or the exit code on
+/// failure.
 fn actual_result(dir: &Path, container: &str) -> Value {
     let Ok(project) = config::load_project(dir, &|_| None) else {
         return serde_json::json!({ "exit": 126 });

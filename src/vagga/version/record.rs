@@ -8,9 +8,9 @@
 //! STAMP VERSION EXTRA CHECKSUM
 //! ```
 //!
-//! `EXTRA` is the hash of the inputs that are excluded from the version hash, or `-` if there are none.
-//! `CHECKSUM` covers the other fields. A damaged record is ignored, which only causes the files to be read
-//! again.
+//! `EXTRA` is a hash of the inputs that affect the image but are excluded from the version hash, or `-` if
+//! there are none. `CHECKSUM` covers the other fields. A damaged record is ignored, which only causes the
+//! files to be read again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -24,7 +24,7 @@ use super::stamp::BuildInputMetadataFingerprint;
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashInputSink};
 
 const VERSIONS_FILE: &str = ".versions";
-/// Maximum number of records kept in `.vagga/.versions`.
+/// Maximum number of cached version hashes kept in `.vagga/.versions`.
 const MAX_RECORDS: usize = 200;
 /// Maximum size of `.vagga/.versions`. A larger file is ignored.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -61,7 +61,8 @@ impl ContainerVersionRecords {
         ContainerVersionRecords(valid.map(String::from).collect())
     }
 
-    /// Returns the most recent version recorded for `stamp`.
+    /// Returns the most recent version hash that was recorded for `stamp`, a fingerprint of the metadata of a
+    /// container's input files.
     pub fn find(&self, stamp: &BuildInputMetadataFingerprint) -> Option<RecordedContainerHashes> {
         let stamp = stamp.hex();
         let line = self.0.iter().rev().find(|line| line.starts_with(&stamp))?;
@@ -76,8 +77,9 @@ impl ContainerVersionRecords {
     }
 }
 
-/// Appends a record that maps `stamp` to the version `recorded`. `started` is the time at which the scan for
-/// `stamp` began. Nothing is recorded if the files may have changed since then.
+/// Appends a record that maps `stamp`, a fingerprint of the input files' metadata, to the hashes in
+/// `recorded`. `started` is the time at which the scan of that metadata began. Nothing is recorded if the
+/// files may have changed since then.
 ///
 /// A write error is only logged, because the next run can read the files again.
 pub fn add(
@@ -106,7 +108,8 @@ fn try_add(
     let temporary: PathBuf = vagga_dir.join(format!("{VERSIONS_FILE}.{}", std::process::id()));
     let mut file = File::options().write(true).create_new(true).open(&temporary)?;
     let written = (|| {
-        // Compare with the file system's clock, which may be that of another host.
+        // Repeat the check for recently changed files with the file system's clock, using the mtime of the
+        // file just created. On a network file system, that clock belongs to another host.
         let since = started
             .elapsed()
             .unwrap_or(Duration::MAX)

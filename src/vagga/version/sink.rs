@@ -7,20 +7,22 @@ use super::{ContainerVersionHash, SHORT_HASH_LEN};
 
 /// A destination for the encoded bytes from which a version hash is computed.
 pub trait VersionHashInputSink {
-    /// Receives one complete item, already framed as `title ␀ value ␀ …`.
+    /// Receives one complete field or list of a build step, already encoded as `title ␀ value ␀ …`, where `␀`
+    /// is a NUL byte.
     fn item(&mut self, bytes: &[u8]);
-    /// Receives an unframed chunk of a file's contents.
+    /// Receives a chunk of a file's raw contents, without a title or NUL terminator.
     fn contents(&mut self, bytes: &[u8]);
     /// Receives an input that affects the image but is not part of the version hash. Adding such inputs to
     /// the version hash would change the versions of existing images.
     fn extra_input(&mut self, _: &[u8]) {}
     /// Marks the start of a top-level build step, or the end of the last one.
     fn boundary(&mut self) {}
-    /// Returns the current hasher state, or `None` if this sink needs the actual bytes and cannot skip ahead.
+    /// Returns the current hasher state so that it can be cached. Returns `None` if this sink needs to
+    /// receive every byte and cannot resume from a cached state.
     fn state(&self) -> Option<ContainerVersionHasher> {
         None
     }
-    /// Skips ahead to a state that was previously returned by `state`.
+    /// Restores a hasher state that `state` returned earlier, instead of receiving the same bytes again.
     fn resume(&mut self, _: ContainerVersionHasher) {}
 }
 
@@ -41,15 +43,16 @@ impl ContainerVersionHasher {
         }
     }
 
-    /// Returns the hash of the inputs that are excluded from the version hash, as 32 hex digits, or `None` if
-    /// there were none.
+    /// Returns the hash of the inputs that affect the image but are excluded from the version hash, as 32 hex
+    /// digits. Returns `None` if there were no such inputs.
     pub fn extra_hash(&self) -> Option<String> {
         let mut hex = self.extra_inputs.clone()?.finalize().as_slice().to_hex();
         hex.truncate(32);
         Some(hex)
     }
 
-    /// Returns the version hash and the hash of the extra inputs, which together identify the hasher state.
+    /// Returns the version hash, and the separate hash of the inputs that are excluded from the version hash.
+    /// Together they identify the hasher state.
     pub fn hashes(&self) -> (ContainerVersionHash, Option<String>) {
         (self.clone().finish(), self.extra_hash())
     }
@@ -94,12 +97,12 @@ impl VersionHashInputSink for ContainerVersionHasher {
 #[derive(Default)]
 pub struct StepwiseVersionHasher {
     digest: ContainerVersionHasher,
-    /// The saved hasher states. There is one more state than there are steps.
+    /// The hasher states before each build step and after the last one.
     pub boundaries: Vec<ContainerVersionHasher>,
 }
 
 impl StepwiseVersionHasher {
-    /// Returns the version hash and the hasher state at each step boundary.
+    /// Returns the version hash, and the hasher states before each build step and after the last one.
     pub fn finish(self) -> (ContainerVersionHash, Vec<ContainerVersionHasher>) {
         (self.digest.finish(), self.boundaries)
     }
@@ -152,7 +155,7 @@ pub struct VersionDebugListingSink {
     lines: String,
     file_size: u64,
     hasher: ContainerVersionHasher,
-    /// A precomputed version to print instead of the result of `hasher`.
+    /// A precomputed version hash to print instead of the result of `hasher`.
     pub(super) digest: Option<ContainerVersionHash>,
 }
 

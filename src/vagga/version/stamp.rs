@@ -1,9 +1,9 @@
 //! Computes stamps. A stamp is a fingerprint of the names, sizes, timestamps and inode numbers of a
 //! container's files, so computing it does not read the files.
 //!
-//! Equal stamps imply equal versions, with one exception that git's index has too. A file that was modified
-//! just before it was read may change again without getting a new timestamp. The stamp of such a file cannot
-//! be trusted.
+//! Equal stamps imply equal version hashes, with one exception that Git's index also has. A file that was
+//! modified just before it was read may change again without getting a new timestamp. The stamp of such a
+//! file cannot be trusted.
 
 use std::cell::Cell;
 
@@ -23,7 +23,8 @@ pub struct BuildInputMetadataFingerprint {
     pub latest_change: FileTimestamp,
 }
 
-/// Tracks the number of input files and their latest change while a metadata stamp is computed.
+/// Tracks the number of a container's input files and their latest change time while a fingerprint of their
+/// metadata is computed.
 #[derive(Default)]
 pub struct InputFileMtimeCollector {
     file_count: Cell<u64>,
@@ -31,7 +32,7 @@ pub struct InputFileMtimeCollector {
 }
 
 impl BuildInputMetadataFingerprint {
-    /// Computes the stamp of the container `name` from the metadata of its input files.
+    /// Computes the fingerprint of the container `name` from the metadata of its input files.
     pub fn compute(
         cache: &VersionHashCache,
         project: &VaggaProject,
@@ -46,7 +47,7 @@ impl BuildInputMetadataFingerprint {
         Ok(collector.finish(digest))
     }
 
-    /// Returns the stamp as 128 hex digits.
+    /// Returns the fingerprint as 128 hex digits.
     pub fn hex(&self) -> String {
         self.digest.clone().finish().hex()
     }
@@ -72,14 +73,15 @@ impl InputFileMtimeCollector {
         )
     }
 
-    /// Registers the input files of a referenced container.
+    /// Adds the file count and latest change time from `stamp`, the fingerprint of a container that this
+    /// container refers to.
     pub fn add_container(&self, stamp: &BuildInputMetadataFingerprint) {
         self.file_count.set(self.file_count.get() + stamp.file_count);
         self.latest_change
             .set(self.latest_change.get().max(stamp.latest_change));
     }
 
-    /// Combines `digest` with the collected file count and change time into a stamp.
+    /// Combines `digest` with the collected file count and latest change time into a `BuildInputMetadataFingerprint`.
     pub fn finish(&self, digest: ContainerVersionHasher) -> BuildInputMetadataFingerprint {
         BuildInputMetadataFingerprint {
             digest,

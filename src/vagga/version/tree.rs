@@ -31,8 +31,8 @@ pub struct FileTreeToHash<'a> {
     pub root: &'a ConfinedRootDir,
     /// Path of the tree inside `root`.
     pub source: &'a Path,
-    /// The path under which the tree appears in the hash input. It replaces the tree's real location,
-    /// `source`.
+    /// The path that is written to the version hash input for this tree, in place of the tree's real
+    /// location, `source`.
     pub hashed_path: PathBuf,
     /// The attributes to hash for each entry, in addition to its name and contents.
     pub attributes: FileAttributesToHash,
@@ -44,9 +44,9 @@ pub enum FileAttributesToHash {
     ModeAndOwner {
         /// The umask applied to the copy. `None` preserves all 12 permission bits.
         umask: Option<u32>,
-        /// The UID of the copy, if it overrides the owner of the source.
+        /// The UID of the copied file, if it overrides the owner of the source file.
         uid: Option<u32>,
-        /// The GID of the copy, if it overrides the group of the source.
+        /// The GID of the copied file, if it overrides the group of the source file.
         gid: Option<u32>,
     },
     /// Only the executable bit of regular files.
@@ -121,7 +121,7 @@ fn hash_entry(
     result.map_err(|error| VersionHashError::failed(format!("cannot read {hashed_path:?}: {error}")))
 }
 
-/// Returns the mode that `!Copy` assigns without `preserve-permissions`.
+/// Returns the mode that the `!Copy` build step gives to a file unless `preserve-permissions` is set.
 fn copied_mode(stat: &FileStatMetadata, umask: u32) -> u32 {
     match stat.kind() {
         FileKind::Dir => 0o777 & !umask,

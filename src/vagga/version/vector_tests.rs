@@ -383,9 +383,9 @@ fn node_ruby_and_php_steps_match_vectors() {
     assert_eq!(f.version("x").unwrap().short(), "5abd5479");
 }
 
-/// The original vagga does not include lock files such as `Gemfile.lock` in the version hash. This
-/// implementation hashes them only if they exist, so containers without lock files keep their original
-/// versions.
+/// The original vagga implementation does not include lock files such as `Gemfile.lock` in the version hash.
+/// This implementation hashes them only if they exist, so containers without lock files keep their original
+/// version hashes.
 #[test]
 fn lock_files_change_the_version() {
     let npm = SetupStep::NpmDependencies(NpmDependenciesStep {

@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 pub use compact::render_compact_document;
 
-/// Maximum width of a value, including indentation, that is written on one line.
+/// Maximum width, including indentation, up to which a YAML value is written on one line.
 const MAX_INLINE_WIDTH: usize = 96;
 
 /// A YAML value to be written to a generated file.

@@ -1,4 +1,5 @@
-//! Drift detection: finds rendered files that have been changed outside verwalter.
+//! Drift detection: finds configuration files that verwalter rendered from templates and that another program
+//! or user has changed since.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::render::report::RenderedFileFingerprint;
 
-/// Interval between two checks of the rendered files.
+/// Interval between two checks of the rendered configuration files for external changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// File metadata that reveals a modification without reading the file: device, inode, size, mode, mtime and
@@ -25,7 +26,8 @@ struct DriftCheckedFile {
     is_changed: bool,
 }
 
-/// Tracks the rendered files of all roles and detects external changes.
+/// Tracks the configuration files that were rendered for all roles (applications), and detects external
+/// changes to them.
 #[derive(Debug, Default)]
 pub struct RenderedFileDriftDetector {
     roles: BTreeMap<String, Vec<DriftCheckedFile>>,
@@ -33,7 +35,8 @@ pub struct RenderedFileDriftDetector {
 }
 
 impl RenderedFileDriftDetector {
-    /// Starts tracking the `files` that a render of `role` has written.
+    /// Starts tracking the configuration `files` that were just rendered from the templates of `role` (an
+    /// application).
     pub fn watch(&mut self, role: &str, files: Vec<RenderedFileFingerprint>, now: MonotonicTime) {
         self.unwatch(role);
         if !files.is_empty() {
@@ -48,8 +51,9 @@ impl RenderedFileDriftDetector {
         }
     }
 
-    /// Stops tracking the files of `role`. Their expected content is unknown while the role is being
-    /// rendered, has failed or is removed.
+    /// Stops tracking the configuration files of `role` (an application). Their expected content is unknown
+    /// while the role's templates are being rendered, after rendering has failed, or when the role is
+    /// removed.
     pub fn unwatch(&mut self, role: &str) {
         self.roles.remove(role);
         if self.roles.is_empty() {
@@ -62,8 +66,9 @@ impl RenderedFileDriftDetector {
         self.next_check_at
     }
 
-    /// Checks the rendered files for external changes, if a check is due. Returns the roles that must be
-    /// rendered again, because a changed file has the `correct-drift` option.
+    /// Checks the rendered configuration files for external changes, if a check is due. Returns the roles
+    /// (applications) whose templates must be rendered again, because one of their changed files has the
+    /// `correct-drift` option.
     pub fn check_if_due(&mut self, now: MonotonicTime) -> Vec<String> {
         if self.next_check_at.is_none_or(|at| now < at) {
             return Vec::new();
@@ -82,8 +87,8 @@ impl RenderedFileDriftDetector {
         to_correct
     }
 
-    /// Checks all files immediately. Returns the roles that have more changed files than at the previous
-    /// check.
+    /// Checks all rendered configuration files for external changes immediately. Returns the roles
+    /// (applications) that have more changed files than at the previous check.
     pub fn check_now(&mut self) -> Vec<String> {
         let mut changed = Vec::new();
         for (role, files) in &mut self.roles {
@@ -96,7 +101,8 @@ impl RenderedFileDriftDetector {
         changed
     }
 
-    /// Returns the paths of the files of `role` that were changed externally.
+    /// Returns the paths of the rendered configuration files of `role` (an application) that were changed
+    /// externally.
     pub fn changed_files(&self, role: &str) -> Vec<String> {
         let files = self.roles.get(role).into_iter().flatten();
         let changed = files.filter(|file| file.is_changed);
@@ -110,7 +116,8 @@ impl DriftCheckedFile {
     fn check(&mut self) {
         let stat = stat_signature(&self.written.path).ok();
         if stat.is_none() || stat != self.stat {
-            // If the metadata differs and the file is unreadable, assume that the file has changed.
+            // If the file's metadata has changed and the file is unreadable, assume that its content has
+            // changed.
             self.is_changed = self
                 .written
                 .read_current_state()

@@ -1,4 +1,5 @@
-//! Computes a digest of a role's variables and templates, to decide whether the role must be rendered again.
+//! Computes a digest of the templates and template variables of a role (an application). The digest decides
+//! whether the role's configuration files must be rendered again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,31 +12,36 @@ use super::RoleTemplateVariables;
 use crate::config::document::{normalize_relative, read_limited};
 use crate::verwalter::template::directory;
 
-/// Variables that can differ on every render and are therefore excluded from the fingerprint.
+/// Template variables that can differ each time the templates are rendered. They are excluded from the digest
+/// that decides whether to render again.
 const VOLATILE_VARIABLES: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
-/// Name of the template variable that holds the whole schedule. A template that mentions this name depends on
-/// every part of the schedule.
+/// Name of the template variable that holds the whole schedule (the scheduler's output for the entire
+/// cluster). A template that mentions this name depends on every part of the schedule.
 const FULL_SCHEDULE_VARIABLE: &[u8] = b"full_schedule";
 
-/// The digest of a template directory, and whether its templates use the full schedule.
+/// The digest of a template directory, and whether its templates use the `full_schedule` variable (the
+/// scheduler's output for the entire cluster).
 #[derive(Clone)]
 struct TemplateDirDigest {
     digest: String,
     uses_schedule: bool,
 }
 
-/// A digest of the inputs from which a role is rendered.
+/// A digest of the templates and variables from which the configuration files of a role (an application) are
+/// rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleRenderFingerprint {
-    /// The digest of the role's variables and templates.
+    /// The digest of the templates and template variables of the role (application).
     pub digest: String,
-    /// Whether the templates use `full_schedule`.
+    /// Whether the templates use the `full_schedule` variable, which holds the scheduler's output for the
+    /// entire cluster.
     pub uses_schedule: bool,
 }
 
 impl RoleRenderFingerprint {
-    /// Returns a string that identifies all inputs of the render. It includes `schedule_hash` if the
-    /// templates use the full schedule.
+    /// Returns a string that identifies all inputs of template rendering. If the templates use the
+    /// `full_schedule` variable, the string includes `schedule_hash`, the hash of the scheduler's whole
+    /// output.
     pub fn with_schedule(&self, schedule_hash: &str) -> String {
         let schedule_hash = if self.uses_schedule { schedule_hash } else { "" };
         format!("{} {schedule_hash}", self.digest)
@@ -57,7 +63,7 @@ impl TemplateDigestCache {
         }
     }
 
-    /// Returns the fingerprint of a role with `variables`.
+    /// Returns the digest of the templates and template `variables` of one role (application).
     pub fn fingerprint(&mut self, variables: &RoleTemplateVariables) -> RoleRenderFingerprint {
         let template = variables
             .get("template")
@@ -85,7 +91,7 @@ impl TemplateDigestCache {
 }
 
 /// Computes the digest of a template directory. If the directory is unreadable, the error message serves as
-/// the digest, and the render reports the error later.
+/// the digest. The error is reported later, when the templates are rendered.
 fn digest_or_error(root: &Path, template: &str) -> TemplateDirDigest {
     digest(root, template).unwrap_or_else(|e| TemplateDirDigest {
         digest: e.to_string(),

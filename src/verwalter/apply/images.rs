@@ -1,5 +1,6 @@
-//! Holds back roles whose image is still being transferred. Such a role is rendered from its previous
-//! variables until the image is complete.
+//! Delays the update of each role (application) whose container image is still being transferred to this
+//! node. Until the image is complete, the role's configuration files are rendered from its previous template
+//! variables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,25 +9,28 @@ use serde_json::Value;
 use super::records::AppliedRoleStore;
 use super::RoleTemplateVariables;
 
-/// The deployed images that this node has not fully received, and the roles that wait for them.
+/// The deployed container images that this node has not fully received, and the roles (applications) that
+/// wait for them.
 #[derive(Debug, Default)]
 pub struct ImagesAwaitedByRoles {
-    /// The received fraction (0 to 1) of each incomplete image, by name.
+    /// The received fraction (0 to 1) of each incomplete image, by image name.
     incomplete: BTreeMap<String, f64>,
-    /// The name of the image that each waiting role needs, by role.
+    /// The name of the image that each waiting role (application) needs, by role name.
     waiting: BTreeMap<String, String>,
 }
 
 impl ImagesAwaitedByRoles {
-    /// Replaces the incomplete images. Returns `true` if the set of image names has changed.
+    /// Replaces the list of images that this node has not fully received. Returns `true` if the set of image
+    /// names has changed.
     pub fn set(&mut self, incomplete: BTreeMap<String, f64>) -> bool {
         let is_new = !self.incomplete.keys().eq(incomplete.keys());
         self.incomplete = incomplete;
         is_new
     }
 
-    /// Returns the variables with which each role can be rendered now. A role that is new on this node and
-    /// waits for an image is omitted.
+    /// Returns the template variables with which the configuration of each role (application) can be rendered
+    /// now. A role that waits for an image keeps its previous variables. If such a role is new on this node,
+    /// it is omitted.
     pub fn renderable_roles(
         &mut self,
         scheduled: &BTreeMap<String, RoleTemplateVariables>,
@@ -56,15 +60,15 @@ impl ImagesAwaitedByRoles {
         renderable
     }
 
-    /// Returns a description of the image that `role` is waiting for, including its transfer progress.
-    /// Returns `None` if the role is not waiting for an image.
+    /// Returns a description of the image that `role` (an application) is waiting for, including its transfer
+    /// progress. Returns `None` if the role is not waiting for an image.
     pub fn awaited_by(&self, role: &str) -> Option<String> {
         let image = self.waiting.get(role)?;
         let fraction = self.incomplete.get(image).copied().unwrap_or_default();
         Some(format!("{image}, {} % received", (fraction * 100.0) as u64))
     }
 
-    /// Returns the roles that wait for an image.
+    /// Returns the roles (applications) whose image has not been fully transferred to this node.
     pub fn waiting_roles(&self) -> impl Iterator<Item = &str> {
         self.waiting.keys().map(String::as_str)
     }

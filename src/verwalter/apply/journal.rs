@@ -1,5 +1,5 @@
-//! Writes the daemon's entries in the deployment logs. Write errors are only reported, because a full disk
-//! must not prevent roles from being applied.
+//! Writes the verwalter daemon's entries in the deployment logs. A write error is reported but does not stop
+//! the deployment, because a full disk must not prevent applications from being updated.
 
 use std::io;
 use std::path::Path;
@@ -12,10 +12,11 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::logs::marker::DeploymentLogMarker;
 use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
 
-/// Delay before writing to the logs is retried after an error.
+/// Delay before writing to the deployment logs is retried after an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The daemon's writer for the deployment logs.
+/// The verwalter daemon's writer for the deployment logs, which record each update of this node's
+/// configuration.
 #[derive(Debug)]
 pub struct DeploymentJournal {
     logs: DeploymentLogWriter,
@@ -39,7 +40,8 @@ impl DeploymentJournal {
         })
     }
 
-    /// Returns the latest write error, until the logs can be written again.
+    /// Returns the latest error from writing the deployment logs. The error is cleared once the logs can be
+    /// written again.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
@@ -90,7 +92,8 @@ impl DeploymentJournal {
         self.record_error(written);
     }
 
-    /// Logs the scheduler's output and its list of changes for a new schedule.
+    /// Logs the Lua scheduler's output and its list of changes after the scheduler has produced a new
+    /// schedule (the desired state of the cluster).
     pub fn new_schedule(
         &mut self,
         deployment: &str,
@@ -119,7 +122,8 @@ impl DeploymentJournal {
         }
     }
 
-    /// Logs the start of a role's render, including its variables.
+    /// Logs that the templates of a role (application) are about to be rendered, including the template
+    /// variables.
     pub fn role_started(&mut self, deployment: &str, role_started: &str, variables: &RoleTemplateVariables) {
         let written = self
             .logs
@@ -133,7 +137,7 @@ impl DeploymentJournal {
         self.record_error(written);
     }
 
-    /// Logs the result of a role's render.
+    /// Logs the result of rendering the templates of a role (application).
     pub fn role_finished(&mut self, deployment: &str, role: &str, result: &Result<(), RoleRenderFailure>) {
         let line = match result {
             Ok(()) => format!("Role {role:?} is applied\n"),

@@ -1,5 +1,6 @@
-//! Applies a schedule on this node. Each role is rendered by its own `verwalter_render` process. A few of
-//! these run at a time while the daemon's event loop continues.
+//! Applies a schedule on this node by rendering the templates of each role (application). Each role is
+//! rendered by its own `verwalter_render` process. A few of these processes run at a time while the daemon's
+//! event loop continues.
 //!
 //! Running renders register their file descriptors with the event loop's [`EpollPoller`], all under one
 //! token. The event loop must wake up for that token and at `ScheduleApplier::deadline`. It calls
@@ -95,33 +96,34 @@ pub use renderer::RendererLaunchMethod;
 pub use settings::ScheduleApplierSettings;
 pub use status::RoleStatus;
 
-/// The template variables of a role, by name.
+/// The template variables of a role (application), by variable name.
 pub type RoleTemplateVariables = serde_json::Map<String, Value>;
 
-/// The schedule to apply, with the roles that it assigns to this node.
+/// The schedule to apply, with the roles (applications) that the schedule assigns to this node.
 #[derive(Debug)]
 struct ScheduleToApply {
     schedule: Rc<ClusterSchedule>,
-    /// The roles that are scheduled on this node, with their merged variables.
+    /// The roles (applications) that are scheduled on this node, each with its template variables.
     scheduled_roles: BTreeMap<String, RoleTemplateVariables>,
-    /// The roles to render. A role that waits for an image keeps its previous variables, or is omitted if it
-    /// is new.
+    /// The roles (applications) to render, with their template variables. If a role's image has not arrived
+    /// on this node yet, the role keeps its previous variables. A new role in that situation is omitted.
     renderable_roles: BTreeMap<String, RoleTemplateVariables>,
     /// The scheduler's output, if the scheduler ran on this node.
     scheduler_output: Option<String>,
 }
 
-/// A render or removal of a role that is in progress.
+/// A running task that renders the templates of a role (application), or removes the role from this node.
 #[derive(Debug)]
 struct RoleRenderTask {
     process: RendererProcess,
-    /// The input of the render, or `None` if the role is being removed.
+    /// The variables from which the role (application) is rendered, or `None` if the role is being removed.
     source: Option<RoleTemplateValuesSnapshot>,
     /// Whether the role was absent from this node before this render.
     is_new: bool,
 }
 
-/// Applies schedules on this node by rendering their roles. See the [module documentation](self).
+/// Applies schedules on this node by rendering the templates of each scheduled role (application). See the
+/// [module documentation](self).
 #[derive(Debug)]
 pub struct ScheduleApplier {
     settings: ScheduleApplierSettings,
@@ -138,13 +140,14 @@ pub struct ScheduleApplier {
     target: Option<ScheduleToApply>,
     /// Whether the current schedule still has to be written to the deployment logs.
     has_unlogged_schedule: bool,
-    /// The IDs of the deployments that are still in progress. A deployment is a batch of role renders that
-    /// share one ID in the logs.
+    /// The IDs of the deployments that are still in progress. A deployment is a batch of template renders
+    /// that share one ID in the logs.
     open_deployments: BTreeSet<String>,
 }
 
 impl ScheduleApplier {
-    /// Loads the roles that are already applied. `poller` reports `token` when a render has finished.
+    /// Creates the applier and loads the list of roles (applications) that are already applied on this node.
+    /// `poller` reports `token` when a render process has finished.
     ///
     /// Fails if the log directory or the storage directory is missing or inaccessible. The error names the
     /// directory.
@@ -200,8 +203,9 @@ impl ScheduleApplier {
         }
     }
 
-    /// Replaces the schedule to apply. The caller supplies this node's `roles`, which the operator's
-    /// `query.wasm` module has derived from the schedule. Otherwise the same as `set_schedule`.
+    /// Replaces the schedule to apply, like `set_schedule`, but takes this node's roles (applications) from
+    /// the argument `roles`. The caller uses this function when the operator's `query.wasm` module derives
+    /// the roles from the schedule.
     pub fn set_schedule_with_roles(
         &mut self,
         schedule: Rc<ClusterSchedule>,
@@ -220,16 +224,16 @@ impl ScheduleApplier {
         self.rescan(now);
     }
 
-    /// Sets the images that this node has not fully received, each with the fraction received. Roles that
-    /// need one of these images wait for it.
+    /// Sets the images that this node has not fully received, each with the fraction received. A role
+    /// (application) that needs one of these images is not updated until the image is complete.
     pub fn set_incomplete_images(&mut self, images: BTreeMap<String, f64>, now: MonotonicTime) {
         if self.images.set(images) {
             self.rescan(now);
         }
     }
 
-    /// Queues a render of each role whose variables or templates have changed since its last render. This
-    /// function also runs automatically one second after the last template change.
+    /// Queues a render of each role (application) whose variables or templates have changed since its last
+    /// render. This function also runs automatically one second after the last template change.
     pub fn rescan(&mut self, now: MonotonicTime) {
         let Some(order) = &mut self.target else {
             return;
@@ -251,15 +255,17 @@ impl ScheduleApplier {
         self.queue.set_goals(fingerprints, now);
     }
 
-    /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
-    /// this node. The second has the variables in use, which are older while a role waits for its image.
+    /// Returns two maps from the name of a role (application) to its template variables. The first map has
+    /// the variables that the schedule assigns to this node. The second map has the variables in use, which
+    /// are the previous ones while a role waits for its image to arrive.
     pub fn roles(&self) -> Option<[&BTreeMap<String, RoleTemplateVariables>; 2]> {
         self.target
             .as_ref()
             .map(|order| [&order.scheduled_roles, &order.renderable_roles])
     }
 
-    /// Renders all roles again, in a new deployment.
+    /// Renders the templates of all roles (applications) again, as a new batch with its own deployment ID in
+    /// the logs.
     pub fn force_render_all(&mut self, now: MonotonicTime) {
         self.queue.force_all(now);
     }
@@ -273,11 +279,11 @@ impl ScheduleApplier {
         Ok(())
     }
 
-    /// Renders `role` from its most recent earlier input that differs from the current input. The restored
-    /// input overrides the schedule. The override ends when the role's scheduled variables or templates
-    /// change, or when the operator requests a render of the role.
+    /// Rolls `role` back on this node, by rendering it from the most recent earlier variables that differ
+    /// from the current ones. The restored variables override the schedule. The override ends when the role's
+    /// scheduled variables or templates change, or when the operator requests a render of the role.
     ///
-    /// Fails if the role is not scheduled on this node or has no earlier input.
+    /// Fails if the role is not scheduled on this node or has no earlier variables.
     pub fn restore_previous(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
         let order = self.target.as_ref().ok_or("there is no schedule yet")?;
@@ -296,7 +302,8 @@ impl ScheduleApplier {
         })
     }
 
-    /// Reaps finished renders, checks for drift and template changes, and starts the renders that are due.
+    /// Reaps finished render processes and starts the renders that are due. Also checks for template changes,
+    /// and for rendered files that another program has modified.
     pub fn advance(&mut self, now: MonotonicTime) {
         self.journal.retry_if_due(now);
         self.reap(now);
@@ -338,7 +345,8 @@ impl ScheduleApplier {
             .map(|(name, _)| name.as_str())
     }
 
-    /// Returns the error that prevents writing the deployment logs. Roles are applied regardless.
+    /// Returns the error that prevents writing the deployment logs, if any. Such an error does not stop the
+    /// schedule from being applied.
     pub fn log_error(&self) -> Option<&str> {
         self.journal.error()
     }
@@ -348,8 +356,8 @@ impl ScheduleApplier {
         self.unapplied().next().is_none()
     }
 
-    /// Returns the roles that have not yet been rendered or removed as the schedule requires. A role may
-    /// appear twice.
+    /// Returns the roles (applications) that still have to be rendered or removed to match the schedule. The
+    /// iterator may yield a role twice.
     pub fn unapplied(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
         let busy = roles.filter(|(_, role)| !matches!(role.state(), RoleRenderPhase::Applied));
@@ -357,7 +365,8 @@ impl ScheduleApplier {
             .chain(self.images.waiting_roles())
     }
 
-    /// Returns whether templates have changed and the roles have not been compared with them yet.
+    /// Returns whether template files have changed and the applier has not yet checked which roles
+    /// (applications) must be rendered again.
     pub fn has_template_changes(&self) -> bool {
         self.watch.deadline().is_some()
     }
@@ -385,7 +394,7 @@ impl ScheduleApplier {
         self.open_deployments.insert(deployment);
     }
 
-    /// Closes the deployments whose renders have all finished.
+    /// Closes each deployment (a batch of renders with one ID in the logs) whose renders have all finished.
     fn close_finished_deployments(&mut self) {
         let queue = &self.queue;
         let finished: Vec<String> = self
@@ -411,8 +420,8 @@ impl ScheduleApplier {
             Ok(task) => {
                 self.drift.unwatch(role);
                 if is_removal {
-                    // Check the rendered files for changes now. Any change that is found after this role's
-                    // removal can then be attributed to the removal.
+                    // Before this role (application) is removed, check all rendered files for changes. Any
+                    // change that is found afterwards can then be attributed to the removal.
                     self.drift.check_now();
                 }
                 self.tasks.insert(role.to_string(), task);
@@ -431,7 +440,8 @@ impl ScheduleApplier {
         }
     }
 
-    /// Starts the render or removal of `role`. If this fails, no process has been started.
+    /// Starts the process that renders or removes `role`. If this function returns an error, no process has
+    /// been started.
     fn spawn_task(
         &mut self,
         role: &str,
@@ -487,8 +497,8 @@ impl ScheduleApplier {
         })
     }
 
-    /// Builds the renderer's JSON input: the role's variables, the variables that the daemon adds, and the
-    /// full schedule. Everything except the full schedule is logged.
+    /// Builds the JSON input for the `verwalter_render` process: the template variables of `role`, the
+    /// variables that the daemon adds, and the full schedule. Everything except the full schedule is logged.
     fn renderer_input(
         &mut self,
         role: &str,
@@ -509,7 +519,8 @@ impl ScheduleApplier {
         self.journal.role_started(&deployment, role, &variables);
         let restored_schedule = source.full_schedule.as_ref().map(canonical::to_json);
         let mut input = canonical::to_json(&variables);
-        // The object always contains `role`, so a comma can replace its closing brace.
+        // Append one more field to the serialized JSON object by replacing its closing brace with a comma.
+        // This is valid because the object is never empty: it always contains `role`.
         input.pop();
         input.push_str(",\"full_schedule\":");
         input.push_str(restored_schedule.as_deref().unwrap_or(schedule.text()));
@@ -525,7 +536,8 @@ impl ScheduleApplier {
         for (role, result) in finished {
             let task = self.tasks.remove(&role);
             if let Some(fd) = task.as_ref().and_then(|task| task.process.fd()) {
-                // Closing the descriptor would not unregister it if a child process still has a copy.
+                // Remove the file descriptor from epoll explicitly. Closing the descriptor would not
+                // unregister it if a child process still has a copy.
                 let _ = self.poller.remove(fd);
             }
             let is_removal = task.as_ref().is_some_and(|task| task.source.is_none());
@@ -553,10 +565,11 @@ impl ScheduleApplier {
         }
     }
 
-    /// Renders the remaining roles again if the removal of the role `removed` has changed their files.
+    /// Renders the remaining roles (applications) again if the cleanup of the role `removed` has changed
+    /// their files.
     ///
-    /// This happens when a role is renamed. Both names use the same files, and the old name is removed after
-    /// the new name is rendered.
+    /// This happens when a role is renamed. The old and the new role use the same files, and the old role is
+    /// removed after the new role is rendered.
     fn repair_after_removal(&mut self, removed: &str, now: MonotonicTime) {
         for role in self.drift.check_now() {
             log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");

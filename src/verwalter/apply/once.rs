@@ -11,8 +11,9 @@ use serde_json::{Map, Value};
 use super::RoleTemplateVariables;
 use crate::verwalter::render::ONCE_DAEMONS;
 
-/// Sets the `once_daemons` variable of each role to the role's `once` daemons (daemons that must never run
-/// twice) on this node. Removes the variable from roles that have no such daemon.
+/// Sets the `once_daemons` template variable of each role (application). The variable lists the role's
+/// singleton daemons on this node, which must never run on two nodes at the same time. Removes the variable
+/// from roles that have no such daemon.
 pub fn mark(roles: &mut BTreeMap<String, RoleTemplateVariables>, schedule: &Map<String, Value>) {
     for variables in roles.values_mut() {
         variables.remove(ONCE_DAEMONS);
@@ -29,10 +30,11 @@ pub fn mark(roles: &mut BTreeMap<String, RoleTemplateVariables>, schedule: &Map<
     }
 }
 
-/// Removes from a role's `previous` variables the `once` daemons that are no longer scheduled on this node.
+/// Removes the singleton (`once`) daemons that are no longer scheduled on this node from `previous`, the
+/// previous template variables of a role (application).
 ///
-/// A role that waits for an image is rendered from its previous variables. That render must not start a
-/// second copy of a daemon that has moved to another node.
+/// While a role waits for its new image, it is rendered from its previous variables. That render must not
+/// start a second copy of a daemon that has moved to another node.
 pub fn remove_departed(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVariables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
     let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {

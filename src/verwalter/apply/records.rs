@@ -1,7 +1,8 @@
-//! The daemon's on-disk records about each role.
+//! The daemon's on-disk records about each role (application).
 //!
-//! The last applied variables allow a role to be removed after it has left the schedule, even if that
-//! happened while no daemon was running. Earlier states allow the operator to restore a role.
+//! The daemon stores the last applied template variables, because it needs them to clean up a role that is no
+//! longer scheduled. The cleanup then works even if the role left the schedule while no daemon was running.
+//! The daemon also stores earlier variables, so that the operator can roll a role back.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -81,7 +82,7 @@ impl AppliedRoleStore {
     }
 }
 
-/// The data from which a role is rendered, apart from its templates.
+/// The data from which the templates of a role (application) are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleTemplateValuesSnapshot {
     /// The role's template variables.
@@ -90,24 +91,26 @@ pub struct RoleTemplateValuesSnapshot {
     pub full_schedule: Option<RoleTemplateVariables>,
 }
 
-/// An earlier state of a role that the operator has restored. It overrides the schedule.
+/// An earlier render input of a role (application) that the operator has restored. The restored input
+/// overrides the schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleRollbackOverride {
-    /// The fingerprint (a digest of variables and templates) that the schedule gave the role when the
-    /// operator restored the earlier state. Once the schedule gives the role a different fingerprint, the
-    /// role follows the schedule again.
+    /// The digest of the role's scheduled variables and templates at the moment when the operator restored
+    /// the earlier state. As soon as the scheduled variables or templates have a different digest, the
+    /// restored state is dropped and the role (application) follows the schedule again.
     pub against: String,
     /// The render input of the restored state.
     pub source: RoleTemplateValuesSnapshot,
 }
 
-/// The last two applied states of a role, and the state that the operator has restored, if any.
+/// The last two inputs from which a role (application) was rendered, and the earlier input that the operator
+/// has restored, if any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AppliedRoleHistory {
     /// The most recently applied state.
     pub last: Option<RoleTemplateValuesSnapshot>,
-    /// The last state that was applied before the most recent one and that differs from it. A restore returns
-    /// to this state.
+    /// The previously applied state, which differs from the most recent one. The operator's `restore` command
+    /// returns to this state.
     pub before: Option<RoleTemplateValuesSnapshot>,
     /// An earlier state that the operator has restored, and that overrides the schedule.
     pub hold: Option<RoleRollbackOverride>,
@@ -149,8 +152,8 @@ impl RoleHistoryStore {
         }
     }
 
-    /// Loads the history of `role`. An unreadable file is treated as empty, because only the earlier states
-    /// are lost.
+    /// Loads the earlier render inputs of `role`. An unreadable file is treated as an empty history, because
+    /// the only consequence is that those inputs cannot be restored.
     pub fn load(&self, role: &str) -> AppliedRoleHistory {
         let file = self.file(role, "json");
         let states = match fs::read(&file) {
@@ -177,8 +180,9 @@ impl RoleHistoryStore {
     pub fn begin_render(&self, role: &str) -> bool {
         let file = self.file(role, "unfinished");
         let unfinished = file.exists();
-        // Ignore a write error, such as a full disk. Without this marker file, the only risk is that the
-        // render after a failed render skips its `!Condition` commands.
+        // Ignore a write error, such as a full disk. The marker file tells the next render that this one did
+        // not finish. Without the marker, the only risk is that the next render skips its conditional
+        // (`!Condition`) commands.
         let _ = fs::write(file, "");
         unfinished
     }

@@ -30,10 +30,11 @@ const MAX_STDERR_BYTES: u64 = 4096;
 /// Size limit for the renderer's report of written files.
 const MAX_REPORT_BYTES: u64 = 16 << 20;
 
-/// The way in which the daemon starts `verwalter_render`.
+/// Selects which executable the daemon runs as the `verwalter_render` process, and whether it uses sudo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RendererLaunchMethod {
-    /// Runs the daemon's own executable as `verwalter_render`, which guarantees the same version.
+    /// Runs the daemon's own executable as `verwalter_render`, so that the daemon and the renderer always
+    /// have the same version.
     CurrentExe,
     /// Runs the `verwalter_render` next to the daemon's executable through `sudo -n`.
     Sudo,
@@ -85,8 +86,8 @@ pub struct RendererProcess {
 }
 
 impl RendererProcess {
-    /// Starts a renderer with the JSON `variables`. They are passed on standard input, which other processes
-    /// cannot read.
+    /// Starts a `verwalter_render` process with the template `variables`, given as JSON. The variables are
+    /// passed on standard input, so that other processes cannot read them.
     ///
     /// Fails if the program is missing, or if the system is out of processes, file descriptors or memory.
     pub fn start(
@@ -169,8 +170,8 @@ impl RendererProcess {
         None
     }
 
-    /// Sends SIGTERM on the first call, and SIGKILL to the process group on later calls. A renderer that runs
-    /// as another user (through sudo) enforces its own time limit.
+    /// Stops the render process. The first call sends SIGTERM, and later calls send SIGKILL to the process
+    /// group. A render process that runs as another user (through sudo) enforces its own time limit.
     pub fn terminate(&mut self) {
         let pid = self.child.id() as i32;
         let sent = match self.signals_sent {
@@ -188,8 +189,8 @@ impl RendererProcess {
 
     fn result(&mut self, status: ExitStatus) -> Result<Vec<RenderedFileFingerprint>, RoleRenderFailure> {
         if status.success() {
-            // If the output is not a valid report, the renderer was replaced by a different program. The
-            // files that it wrote are then unknown.
+            // The process prints a JSON list of the files that it wrote. If the output cannot be parsed, a
+            // different program was run in place of `verwalter_render`, and the written files are unknown.
             return Ok(
                 serde_json::from_slice(&read_captured(&mut self.report, MAX_REPORT_BYTES))
                     .unwrap_or_default(),
@@ -223,14 +224,15 @@ impl RendererProcess {
 /// Reads up to `max_bytes` of a program's captured output from an in-memory file.
 fn read_captured(file: &mut File, max_bytes: u64) -> Vec<u8> {
     let mut text = Vec::new();
-    // A read error only makes the resulting message incomplete.
+    // Ignore a read error. The only consequence is that the captured output is incomplete.
     let _ = file
         .rewind()
         .and_then(|()| file.take(max_bytes).read_to_end(&mut text));
     text
 }
 
-/// Creates a failure after which the role may be partly applied.
+/// Creates a render failure which indicates that some commands may have run, so the role (application) may be
+/// partly applied.
 pub fn failure_with_side_effects(message: String) -> RoleRenderFailure {
     RoleRenderFailure {
         message,

@@ -20,7 +20,8 @@ pub struct ScheduleApplierSettings {
     pub storage_dir: PathBuf,
     /// The way in which `verwalter_render` is started.
     pub program: RendererLaunchMethod,
-    /// If set, commands are printed instead of run, logs go to standard output, and no records are written.
+    /// If set, commands are printed instead of run, logs go to standard output, and the applied state is not
+    /// saved to disk.
     pub dry_run: bool,
     /// Time limit for rendering one role.
     pub time_limit: Duration,

@@ -1,5 +1,5 @@
-//! Selects the input from which each role on this node is rendered: either the schedule, or an earlier state
-//! that the operator has restored.
+//! Selects the variables from which each role (application) on this node is rendered. They come either from
+//! the schedule, or from an earlier state that the operator has restored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,8 @@ use super::fingerprint::{RoleRenderFingerprint, TemplateDigestCache};
 use super::records::{RoleHistoryStore, RoleRollbackOverride, RoleTemplateValuesSnapshot};
 use super::RoleTemplateVariables;
 
-/// Selects the render input of each role and maintains the roles' state history.
+/// Selects the variables from which each role (application) is rendered, and stores the earlier variables so
+/// that the operator can restore them.
 #[derive(Debug)]
 pub struct RoleSnapshotSelector {
     history: RoleHistoryStore,
@@ -20,7 +21,8 @@ pub struct RoleSnapshotSelector {
 }
 
 impl RoleSnapshotSelector {
-    /// Loads the restored states of the `known` roles. Fails if `storage` is missing or not writable.
+    /// Creates the selector. For each role (application) in `known`, loads the earlier state that the
+    /// operator has restored, if any. Fails if `storage` is missing or not writable.
     pub fn open(storage: &Path, known: &[String]) -> io::Result<RoleSnapshotSelector> {
         let history = RoleHistoryStore::open(storage)?;
         let hold = |role: &String| Some((role.clone(), history.load(role).hold?));
@@ -68,7 +70,8 @@ impl RoleSnapshotSelector {
         effective
     }
 
-    /// Returns the render input of `role`: its restored state if there is one, otherwise its scheduled state.
+    /// Returns the variables from which `role` is rendered. If the operator has restored an earlier state of
+    /// the role, they come from that state. Otherwise they come from the schedule.
     pub fn input_for(
         &self,
         role: &str,
@@ -135,7 +138,8 @@ impl RoleSnapshotSelector {
         Ok(())
     }
 
-    /// Drops the restored state of `role`, so that the role follows the schedule again.
+    /// Discards the earlier state of `role` that the operator has restored, so that the role follows the
+    /// schedule again.
     pub fn clear_restored(&mut self, role: &str) {
         if self.restored.remove(role).is_some() {
             let mut states = self.history.load(role);
@@ -144,7 +148,7 @@ impl RoleSnapshotSelector {
         }
     }
 
-    /// Returns whether a restored state overrides the schedule for `role`.
+    /// Returns whether the operator has restored an earlier state of `role`, which overrides the schedule.
     pub fn is_restored(&self, role: &str) -> bool {
         self.restored.contains_key(role)
     }

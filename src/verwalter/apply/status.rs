@@ -12,11 +12,12 @@ use crate::sys::time::{MonotonicTime, UnixTime};
 pub struct RoleStatus {
     /// The name of the role.
     pub role: String,
-    /// Progress in rendering the role.
+    /// The progress of applying the role (application): waiting, in progress, applied or failed.
     pub state: RoleRenderPhase,
     /// Whether the role is no longer scheduled on this node and is being removed.
     pub is_leaving: bool,
-    /// The error of the last attempt. It remains set during a retry.
+    /// The error of the last attempt to render or remove the role (application). The error stays set while a
+    /// retry is running.
     pub error: Option<String>,
     /// The time at which the role entered `state`.
     pub since: UnixTime,
@@ -24,19 +25,22 @@ pub struct RoleStatus {
     pub failures: u32,
     /// The time of the next retry.
     pub retry_at: Option<UnixTime>,
-    /// The ID of the last deployment that included the role, as it appears in the logs.
+    /// The ID of the last deployment (batch of renders) that included this role (application), as it appears
+    /// in the logs.
     pub deployment: Option<String>,
     /// The files that were changed outside verwalter since the role was rendered.
     pub drift: Vec<String>,
-    /// Whether a restored earlier state overrides the schedule.
+    /// Whether the operator has restored an earlier state of the role (application), which overrides the
+    /// schedule.
     pub is_held: bool,
-    /// The image that the role is waiting for, with the transfer progress. The role keeps its previous
-    /// variables in the meantime.
+    /// The image that has yet to arrive on this node for the role (application), with the transfer progress.
+    /// The role keeps its previous variables in the meantime.
     pub awaits_image: Option<String>,
 }
 
 impl RoleRenderPhase {
-    /// Reads the state from a serialized [`RoleStatus`]. Returns `None` for a state that this release does not define.
+    /// Reads the render state from a serialized [`RoleStatus`]. Returns `None` for a state that this version
+    /// of verwalter does not define.
     pub fn from_status(status: &serde_json::Value) -> Option<RoleRenderPhase> {
         serde::Deserialize::deserialize(&status["state"]).ok()
     }

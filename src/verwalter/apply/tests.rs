@@ -92,7 +92,8 @@ impl ScheduleApplierTestNode {
         }
     }
 
-    /// Returns the roles that were rendered since the last call. A `-` prefix marks a removal.
+    /// Returns the names of the roles (applications) that were rendered since the last call. The name of a
+    /// removed role has the prefix `-`.
     fn take_calls(&self) -> Vec<String> {
         let text = fs::read_to_string(self.temp.0.join("calls")).unwrap_or_default();
         let _ = fs::remove_file(self.temp.0.join("calls"));
@@ -400,7 +401,8 @@ fn restored_state_stays_until_the_role_changes() {
     m.applier.restore_previous("web", m.now()).unwrap();
     assert_eq!(image(&mut m), 1);
     assert!(m.applier.status(m.now())[0].is_held && m.applier.is_settled());
-    // The restored state survives unrelated schedule changes and a restart.
+    // The earlier state that the operator has restored stays active after unrelated schedule changes and
+    // after a restart of the daemon.
     m.set_schedule("3", roles(2));
     assert_eq!(image(&mut m), 1);
     m.applier = ScheduleApplier::new(settings(&m.temp.0), &m.poller, 5).unwrap();
@@ -409,7 +411,8 @@ fn restored_state_stays_until_the_role_changes() {
     m.set_schedule("4", roles(3));
     assert_eq!(image(&mut m), 3);
     assert!(!m.applier.status(m.now())[0].is_held);
-    // Restore again, then return to the scheduled state.
+    // Restore the earlier state of the role (application) once more, then return to the state that the
+    // schedule defines.
     m.applier.restore_previous("web", m.now()).unwrap();
     assert_eq!(image(&mut m), 1);
     m.applier.render("web", m.now()).unwrap();

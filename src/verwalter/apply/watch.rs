@@ -44,7 +44,8 @@ impl TemplateDirWatcher {
     pub fn set_directories(&mut self, root: &Path, templates: &BTreeSet<&str>) {
         self.changed = None;
         if let Some(old) = self.watch.take() {
-            // Closing the descriptor would not unregister it if a child process still has a copy.
+            // Remove the old inotify descriptor from epoll explicitly. Closing the descriptor would not
+            // unregister it if a child process still has a copy.
             let _ = self.poller.remove(&old);
         }
         match self.watch(root, templates) {
@@ -102,8 +103,8 @@ impl TemplateDirWatcher {
     }
 }
 
-/// Returns whether `error` means that a directory does not exist. This differs from an unreadable directory,
-/// which may have subdirectories that need watching.
+/// Returns whether `error` means that a directory does not exist. A missing directory needs no further
+/// watches, whereas an unreadable directory may have subdirectories that must be watched.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR))
 }

@@ -47,7 +47,8 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<i32
     }
 }
 
-/// Builds the deployment from the command line. Errors are usage errors.
+/// Builds the options of the `deploy` command from the command line. An error message describes incorrect
+/// usage.
 fn parse_deployment(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<DeployOptions, String> {
     let required = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is required"));
     let image_options = [
@@ -132,8 +133,8 @@ fn set_variable(mut variables: &mut Map<String, Value>, text: &str) -> Option<()
     Some(())
 }
 
-/// Resolves a hostname or IP address, with an optional port, to the addresses of a node's distribution
-/// process.
+/// Resolves a hostname or IP address, with an optional port, to the socket addresses of the image
+/// distribution process on that node.
 pub fn resolve_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     if let Ok(address) = text.parse() {
         return Ok(vec![address]);

@@ -1,5 +1,5 @@
-//! The `verwalter_ctl files` command, which lists the nodes whose files differ from the leader's. Such nodes
-//! would schedule or render differently.
+//! The `verwalter_ctl files` command, which lists the nodes whose configuration files differ from the
+//! leader's. Such nodes would compute different schedules or render different output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{print_value, VerwalterClient};
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
-/// Prints the differences and returns the exit code.
+/// Prints how the configuration files of each node differ from the leader's, and returns the exit code.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {
     let leader = client.leader()?;
     let expected = client.get_from(leader, "/v1/files")?;

@@ -63,9 +63,9 @@ pub fn problem_lines(role: &str, node: &str, on_node: &Value) -> Vec<String> {
     lines
 }
 
-/// Adds the latest log lines to each role in `roles` that has unhealthy instances. A node that does not
-/// return its log is skipped without an error. This is expected if the cluster has a key and the client does
-/// not.
+/// Adds the latest log lines to each role (application) in `roles` that has unhealthy instances. A node that
+/// does not return its log is skipped without an error, because a node refuses the request if the client
+/// lacks the cluster key.
 pub fn add_logs(client: &mut VerwalterClient, roles: &mut Value) {
     let mut calls = Vec::new();
     let mut targets = Vec::new();

@@ -159,7 +159,7 @@ impl VerwalterClient {
         }
     }
 
-    /// Fetches the `data` of the current schedule.
+    /// Fetches the current schedule and returns its `data` field.
     fn schedule(&mut self) -> Result<Map<String, Value>, String> {
         schedule_data(&self.get("/v1/schedule")?)
     }
@@ -362,8 +362,8 @@ fn diff(client: &mut VerwalterClient, names: &[&str], is_json: bool) -> Result<i
     })
 }
 
-/// Returns the data of the newest backup that differs from the current schedule, or an empty schedule if
-/// there is no such backup.
+/// Returns the data of the newest schedule backup that differs from the current schedule. Returns an empty
+/// schedule if there is no such backup.
 fn latest_different_backup(client: &mut VerwalterClient) -> Result<Map<String, Value>, String> {
     let current = client.get("/v1/schedule")?;
     let names = client.get("/v1/backups")?;

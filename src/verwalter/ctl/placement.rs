@@ -1,4 +1,5 @@
-//! The `drain`, `balance` and `retry` commands, which send actions that the scheduler toolbox handles.
+//! The `drain`, `balance` and `retry` commands. Each sends an operator action to the scheduler, where
+//! verwalter's built-in Lua library handles it.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive failed polls that are tolerated. A leader election takes less time than this.
 const MAX_FAILED_POLLS: u32 = 30;
-/// Number of polls after which `drain` stops waiting for a node with errors to apply its schedule. Such a
-/// node may never apply its whole schedule.
+/// Maximum number of polls for which `drain` waits for a node to apply its schedule, if that node reports
+/// errors. Such a node may never apply its whole schedule.
 const MAX_POLLS_WITH_ERRORS: u32 = 30;
 
 /// The arguments of the `drain` command.
@@ -65,7 +66,8 @@ impl NodeDrainArgs<'_> {
         }
     }
 
-    /// Prints the drain's progress until the node is empty or the remaining instances cannot be moved.
+    /// Prints the progress of draining the node, until the node has no instances left or the remaining
+    /// instances cannot be moved.
     fn wait_until_drained(&self, client: &mut VerwalterClient) -> Result<i32, String> {
         let (mut last_printed, mut failures) = (String::new(), 0);
         let mut polls_with_errors = 0;
@@ -109,16 +111,19 @@ impl NodeDrainArgs<'_> {
     }
 }
 
-/// The daemons and roles that remain on a node during a drain.
+/// The service processes (daemons) and applications (roles) that remain on a node while it is being drained.
 #[derive(Debug, PartialEq)]
 struct NodeDrainProgress {
-    /// The daemons that still have to move, as `ROLE/DAEMON`, each with the reason why it is waiting.
+    /// The service processes (daemons) that still have to move to another node, as `ROLE/DAEMON`. Each value
+    /// is the reason why the daemon has not moved yet.
     remaining: Map<String, Value>,
     /// Whether daemons remain and none of them can be placed on another node.
     is_stuck: bool,
-    /// The roles that the scheduler assigns to the node despite the drain.
+    /// The roles (applications) that the scheduler still assigns to the node although the node is being
+    /// drained.
     roles: Vec<String>,
-    /// Whether the node has applied the schedule, so that the removed instances have exited.
+    /// Whether the node has applied the current schedule, which means that the instances that were moved away
+    /// have exited.
     is_settled: bool,
     has_errors: bool,
 }
@@ -175,7 +180,8 @@ impl NodeDrainProgress {
         })
     }
 
-    /// Returns the exit code once the drain has finished or is stuck.
+    /// Returns the exit code of the `drain` command if the node is drained or the remaining instances cannot
+    /// be moved. Returns `None` while the drain is in progress.
     fn exit_code(&self) -> Option<i32> {
         if self.remaining.is_empty() {
             self.is_settled.then_some(0)

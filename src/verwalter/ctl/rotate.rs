@@ -48,8 +48,9 @@ pub fn run(
     Ok(0)
 }
 
-/// Splits `peers` into two lists: the nodes that `names` lists as lost, which must not receive the new key,
-/// and the remaining nodes. Fails if a name matches no peer.
+/// Splits `peers` into two lists. The first has the lost (for example compromised) nodes given in `names`,
+/// which must not receive the new cluster key. The second has the remaining nodes. Fails if a name matches no
+/// peer.
 fn partition_peers(
     peers: &[Value],
     names: &[&str],
@@ -66,8 +67,8 @@ fn partition_peers(
     }
     let is_lost = |peer: &&Value| names.iter().any(|name| has_name(peer, name));
     let (lost, others): (Vec<&Value>, Vec<&Value>) = peers.iter().partition(is_lost);
-    // The name of a lost node appears only in a comment of the generated script. A name with shell
-    // metacharacters must therefore not block the key rotation.
+    // For a node that is excluded from the new cluster key, the name appears only in a comment of the
+    // generated shell script. Shell metacharacters in that name must therefore not block the key rotation.
     let by_id = |status: &Value| {
         shell_safe_node(status)
             .or_else(|_| shell_safe_node(&json!({ "hostname": status["id"], "id": status["id"] })))
@@ -101,8 +102,8 @@ fn is_shell_safe(text: &str, extra_chars: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
 }
 
-/// Returns the shell script that rotates the key. Its `sleep` commands give all daemons time to reload the
-/// key files.
+/// Returns the shell script that rotates the cluster key. The `sleep` commands in the script give all daemons
+/// time to reload the key files.
 fn rotation_script(
     file: &Path,
     local: &str,

@@ -31,8 +31,8 @@ use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 
 const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
 const CANTAL_PORT: u16 = 22682;
-/// The cluster name that `init` uses. Clusters are distinguished by their key, but cantal also requires a
-/// name.
+/// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
+/// monitoring agent cantal also requires a name.
 const DEFAULT_CLUSTER_NAME: &str = "cluster";
 /// Time allowed for the daemons to start and discover each other.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -121,8 +121,9 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
     let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT)?;
     let requested = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let node = contact_any_address(&mut remote, &key, other, &requested)?;
-    // Check that this node has an address in the cluster's networks as well as in the requested networks. The
-    // cluster would otherwise ignore this node, regardless of its own options.
+    // Check that this node has an address both in the subnets that the cluster uses and in the subnets given
+    // with `--network`. The other nodes ignore a node outside of the cluster's subnets, whatever `--network`
+    // is set to.
     network::advertised_address(&node.networks)?;
     network::advertised_address(&requested)?;
     let networks = if requested.is_empty() {
@@ -237,7 +238,7 @@ fn node_names_once_joined(
 
 /// The existing node that `join` has contacted, and the cluster settings that it reported.
 struct ClusterJoinContactNode {
-    /// The address of the node's distribution process.
+    /// The address of the image distribution process on the existing cluster node.
     distribution_address: SocketAddr,
     welcome: ClusterJoinSettings,
     cluster_name: String,
@@ -334,8 +335,8 @@ fn shell_safe_word<'a>(description: &str, text: &'a str) -> Result<&'a str, Stri
     }
 }
 
-/// Returns the option files for cantal and verwalter. The strings `cantal` and `verwalter` are extra options
-/// for each daemon.
+/// Returns the files that hold the command-line options of the cantal and verwalter daemons. The arguments
+/// `cantal` and `verwalter` are extra options for the respective daemon.
 fn option_files(
     parsed: &ParsedArgs<VerwalterCtlOption>,
     networks: &[IpSubnet],
@@ -373,8 +374,8 @@ fn option_files(
     ])
 }
 
-/// Writes the missing files and returns whether there were any. Fails without writing anything if an existing
-/// file has different content.
+/// Creates those of `files` that do not exist, and returns whether any file was created. Fails without
+/// writing anything if an existing file has different content.
 fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {

@@ -57,8 +57,9 @@ fn single_line(text: &str) -> String {
     sanitize_for_terminal(&lines.join("; "))
 }
 
-/// Returns whether a role is applied on its node without any complication. Complications are an error,
-/// externally changed files, an image that is still being transferred, and a restored earlier state.
+/// Returns whether a role (application) is applied on its node and needs no attention. A role needs attention
+/// if it has an error, has externally changed files, waits for an image transfer, or was rolled back manually
+/// to an earlier state.
 fn is_cleanly_applied(role: &Value) -> bool {
     RenderState::from_status(role) == Some(RenderState::Applied)
         && role["error"].is_null()
@@ -141,8 +142,9 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &NodeStatusResponses, only
         .collect()
 }
 
-/// Returns the scheduler's problems for `role` as a whole, such as instances that cannot be placed. Every
-/// node reports the same problems, so the first successful status is used.
+/// Returns the problems that the scheduler reports for `role` across the cluster, such as instances that
+/// cannot be placed. Every node reports the same problems, so they are read from the first successful
+/// response in `statuses`.
 fn problems(statuses: &NodeStatusResponses, role: &str) -> Vec<String> {
     let status = statuses.iter().find_map(|(_, status)| status.as_ref().ok());
     let problems = status
@@ -253,8 +255,8 @@ fn applied_count_text(role: &Value) -> String {
     format!("{applied_count} of {}", nodes.count())
 }
 
-/// Builds the JSON of the `nodes` command: the leader's list of nodes, with the roles that the schedule
-/// assigns to each.
+/// Builds the JSON output of the `nodes` command: the leader's list of nodes, with the roles (applications)
+/// that the schedule assigns to each node.
 pub fn nodes(schedule: &Map<String, Value>, members: &[Value]) -> Value {
     let node = |member: &Value| {
         let name = member["hostname"].as_str().unwrap_or_default();

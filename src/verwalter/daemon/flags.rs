@@ -152,12 +152,12 @@ pub struct VerwalterDaemonOptions {
     pub name: String,
     /// The availability zone of this node. Empty means the default zone.
     pub zone: String,
-    /// All host names that browsers may use to reach this node.
+    /// All hostnames that browsers may use to reach this node.
     pub all_names: Vec<String>,
-    /// The URL path prefix under which a reverse proxy serves this daemon, if the proxy does not strip that
-    /// prefix from requests. May be empty.
+    /// The URL path prefix under which a reverse proxy serves this daemon. It is needed only if the proxy
+    /// does not strip the prefix from requests, and may be empty.
     pub proxy_path: String,
-    /// The address of the local cantal agent, which provides the node list.
+    /// The address of the local monitoring agent (cantal), which provides the list of cluster nodes.
     pub cantal: SocketAddr,
     /// The path of lithos's metric files, without the extension.
     pub lithos: PathBuf,
@@ -173,7 +173,7 @@ pub struct VerwalterDaemonOptions {
     pub id: MachineId,
     /// The custom web UI that is served at `/`. `None` selects the built-in one.
     pub frontend: Option<String>,
-    /// Whether to print actions instead of performing them.
+    /// Whether to print the commands that would apply a schedule instead of running them.
     pub dry_run: bool,
     /// Whether to start `verwalter_render` through sudo.
     pub sudo: bool,

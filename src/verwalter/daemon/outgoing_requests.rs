@@ -25,7 +25,8 @@ pub(super) enum OutgoingRequestKind {
     Instances(MachineId),
     /// Fetches the status of a peer from which no election packets arrive.
     UnreachablePeerStatus(SocketAddr),
-    /// A request that is relayed for a waiting client.
+    /// A request that the daemon forwards to another server on behalf of an HTTP client. The client is
+    /// waiting for the response.
     Relay(HttpConnectionId),
 }
 
@@ -156,7 +157,8 @@ impl VerwalterDaemon {
     pub(super) fn fetch_schedule(&mut self, from: MachineId, address: SocketAddr) {
         let call = OutgoingHttpRequest::new(HttpMethod::Get, address, "/v1/schedule")
             .max_response_bytes(MAX_SCHEDULE_BYTES);
-        // All followers fetch at the same time, and a schedule is several megabytes of repetitive JSON.
+        // Request compression, because all followers fetch the schedule at the same time, and a schedule is
+        // several megabytes of repetitive JSON.
         let mut call = call.header("Accept-Encoding", "gzip");
         let report = self
             .network

@@ -12,7 +12,8 @@ struct VerwalterStderrLogger;
 /// Installs the logger.
 pub fn init() {
     let filter = std::env::var("RUST_LOG").unwrap_or_default();
-    // There is no other logger, so this cannot fail.
+    // Ignore the result. Setting the logger fails only if another logger is already installed, and there is
+    // none.
     let _ = log::set_logger(&VerwalterStderrLogger);
     log::set_max_level(level(&filter));
 }

@@ -24,9 +24,9 @@ use super::manifest::{is_application_name, SignedReleaseManifest, CONFIGURATION}
 
 /// Name of the rules file in verwalter's configuration directory.
 pub const ACCEPT_FILE: &str = "accept.yaml";
-/// Wildcard that matches every application that has a sandbox.
+/// The wildcard in `accept.yaml` that matches every application that has a lithos sandbox file.
 const ALL_APPLICATIONS: &str = "*";
-/// Largest percentage of a disk that the `free` setting may reserve.
+/// The largest percentage of a disk that the `free` setting in `accept.yaml` may reserve as free space.
 const MAX_RESERVE_PERCENT: u64 = 90;
 
 /// Number of recent release manifests that a node retains per application.
@@ -37,8 +37,8 @@ const KEEP_KIND: ConfigValueSchema = ConfigValueSchema::Number {
     min: 1,
     max: MAX_RETAINED_RELEASES as i64,
 };
-/// Schema of the `rate` setting, which limits the transfer rate of images. The schema has a minimum, because
-/// at a lower rate peers would time out before one block has been transferred.
+/// The schema of the `rate` setting, which limits the transfer rate of images. The setting has a minimum
+/// value, because at a lower rate peers would time out before one block of an image has been transferred.
 const RATE_KIND: ConfigValueSchema = ConfigValueSchema::Number {
     min: 10_000,
     max: i64::MAX,
@@ -115,14 +115,16 @@ impl DiskSpaceReserve {
     }
 }
 
-/// An owner key or deploy key that this node accepts, with its permissions.
+/// A key that may sign deployments to this node, with its permissions. It is either an owner key, which may
+/// deploy everything, or a deploy key, which is limited to certain applications.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AuthorizedSigner {
-    /// Display name: the comment of an owner key, or the name of a deploy key's file in `keys/`.
+    /// The key's display name. For an owner key, this is the comment in the SSH public key. For a deploy key,
+    /// it is the name of the key's file in `keys/`.
     pub name: String,
     /// The public key that verifies this signer's requests and manifests.
     pub key: Ed25519PublicKey,
-    /// Applications that the key may deploy. `None` for an owner, who may deploy everything.
+    /// The applications that the key may deploy. `None` for an owner key, which may deploy everything.
     applications: Option<Vec<String>>,
     /// Expiry time of the key, which may be in the past.
     pub expires_at: Option<UtcDateTime>,
@@ -144,7 +146,7 @@ pub type DeployKeyGrants = BTreeMap<String, String>;
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeployAcceptanceRules {
     accept: DeployAcceptanceConfig,
-    /// Owner keys and deploy keys, indexed by fingerprint.
+    /// The keys that may sign deployments (owner keys and deploy keys), indexed by key fingerprint.
     keys: BTreeMap<String, AuthorizedSigner>,
     /// Space to leave free on each disk that stores images.
     pub disk_reserve: DiskSpaceReserve,
@@ -248,7 +250,8 @@ impl DeployAcceptanceRules {
             };
             match read_deploy_key(&path, name) {
                 Ok(signer) => {
-                    // A file in `keys/` must not downgrade an owner key to a deploy key.
+                    // If a file in `keys/` lists a key that is already an owner key, keep the owner entry.
+                    // The file must not reduce that key to the limited permissions of a deploy key.
                     self.keys
                         .entry(openssh::fingerprint(&signer.key))
                         .or_insert(signer);
@@ -263,7 +266,8 @@ impl DeployAcceptanceRules {
         self.keys.get(fingerprint)
     }
 
-    /// Returns whether the rules accept `application`. Does not check that its sandbox exists.
+    /// Returns whether the rules allow deployments of `application`. Does not check that the application's
+    /// lithos sandbox file exists.
     pub fn accepts(&self, application: &str) -> bool {
         match application {
             CONFIGURATION => !self.accept.configuration.is_empty(),
@@ -277,17 +281,20 @@ impl DeployAcceptanceRules {
             .map_or(0, |accepted| accepted.keep as usize)
     }
 
-    /// Returns the paths of the configuration directories that owners may replace, indexed by name.
+    /// Returns the paths of the configuration directories that a deployment signed with an owner key may
+    /// replace, indexed by directory name.
     pub fn directories(&self) -> &BTreeMap<String, PathBuf> {
         &self.accept.configuration
     }
 
-    /// Returns the transfer limit in bytes per second, which applies to each direction separately.
+    /// Returns the image transfer limit in bytes per second, which applies separately to sending and to
+    /// receiving.
     pub fn rate(&self) -> Option<u64> {
         self.accept.rate
     }
 
-    /// Returns whether the manifest has a valid signature from one of this node's owners.
+    /// Returns whether the release manifest has a valid signature from one of the owner keys in this node's
+    /// `accept.yaml`.
     pub fn is_signed_by_owner(&self, release: &SignedReleaseManifest) -> bool {
         let signer = self.find_signer(&release.manifest.key);
         signer.is_some_and(|signer| signer.is_owner() && release.is_signed_by(&signer.key))
@@ -330,7 +337,7 @@ impl DeployAcceptanceRules {
     }
 }
 
-/// Parses an owner key from a line in the format of a `.pub` file.
+/// Parses an owner key, which may deploy everything, from a line in the format of an OpenSSH `.pub` file.
 pub fn parse_owner_key(line: &str) -> Result<AuthorizedSigner, String> {
     let comment: Vec<&str> = line.split_ascii_whitespace().skip(2).collect();
     Ok(AuthorizedSigner {
@@ -410,7 +417,8 @@ fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> 
     })
 }
 
-/// Rejects a rules file that other users can modify, because these files determine which programs root runs.
+/// Fails if other users can modify the file at `path`. The file holds deployment rules, which determine which
+/// programs root runs.
 fn check_file_permissions(path: &Path) -> Result<(), String> {
     let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
     let has_trusted_owner = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());

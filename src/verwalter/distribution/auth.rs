@@ -115,8 +115,8 @@ const RESPONSE_MAC_DOMAIN: &str = "carrier-answer";
 /// Adds the request path and a MAC to a response body. They prove that a node of this cluster sent the body
 /// in response to that path.
 ///
-/// Only the node that receives an upload checks the deploy key. Without the MAC, a man in the middle could
-/// therefore inject releases between nodes.
+/// The MAC is needed because only the node that receives a client's upload checks the deploy key. The other
+/// nodes trust their peers, so without the MAC a man-in-the-middle attacker could inject releases.
 pub fn add_response_mac(key: &ClusterSecretKey, path: &str, body: &[u8]) -> Vec<u8> {
     let mut authenticated = [path.as_bytes(), b"\n", body].concat();
     key.append_mac(RESPONSE_MAC_DOMAIN, &mut authenticated);

@@ -1,10 +1,11 @@
-//! Plans which releases, image indexes and blocks to request from which peer. This state machine performs no
-//! I/O.
+//! Plans which release manifests, image indexes and image blocks this node requests from which peer. This
+//! state machine performs no I/O.
 //!
-//! A node sends an announcement to every peer once after each change, so an idle cluster causes no traffic. A
-//! node that learns of a new release fetches the manifest, then the image index, then the blocks. It fetches
-//! blocks from any peer that has some, and each node uses a different order. Soon every node has blocks to
-//! offer, without central coordination.
+//! Each node sends its peers an announcement that lists its releases and images. The announcement is sent
+//! once after each change, so an idle cluster causes no traffic. A node that learns of a new release fetches
+//! the manifest, then the image index (the list of files and blocks), then the blocks. It fetches blocks from
+//! any peer that has some, and each node uses a different order. Soon every node has blocks to offer, without
+//! central coordination.
 //!
 //! A node requests blocks from another zone only if its own zone lacks them. Each node of the zone requests a
 //! different subset (shard) of the blocks, so each block crosses the link between the zones once.
@@ -23,7 +24,8 @@ use crate::sys::time::MonotonicTime;
 
 /// Number of concurrent block requests to peers in the same zone.
 const SAME_ZONE_SHARDS: usize = 3;
-/// Number of consecutive blocks that are assigned to the same `ImageBlockShard`.
+/// Number of consecutive image blocks that are assigned to the same `ImageBlockShard`, which is the subset of
+/// blocks that one request fetches.
 pub const BLOCKS_PER_STRIPE: usize = 32;
 /// Maximum number of concurrent requests for release manifests.
 const MAX_MANIFEST_REQUESTS: usize = 8;
@@ -31,16 +33,18 @@ const MAX_MANIFEST_REQUESTS: usize = 8;
 /// all missing blocks.
 const ZONE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request to a peer, whose name is the first field of each variant.
+/// An image distribution request to a peer. The first field of each variant is the name of the peer.
 ///
-/// The caller must report the outcome of each request once with `ImageTransferStateMachine::complete_request`.
+/// The caller must report the outcome of each request once with
+/// `ImageTransferStateMachine::complete_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImageTransferPeerRequest {
-    /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
+    /// Sends the peer this node's announcement (its list of releases and images), and fetches the peer's
+    /// announcement. The number is the revision of this node's announcement.
     Announce(String, u64),
     /// Fetches the manifest of the named release.
     Manifest(String, String),
-    /// Fetches the index of the named image.
+    /// Fetches the index (the list of files and blocks) of the named image.
     Index(String, String),
     /// Fetches blocks of the named image.
     Blocks(String, String, ImageBlockShard),
@@ -83,7 +87,7 @@ impl ImageBlockShard {
     }
 }
 
-/// The outcome of a `ImageTransferPeerRequest`.
+/// The outcome of an `ImageTransferPeerRequest` to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImagePeerRequestResult {
     /// The peer sent the requested data.
@@ -101,9 +105,11 @@ pub enum ImagePeerRequestResult {
 /// Reports which manifests, indexes and blocks the local image store still needs.
 pub trait MissingImagePartsLookup {
     /// Returns whether this node should fetch the release manifest `name` that a peer has announced.
-    /// `precedence_key` decides between different manifests with the same name.
+    /// `precedence_key` is the manifest's tie-breaker: if two different manifests have the same name, the one
+    /// with the smaller key wins.
     fn needs_manifest(&self, name: &str, precedence_key: &str) -> bool;
-    /// Returns the names of the images whose index is missing.
+    /// Returns the names of the images whose index (the list of files and blocks) this node has not
+    /// downloaded yet.
     fn images_missing_index(&self) -> Vec<String>;
     /// Returns the names of the images that lack blocks, most urgent first.
     fn images_missing_blocks(&self) -> Vec<String>;
@@ -115,10 +121,11 @@ struct ImageDownloadProgress {
     /// Time at which the download started or last received blocks. When a download stalls, the node requests
     /// all missing blocks from other zones. Blocks from that fallback do not update this time.
     last_progress_at: MonotonicTime,
-    /// Peers in this node's zone that have none of the missing blocks, according to their responses.
+    /// The peers in this node's availability zone that have responded that they have none of the missing
+    /// blocks.
     ///
-    /// `None` once blocks have arrived from another zone. All peers in this node's zone are then assumed to
-    /// lack the missing blocks.
+    /// The field is `None` once blocks have arrived from another zone. All peers in this node's zone are then
+    /// assumed to lack the missing blocks.
     exhausted_peers: Option<BTreeSet<String>>,
 }
 
@@ -126,7 +133,8 @@ struct ImageDownloadProgress {
 #[derive(Debug)]
 pub struct ImageTransferStateMachine {
     peers: BTreeMap<String, ImageDistributionPeer>,
-    /// This node's current announcement. `revision` counts its changes.
+    /// The list of releases and images that this node currently announces to its peers. The field `revision`
+    /// counts the changes of this list.
     announcement: NodeReleaseAnnouncement,
     revision: u64,
     downloads: BTreeMap<String, ImageDownloadProgress>,
@@ -138,7 +146,7 @@ pub struct ImageTransferStateMachine {
 }
 
 impl ImageTransferStateMachine {
-    /// Creates an exchange without peers.
+    /// Creates the state machine without any peers. `seed` initializes its random number generator.
     pub fn new(seed: u64) -> ImageTransferStateMachine {
         ImageTransferStateMachine {
             peers: BTreeMap::new(),
@@ -170,7 +178,7 @@ impl ImageTransferStateMachine {
         }
     }
 
-    /// Schedules an announcement to `node` to check whether it is still reachable.
+    /// Checks whether `node` is still reachable, by scheduling an announcement message to it.
     pub fn probe(&mut self, node: &str) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.acked_revision = 0;
@@ -182,7 +190,8 @@ impl ImageTransferStateMachine {
         self.peers.get(node).map(|peer| peer.address)
     }
 
-    /// Sets this node's announcement. If it has changed, it will be sent to all peers.
+    /// Sets this node's announcement, which lists its releases and images. If the announcement has changed,
+    /// it will be sent to all peers.
     pub fn set_announcement(&mut self, announcement: NodeReleaseAnnouncement) {
         if announcement != self.announcement {
             self.announcement = announcement;
@@ -194,7 +203,7 @@ impl ImageTransferStateMachine {
         &self.announcement
     }
 
-    /// Stores an announcement from a peer and resets the backoff for that peer.
+    /// Stores a peer's announcement of its releases and images, and resets the retry backoff for that peer.
     pub fn receive_announcement(&mut self, announcement: NodeReleaseAnnouncement) {
         if let Some(peer) = self.peers.get_mut(&announcement.node) {
             if peer.unreachable_count > 0 {
@@ -210,7 +219,8 @@ impl ImageTransferStateMachine {
         }
     }
 
-    /// Returns the latest announcements of all reachable nodes, including this one.
+    /// Returns the latest announcement (list of releases and images) of each reachable node, including this
+    /// node.
     pub fn announcements(&self) -> impl Iterator<Item = &NodeReleaseAnnouncement> + Clone {
         let reachable = self.peers.values().filter(|peer| peer.unreachable_count == 0);
         let reachable = reachable
@@ -219,7 +229,7 @@ impl ImageTransferStateMachine {
         reachable.filter(|announcement| !announcement.node.is_empty())
     }
 
-    /// Returns the unreachable peers with their last announcements.
+    /// Returns the unreachable peers, each with the last list of releases and images that it announced.
     pub fn unreachable_peers(&self) -> impl Iterator<Item = (&String, &NodeReleaseAnnouncement)> {
         let unreachable = self.peers.iter().filter(|(_, peer)| peer.unreachable_count > 0);
         unreachable.map(|(name, peer)| (name, &peer.announcement))
@@ -241,7 +251,8 @@ impl ImageTransferStateMachine {
         peers.filter_map(|(name, peer)| Some(format!("{name} {}", peer.ban?.1)))
     }
 
-    /// Returns whether manifests are being fetched. They may be newer than the locally stored ones.
+    /// Returns whether release manifests are being fetched from peers. Those manifests may be newer than the
+    /// locally stored ones.
     pub fn is_fetching_manifests(&self) -> bool {
         self.in_flight
             .iter()
@@ -337,8 +348,8 @@ impl ImageTransferStateMachine {
                 .iter()
                 .filter(|(name, precedence_key)| local_store.needs_manifest(name, precedence_key))
             {
-                // Look at this peer's announcement again later. The request for the manifest may fail, or may
-                // return a different manifest with the same name.
+                // Remember to check this peer's list of releases again later. The request for the release
+                // manifest may fail, or may return a different manifest with the same name.
                 peer.may_have_new_releases = true;
                 let requested = self.in_flight.iter().filter_map(|request| match request {
                     ImageTransferPeerRequest::Manifest(_, name) => Some(name),
@@ -448,8 +459,8 @@ impl ImageTransferStateMachine {
     /// Picks a peer that has blocks of `image`. Prefers the peer with the fewest requests in flight and
     /// breaks ties randomly.
     fn choose_source(&mut self, image: &str, is_cross_zone: bool) -> Option<String> {
-        // While a client uploads the image to this node, other zones only have blocks that came from this
-        // node.
+        // If a client is uploading the image to this node, do not request blocks from other availability
+        // zones. Those zones only have blocks that they received from this node.
         if is_cross_zone && self.announcement.active_uploads.contains(image) {
             return None;
         }
@@ -514,8 +525,9 @@ impl ImageTransferStateMachine {
             (ImagePeerRequestResult::Success, true, exhausted) => *exhausted = None,
             _ => {}
         }
-        // After a stall, this node requests all missing blocks from other zones. Receiving those blocks does
-        // not count as progress, because it does not show that the peers in this zone have recovered.
+        // When a download stalls, this node falls back to requesting all missing blocks from other
+        // availability zones. Blocks from that fallback do not count as download progress, because they do
+        // not show that the peers in this zone have recovered.
         if outcome == ImagePeerRequestResult::Success
             && !(shard.is_cross_zone && now >= download.last_progress_at + ZONE_STALL_TIMEOUT)
         {

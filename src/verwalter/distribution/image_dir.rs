@@ -23,13 +23,14 @@ pub fn is_accessible_to_others(dir: &Path) -> bool {
 
 /// Rejects an image that contains setuid, setgid or capability files if other users can enter `dir`.
 pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageBlockLayout) -> Result<(), String> {
-    // The contents of a squashfs or erofs image are mounted only inside containers.
+    // Skip the check for a single-file (squashfs or erofs) image. Its contents are mounted only inside
+    // containers, so other users of the host cannot reach them.
     if layout.is_single_file() || !is_accessible_to_others(dir) {
         return Ok(());
     }
     match layout.entries.iter().find_map(|entry| Some((privilege_kind(entry)?, &entry.path))) {
-        // The client's progress output cuts this message off at the first colon, so the suggested fix must
-        // come first.
+        // The deployment client's progress output truncates this error message at the first colon, so the
+        // suggested fix must come first.
         Some((kind, path)) => Err(format!(
             "run `chmod 700 {}` on this node; other users can enter that image-dir, and {image} contains {kind} (/{})",
             dir.display(),

@@ -1,5 +1,5 @@
-//! The channel between the verwalter daemon and its distribution process: JSON lines over a non-blocking
-//! socket pair.
+//! The channel between the verwalter daemon and its image distribution process: JSON lines over a
+//! non-blocking socket pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,12 +19,13 @@ use super::volumes::StatefulContainerConfigPaths;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// Startup settings of the distribution process, passed as JSON in its only argument.
+/// The startup settings of the image distribution process. They are passed as JSON in the only command-line
+/// argument of that process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ImageDistributionSettings {
     /// The directory that contains `accept.yaml`.
     pub config: PathBuf,
-    /// The directory for state that can be recovered if it is lost.
+    /// The directory for the on-disk state of image distribution. That state can be recovered if it is lost.
     pub storage: PathBuf,
     /// The file that holds the active schedule. Its backups are in the same directory.
     pub schedule: PathBuf,
@@ -46,15 +47,16 @@ pub struct DaemonToDistributionUpdate {
     /// Addresses of the distribution processes on other nodes, indexed by node name.
     #[serde(rename = "machines")]
     pub peers: BTreeMap<String, SocketAddr>,
-    /// Nodes that the verwalter daemon cannot reach. Without this list, the distribution process would notice
-    /// an unreachable node only when it next sends a request to that node.
+    /// The nodes that the verwalter daemon cannot reach. Without this list, the image distribution process
+    /// would notice an unreachable node only when it next sends a request to that node.
     #[serde(rename = "silent")]
     pub unreachable_nodes: BTreeSet<String>,
-    /// Images that the variables of this node's roles refer to. This covers both the applied variables and
-    /// scheduled variables that are not applied yet.
+    /// The images that the template variables of this node's roles (applications) refer to. This covers both
+    /// the applied variables and scheduled variables that are not applied yet.
     #[serde(rename = "needed")]
     pub needed_images: BTreeSet<String>,
-    /// The roles whose variables name images, indexed by role name.
+    /// The image usage and health of each role (application) whose template variables refer to images,
+    /// indexed by role name.
     pub roles: BTreeMap<String, RoleImagesAndHealth>,
     /// The rollout of each role, indexed by role name.
     #[serde(rename = "upgrades")]
@@ -67,11 +69,13 @@ pub struct DaemonToDistributionUpdate {
     /// A value that changes whenever the configuration files of the distribution process change.
     #[serde(rename = "files")]
     pub files_revision: u64,
-    /// The effects of the most recently installed configuration.
+    /// Whether this node's scheduler and roles (applications) work with the most recently installed
+    /// configuration.
     pub activation: ConfigActivationReport,
 }
 
-/// A node's report on whether its scheduler and roles work with a newly installed configuration.
+/// A node's report on whether its scheduler and its roles (applications) work with a newly installed
+/// configuration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConfigActivationReport {
@@ -85,19 +89,20 @@ pub struct ConfigActivationReport {
     pub is_pending: bool,
     /// The error from loading or running the scheduler.
     pub scheduler_error: Option<String>,
-    /// Roles that have failed since the installation, one line each.
+    /// One line for each role (application) that has failed since the configuration was installed.
     pub failures: Vec<String>,
-    /// Role problems that this configuration did not cause, one line each. They do not make the deployment
-    /// fail.
+    /// One line for each problem of a role (application) that the new configuration did not cause. These
+    /// problems do not make the deployment fail.
     pub warnings: Vec<String>,
 }
 
-/// The images that a role uses on one node, and the role's health.
+/// The images that a role (application) uses on one node, and the role's health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RoleImagesAndHealth {
     /// Image names that occur in the role's variables.
     pub images: BTreeSet<String>,
-    /// The role's `version` variable. It distinguishes versions that share one image.
+    /// The value of the role's `version` template variable. It distinguishes versions of an application that
+    /// share one image.
     pub version: Option<String>,
     /// The health of the role on the node.
     pub state: RoleHealthLevel,
@@ -123,7 +128,8 @@ impl RoleImagesAndHealth {
     }
 }
 
-/// The health of a role on one node. Variants are ordered from best to worst, so `max` selects the worst.
+/// The health of a role (application) on one node. The variants are ordered from best to worst, so `max`
+/// selects the worst.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleHealthLevel {
@@ -139,7 +145,8 @@ pub enum RoleHealthLevel {
     Failing(Vec<String>),
 }
 
-/// A summary of a role's rollout. `verwalter::schedule::rollout` defines the complete state.
+/// A summary of the rolling update of a role (application). `verwalter::schedule::rollout` defines the
+/// complete state.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutSummary {
@@ -161,7 +168,8 @@ pub struct ImageDistributionReport {
     /// The fraction of each image (0 to 1) that each node has, indexed by image and node. Nodes without any
     /// block are omitted.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
-    /// Details for display, indexed by image name.
+    /// For each image name, the release that the image came from and the reason why this node retains it.
+    /// Used only for display.
     pub notes: BTreeMap<String, ImageOriginAndRetention>,
     /// The variables of each release whose image is complete on some node, indexed by application and
     /// version.
@@ -170,12 +178,14 @@ pub struct ImageDistributionReport {
     pub zones: BTreeMap<String, String>,
     /// Image distribution errors on this node, one line each.
     pub errors: Vec<String>,
-    /// One warning line for each release that sets variables which a deploy key may not set. Those variables
-    /// are not passed to the scheduler.
+    /// One warning line for each release that was signed with a deploy key, but sets variables that only an
+    /// owner key may set. Those variables are not passed to the scheduler.
     pub restricted_releases: Vec<String>,
-    /// The `image-dir` of each application that this node accepts.
+    /// The directories in which this node stores images: the `image-dir` setting of each accepted
+    /// application.
     pub image_dirs: BTreeSet<PathBuf>,
-    /// The version of the newest configuration, once it is installed here.
+    /// The version of the newest deployed configuration. `None` until that configuration is installed on this
+    /// node.
     pub configuration: Option<String>,
     /// Further metadata of the releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
@@ -205,24 +215,25 @@ pub struct DeployedReleaseSummary {
     pub sequence: usize,
     /// Whether the release replaces all earlier releases, regardless of how their names sort.
     pub supersedes: bool,
-    /// Whether the release was signed with an owner key rather than a deploy key.
+    /// Whether the release was signed with an owner key (full permissions) rather than a deploy key (limited
+    /// to certain applications).
     pub by_owner: bool,
 }
 
-/// The origin of an image and the reason why this node retains it.
+/// The release that an image came from, and the reason why this node retains the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImageOriginAndRetention {
     /// The newest version that uses the image.
     pub version: String,
-    /// The name of the key that signed that version.
+    /// The name of the key that signed the newest release that uses the image.
     pub by: String,
     /// The reason why this node retains the image. `None` if the image is not complete on this node.
     #[serde(rename = "kept")]
     pub retention: Option<ImageRetentionReason>,
 }
 
-/// The reason why a node retains an image. `/v1/images` returns the serialized strings, so they must not
-/// change between releases.
+/// The reason why a node retains an image. `/v1/images` returns the serialized variant names, so they must
+/// not change between versions of verwalter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum ImageRetentionReason {
@@ -301,7 +312,8 @@ impl JsonLineChannel {
                 Ok(count) => drop(self.write_buffer.drain(..count)),
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return false,
-                // The next read detects that the other process has exited.
+                // Ignore the write error and discard the data. The next read detects that the other process
+                // has exited.
                 Err(_) => self.write_buffer.clear(),
             }
         }

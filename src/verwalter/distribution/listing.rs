@@ -10,7 +10,8 @@ use crate::image::layout::{ImageBlockLayout, ImageFileKind};
 use crate::image::scan::describe;
 use crate::sys::path::ConfinedRootDir;
 
-/// Maps each path in a directory to a string with its mode and content digest, or its symlink target.
+/// Maps each path in a directory to a string that describes the entry. For a file, the string has its mode
+/// and content digest. For a symlink, it has the target.
 pub type ConfigDirListing = BTreeMap<String, String>;
 
 /// Lists the directory `dir` of an image. An empty path lists the whole image.

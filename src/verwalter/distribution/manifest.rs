@@ -1,9 +1,9 @@
 //! Signed release manifests. A manifest is immutable and consists of two lines: JSON, and its ed25519
 //! signature in base64.
 //!
-//! The signature covers `verwalter-version-v1`, a newline and the exact bytes of the first line. Variables
-//! end up in templates and in commands that root runs, so a deploy key may only use strings without shell
-//! metacharacters.
+//! The signature covers `verwalter-version-v1`, a newline and the exact bytes of the first line. A release's
+//! variables end up in templates and in commands that root runs. A release that is signed with a deploy key
+//! may therefore only contain strings without shell metacharacters.
 
 use std::cell::OnceCell;
 
@@ -23,10 +23,11 @@ const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
 pub const MAX_MANIFEST_BYTES: usize = 64 << 10;
 /// Maximum length of an application name or version name.
 const MAX_NAME_BYTES: usize = 64;
-/// Maximum length of a string in the variables that a deploy key sets.
+/// Maximum length of a string in the variables of a release that is signed with a deploy key.
 const MAX_VARIABLE_BYTES: usize = 1024;
 
-/// The application name used in manifests of configuration deployments. It is not a valid sandbox name.
+/// The pseudo application name in the manifest of a configuration deployment. It cannot collide with a real
+/// application, because it is not a valid name for a lithos sandbox.
 pub const CONFIGURATION: &str = "_configuration";
 
 /// Describes one release: its application, version, image and variables.
@@ -34,7 +35,7 @@ pub const CONFIGURATION: &str = "_configuration";
 pub struct ReleaseManifest {
     /// Version of the manifest format.
     pub format: u64,
-    /// The application, which is also the name of its lithos sandbox.
+    /// The name of the application, which is also the name of its sandbox file in lithos.
     pub application: String,
     /// The version name, such as `v1.2.0`.
     pub version: String,
@@ -42,8 +43,8 @@ pub struct ReleaseManifest {
     pub images: Vec<ReleaseManifestImageRef>,
     /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
-    /// For a configuration deployment, the top-level directories of the image. Each replaces the node's
-    /// directory of the same name.
+    /// For a configuration deployment, the top-level directories in the uploaded image. On each node, each of
+    /// them replaces the configuration directory of the same name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<String>,
     /// The UID and GID maps with which the client translated the file owners in the image from container IDs
@@ -74,7 +75,8 @@ impl ReleaseManifest {
 /// The image that a release manifest refers to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseManifestImageRef {
-    /// The image's directory name: the application, a dot and the first digits of `id`.
+    /// The image's directory name. It consists of the application name, a dot and the first hex digits of the
+    /// content digest `id`.
     pub name: String,
     /// The hex digest that identifies the image's content.
     pub id: String,
@@ -307,8 +309,8 @@ fn is_hex(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
-/// Returns whether `name` is a valid application name. Like sandbox names, these match
-/// `[a-z0-9][a-z0-9_.-]*`.
+/// Returns whether `name` is a valid application name. Application names match `[a-z0-9][a-z0-9_.-]*`, like
+/// the names of lithos sandboxes.
 pub fn is_application_name(name: &str) -> bool {
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
     name.len() <= MAX_NAME_BYTES

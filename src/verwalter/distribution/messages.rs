@@ -25,8 +25,9 @@ pub struct NodeReleaseAnnouncement {
     /// Applications whose images the node accepts.
     #[serde(rename = "takes")]
     pub accepted_applications: BTreeSet<String>,
-    /// The manifests that the node has, indexed by `APPLICATION/VERSION`. Each value is the manifest's
-    /// precedence key, which decides between different manifests with the same name.
+    /// The release manifests that the node has, indexed by `APPLICATION/VERSION`. Each value is the
+    /// manifest's tie-breaker: if two different manifests have the same name, the one with the smaller value
+    /// wins.
     pub versions: BTreeMap<String, String>,
     /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
     pub images: BTreeMap<String, f64>,
@@ -39,10 +40,10 @@ pub struct NodeReleaseAnnouncement {
     /// The active version of each application on the node.
     #[serde(rename = "runs")]
     pub active_versions: BTreeMap<String, ActiveAppVersionHealth>,
-    /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
+    /// The permissions of the deploy keys that the node accepts. verwalter 0.10.0 does not send this field.
     pub grants: Option<DeployKeyGrants>,
-    /// Whether the node's scheduler and roles work with its most recently installed configuration. Release
-    /// 0.10.0 does not send this field.
+    /// Whether the node's scheduler and roles (applications) work with its most recently installed
+    /// configuration. verwalter 0.10.0 does not send this field.
     pub activation: Option<ConfigActivationReport>,
     /// For each image that is complete on the node, the paths of the lithos container configuration files
     /// that declare a persistent volume. Empty if the node runs release 0.10.
@@ -61,7 +62,7 @@ impl NodeReleaseAnnouncement {
 pub struct ActiveAppVersionHealth {
     /// The version name.
     pub version: String,
-    /// The health of the roles that use this version.
+    /// The health of the roles (scheduled applications) that use this version on the node.
     pub state: RoleHealthLevel,
     /// Whether an instance started too recently to count as stable.
     #[serde(default)]
@@ -80,14 +81,14 @@ pub struct DeployPreflightResponse {
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,
-    /// The UID and GID maps of the application's sandbox.
+    /// The UID and GID maps from the application's lithos sandbox file.
     pub ids: SandboxIdMaps,
     /// The newest release of the application that the node has.
     pub newest: Option<ReleaseManifest>,
     /// For a configuration deployment, the current content of each configuration directory.
     pub directories: BTreeMap<String, Option<ConfigDirListing>>,
-    /// Maps each deployed configuration directory to the list of all directories that were deployed together
-    /// with it. Release 0.10.0 does not send this field.
+    /// Maps each deployed configuration directory to the list of all directories that were part of the same
+    /// deployment. verwalter 0.10.0 does not send this field.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
 }
 
@@ -95,9 +96,10 @@ pub struct DeployPreflightResponse {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ImagePartsToUpload {
-    /// The image index and the file attributes are missing.
+    /// The node lacks the image index (the list of files and blocks) and the file attributes.
     Description,
-    /// The node is still searching its images for reusable blocks. The client must send the manifest again.
+    /// The node cannot list the missing blocks yet, because it is still searching its existing images for
+    /// reusable blocks. The client must send the manifest again.
     Unknown,
     /// The listed blocks are missing. The string uses the range format of the `block_ranges` module.
     Blocks(String),
@@ -116,17 +118,18 @@ pub struct ReleaseRolloutStatus {
     /// The reason why the cluster has no leader. `None` if there is one.
     #[serde(rename = "lacks_leader")]
     pub no_leader_reason: Option<String>,
-    /// The rollout of the application's role, if the scheduler toolbox manages its versions.
+    /// The state of the application's rolling update. Set only if the scheduler manages the application's
+    /// versions with verwalter's built-in Lua library.
     #[serde(rename = "upgrade")]
     pub rollout: Option<RolloutSummary>,
     /// Versions of the application that were deployed after this release.
     #[serde(rename = "newer")]
     pub newer_versions: BTreeSet<String>,
     /// For each node, the revoked deploy keys that the node may still accept. Only set for a configuration
-    /// deployment that includes `keys/`. Release 0.10.0 does not send this field.
+    /// deployment that includes `keys/`. verwalter 0.10.0 does not send this field.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
-    /// Digest of the image and variables that the responding node stores under this version name. Release
-    /// 0.10.0 does not send this field.
+    /// The digest of the image and variables that the responding node stores under the requested version
+    /// name. verwalter 0.10.0 does not send this field.
     pub content: Option<String>,
 }
 
@@ -137,7 +140,7 @@ pub struct NodeRolloutStatus {
     /// The fraction of the image that the node has, from 0 to 1.
     #[serde(rename = "part")]
     pub image_fraction: f64,
-    /// The reason why the node cannot complete the image.
+    /// The reason why the node cannot finish downloading the image.
     #[serde(rename = "why")]
     pub error: Option<String>,
     /// The version that the schedule assigns to the node.
@@ -145,8 +148,8 @@ pub struct NodeRolloutStatus {
     /// The version that is active on the node.
     #[serde(rename = "runs")]
     pub active_version: Option<ActiveAppVersionHealth>,
-    /// In a configuration deployment, whether the node's scheduler and roles work with the new configuration.
-    /// `None` if the node runs release 0.10.0.
+    /// In a configuration deployment, whether the node's scheduler and roles (applications) work with the new
+    /// configuration. `None` if the node runs verwalter 0.10.0.
     pub activation: Option<ConfigActivationReport>,
 }
 

@@ -33,7 +33,8 @@ impl<'a> ImageBlockReader<'a> {
         })
     }
 
-    /// Appends the current content of block `number` to `bytes`. The recipient must verify its digest.
+    /// Reads block `number` from disk and appends it to `bytes`. The content is not checked, so the recipient
+    /// must verify the block's digest.
     pub fn read(&mut self, number: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
         let location = self
             .layout
@@ -55,7 +56,8 @@ impl<'a> ImageBlockReader<'a> {
     }
 }
 
-/// Returns how many leading blocks of `numbers` fit into a batch of `max_bytes`. The first block always fits.
+/// Returns how many blocks from the start of the list `numbers` fit into a batch of `max_bytes`. The first
+/// block is always included, even if it is larger.
 pub fn batch_len(layout: &ImageBlockLayout, numbers: &[usize], max_bytes: usize) -> usize {
     let mut bytes = 0;
     let fits = numbers.iter().take(super::MAX_BATCH_BLOCKS).take_while(|number| {

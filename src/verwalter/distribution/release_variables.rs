@@ -1,18 +1,20 @@
-//! Limits on the variables of a release that was signed with a deploy key.
+//! Limits on the variables of a release that was signed with a deploy key, which has fewer permissions than
+//! an owner key.
 //!
-//! Schedulers merge these variables into a role's variables. A deploy key must not control the files that
-//! root renders or the commands that it runs. The node that receives an upload therefore rejects such
-//! variables, and every node removes them before running its scheduler.
+//! Schedulers merge a release's variables into the template variables of a role (application). The holder of
+//! a deploy key must not control the files that root renders or the commands that root runs. The node that
+//! receives an upload therefore rejects forbidden variables, and every node removes them before running its
+//! scheduler.
 
 use serde_json::{Map, Value};
 
 use super::manifest::{application_of, is_image_name, SignedReleaseManifest};
 
-/// Variables that a release signed with a deploy key may not set, because the scheduler toolbox, the daemon
-/// or the renderer defines or interprets them.
+/// Variables that a release signed with a deploy key may not set. The scheduler's built-in Lua library, the
+/// daemon or the template renderer defines or interprets these variables.
 ///
-/// `timestamp` is not reserved. The toolbox's `version.auto` reads it from the release, and the daemon
-/// replaces it before rendering.
+/// `timestamp` is not reserved. The function `version.auto` of the Lua library reads it from the release, and
+/// the daemon replaces it before rendering.
 const RESERVED_VARIABLES: [&str; 10] = [
     "deployment_id",
     "files",
@@ -26,8 +28,8 @@ const RESERVED_VARIABLES: [&str; 10] = [
     "verwalter_version",
 ];
 
-/// Variables that map process names to settings. Templates copy these names and values into lithos's
-/// processes file.
+/// The release variables that map process names to process settings. Templates copy these names and settings
+/// into the file that tells lithos which processes to run.
 const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];
 
 /// Returns the variables of `release` that a deploy key may not set, each with the reason.
@@ -98,11 +100,12 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
     Ok(())
 }
 
-/// Checks every string in `value`, including the keys of tables.
+/// Checks that every string in `value`, including object keys, is allowed in a release of `application` that
+/// is signed with a deploy key.
 fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     match value {
-        // Reject the name of another application's image. Nodes would download, retain and wait for every
-        // image that a role's variables name.
+        // Reject a string that names another application's image. Nodes download, retain and wait for every
+        // image whose name appears in an application's variables.
         Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
             format!("{text} is an image of another application; use an image of {application}"),
         ),

@@ -21,7 +21,8 @@ use super::manifest::{is_application_name, SignedReleaseManifest};
 /// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
 
-/// The UID and GID maps of a sandbox. An empty map leaves IDs unchanged.
+/// The UID and GID maps from a lithos sandbox file, which translate container IDs to host IDs. An empty map
+/// leaves IDs unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SandboxIdMaps {
     users: Vec<IdMappingConfig>,
@@ -51,22 +52,23 @@ fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
     mapped.or(is_host_id.then_some(id))
 }
 
-/// The settings of a lithos sandbox that affect image deployment.
+/// The settings in a lithos sandbox file that affect image deployment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SandboxImageSettings {
     /// The directory that stores the application's images.
     pub image_dir: PathBuf,
-    /// Public key files. An image must be signed with one of these keys, unless the list is empty.
+    /// The paths of trusted public key files. If the list is not empty, an image must be signed with one of
+    /// these keys.
     keys: Vec<PathBuf>,
-    /// Whether the sandbox allows single-file images.
+    /// Whether the lithos sandbox file allows single-file (squashfs or erofs) images.
     allows_image_files: bool,
-    /// The ID maps of the sandbox's containers.
+    /// The UID and GID maps of the application's containers.
     pub id_maps: SandboxIdMaps,
 }
 
 impl SandboxImageSettings {
     /// Returns default settings that store images in the directory `images`. They are meant for images that
-    /// have no sandbox, because they never run as containers.
+    /// never run as containers and therefore have no lithos sandbox file, such as deployed configuration.
     pub fn with_directory(images: PathBuf) -> SandboxImageSettings {
         SandboxImageSettings {
             image_dir: images,
@@ -76,8 +78,8 @@ impl SandboxImageSettings {
         }
     }
 
-    /// Reads the sandbox of `application`. Fails if the sandbox is missing, invalid or unsuitable for
-    /// deployments.
+    /// Reads the lithos sandbox file of `application`. Fails if the file is missing, invalid or unsuitable
+    /// for deployments.
     pub fn read(application: &str) -> Result<SandboxImageSettings, String> {
         SandboxImageSettings::read_from(&LithosDirectories::of_this_host(), application)
     }
@@ -120,7 +122,7 @@ impl SandboxImageSettings {
         })
     }
 
-    /// Checks that this sandbox allows lithos to run the image of `release`.
+    /// Checks that the settings of this sandbox file allow lithos to run the image of `release`.
     pub fn check_image(
         &self,
         layout: &ImageBlockLayout,

@@ -16,8 +16,8 @@ use crate::sys::path::ConfinedRootDir;
 /// `/app/config/db.yaml` has three.
 const MAX_DEPTH: usize = 3;
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// Maximum number of container configuration files that are reported for one image. This limits the size of
-/// the announcement that a node sends to its peers.
+/// Maximum number of container configuration files that are reported for one image. The limit bounds the size
+/// of the status message that a node sends to its peers.
 const MAX_FILES_PER_IMAGE: usize = 256;
 
 /// For each image name, the absolute paths of the lithos container configuration files that declare a
@@ -27,7 +27,8 @@ const MAX_FILES_PER_IMAGE: usize = 256;
 /// squashfs file.
 pub type StatefulContainerConfigPaths = BTreeMap<String, BTreeSet<String>>;
 
-/// Scans newly completed images and drops the entries of removed images.
+/// Updates `configs` to match the image store. Scans newly downloaded images for persistent volumes, and
+/// drops the entries of removed images.
 pub fn update(configs: &mut StatefulContainerConfigPaths, store: &ImageStore) {
     configs.retain(|image, _| store.path(image).is_some());
     for release in store.image_releases() {
@@ -61,7 +62,7 @@ fn scan_directory(root: &ConfinedRootDir, directory: &Path, found: &mut BTreeSet
                 .open_read(&path)
                 .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
             match read {
-                // A dangling link is not a container file.
+                // Skip a dangling symlink, because it cannot be a container configuration file.
                 Err(_) if entry.kind == FileKind::Symlink => {}
                 Err(e) => return Err(e),
                 Ok(_) if has_persistent_tag(&String::from_utf8_lossy(&bytes)) => {

@@ -24,8 +24,8 @@ pub struct ElectionMembership {
     list: Vec<ElectionMember>,
     /// The time at which the latest peer list arrived.
     updated_at: Option<MonotonicTime>,
-    /// The cluster size that was saved before the daemon restarted. It counts towards the quorum while the
-    /// peers are being rediscovered. 0 once the saved size no longer applies.
+    /// The cluster size that was saved before the daemon restarted. The quorum is based on this size while
+    /// the peers are being rediscovered. The value is 0 once the saved size no longer applies.
     previous_size: u32,
     /// The time at which the cluster size from before the daemon's restart stops being used.
     previous_size_expires_at: MonotonicTime,
@@ -93,8 +93,8 @@ impl ElectionMembership {
         u32::try_from(self.list.len()).map_or(u32::MAX, |n| n.saturating_add(1))
     }
 
-    /// Resets the peers when this node becomes the leader. The peers for which `alive` returns `true` count
-    /// as up until they time out.
+    /// Resets the up/down status of all peers when this node becomes the leader. The peers for which `alive`
+    /// returns `true` count as up until they time out.
     pub(super) fn begin_leadership(&mut self, alive: impl Fn(MachineId) -> bool, now: MonotonicTime) {
         for member in &mut self.list {
             member.is_up = alive(member.id);

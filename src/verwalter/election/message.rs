@@ -6,8 +6,8 @@ use crate::sys::time::MonotonicTime;
 /// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ElectionMessage {
-    /// The election epoch that the message refers to. In a reply that rejects a request, this is the newest
-    /// epoch that the sender knows.
+    /// The election epoch (a term in Raft) that the message refers to. In a reply that rejects a request,
+    /// this is the newest epoch that the sender knows.
     pub epoch: u64,
     /// In a request, the sender's monotonic time. A reply echoes that value, so that replayed
     /// packets can be ignored.
@@ -26,7 +26,8 @@ pub enum ElectionMessageBody {
     },
     /// The reply to a `Ping`.
     Pong,
-    /// Asks whether the sender could win the election for this epoch. The reply is not binding.
+    /// Asks whether the receiver would vote for the sender in the message's epoch (election term). The reply
+    /// is not binding.
     PreVote {
         /// The number of nodes that the sender knows, including itself.
         cluster_size: u32,
@@ -38,8 +39,8 @@ pub enum ElectionMessageBody {
         /// The number of nodes that the sender knows, including itself.
         cluster_size: u32,
     },
-    /// The sender's vote, of which each node has only one per epoch. If the sender votes for itself, the
-    /// message also requests the votes of the other nodes.
+    /// A vote by the sender. Each node has only one vote per epoch (election term). If the sender votes for
+    /// itself, the message also requests the votes of the other nodes.
     Vote {
         /// The node that receives the vote.
         target: MachineId,

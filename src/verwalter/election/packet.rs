@@ -30,15 +30,16 @@ pub struct ElectionPacket {
     pub id: MachineId,
     /// The leader election message.
     pub message: ElectionMessage,
-    /// Identifies a schedule. In a ping, this is the schedule that the sender has computed as the current
-    /// leader. In other packets, it is the latest schedule that the sender has.
+    /// The timestamp, hash and origin of a schedule. In a ping, they identify the schedule that the sender
+    /// has computed as the current leader. In other packets, they identify the latest schedule that the
+    /// sender has.
     pub schedule: Option<ScheduleIdentityStamp>,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
-    /// The number of errors and failed roles on the sender.
+    /// The sender's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u32,
-    /// Revision number of the sender's instance health report. It is 0 for older releases, which have no such
-    /// report.
+    /// The revision number of the sender's health report about its service instances. It is 0 if the sender
+    /// runs an older version of verwalter, which has no such report.
     pub services_revision: u64,
     /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
     /// release.
@@ -323,7 +324,8 @@ fn read_machine_id(d: &mut Decoder<'_>) -> Option<MachineId> {
     MachineId::from_bytes(d.bytes().ok()?)
 }
 
-/// Reads a schedule stamp or null. The outer `None` means that the input is malformed.
+/// Reads the identity of a schedule (timestamp, hash and the ID of the leader that computed it), or a CBOR
+/// null. Returns `Some(None)` for null, and `None` if the input is malformed.
 fn read_stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(UnixTime, &'a str, MachineId)>> {
     if d.datatype().ok()? == Type::Null {
         d.null().ok()?;

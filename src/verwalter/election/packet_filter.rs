@@ -1,5 +1,5 @@
-//! Filters incoming election datagrams. The filter decodes packets, admits only one of two nodes that share a
-//! machine ID, and logs each kind of rejection at most once a minute.
+//! Filters incoming election datagrams. The filter decodes the packets. If two nodes share a machine ID, it
+//! accepts the packets of only one of them. Each kind of rejection is logged at most once a minute.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,7 +28,8 @@ const MAX_SENDERS: usize = 10_000;
 pub struct ElectionPacketFilter {
     codec: ElectionPacketCodec,
     senders: BTreeMap<MachineId, SenderAddressBinding>,
-    /// The address that cantal lists for each node. Cantal keeps an address for as long as it is reachable.
+    /// The IP address of each node in the peer list of the cantal agent. cantal keeps listing the same
+    /// address for as long as that address is reachable.
     listed_addresses: BTreeMap<MachineId, IpAddr>,
     warnings: Vec<RejectionWarningThrottle>,
 }
@@ -78,7 +79,7 @@ impl ElectionPacketFilter {
         self.codec.keys = keys;
     }
 
-    /// Replaces the node addresses that cantal has listed.
+    /// Replaces the stored IP address of each node with the addresses from the cantal agent's peer list.
     pub fn set_listed_addresses(&mut self, listed: BTreeMap<MachineId, IpAddr>) {
         self.listed_addresses = listed;
     }
@@ -100,8 +101,9 @@ impl ElectionPacketFilter {
 
     /// Checks that the machine ID `id` is not in use at an address other than `source`.
     ///
-    /// If two addresses use one ID, the address that cantal lists wins, because all packets are sent there.
-    /// Otherwise the address that was seen first wins.
+    /// If two addresses use one ID, the address in the cantal agent's peer list is accepted, because this
+    /// node sends all its packets there. If the list has neither address, the address that was seen first is
+    /// accepted.
     pub(super) fn check_sender(
         &mut self,
         id: MachineId,

@@ -6,7 +6,8 @@ use crate::sys::time::MonotonicTime;
 /// The role of this node in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ElectionRole {
-    /// The node is waiting for its first peer list, for a ping, or for the candidate that it voted for.
+    /// The node has no leader. It is waiting for its first peer list, for a leader's ping, or for the
+    /// candidate that it voted for to win.
     Waiting,
     /// The node is receiving pings from a leader.
     Follower {
@@ -15,7 +16,7 @@ pub enum ElectionRole {
         /// Whether the leader reports that it lacks a quorum.
         minority: bool,
     },
-    /// The node is running a pre-vote to find out whether it could win.
+    /// The node is running a pre-vote, a non-binding poll that shows whether it could win an election.
     PreCandidate {
         /// The time at which the pre-vote request was sent.
         requested_at: MonotonicTime,

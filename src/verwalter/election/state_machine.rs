@@ -26,15 +26,16 @@ pub struct ElectionSettings {
     pub force_leader: bool,
 }
 
-/// The election state that must survive a restart, so that a node cannot vote twice in one epoch.
+/// The election state that must survive a restart, so that a node cannot vote twice in one epoch (election
+/// term).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct PersistedElectionVote {
-    /// The last epoch in which this node voted, or 0 if it has never voted.
+    /// The last epoch (election term) in which this node voted, or 0 if it has never voted.
     pub epoch: u64,
     /// The node that received the vote in `epoch`.
     pub vote: Option<MachineId>,
-    /// The last known cluster size, including this node. It prevents a node that boots during a network
-    /// partition from acting as a cluster of one.
+    /// The last known cluster size, including this node. If this node boots during a network partition, the
+    /// saved size prevents it from acting as a single-node cluster.
     pub known: u32,
 }
 
@@ -49,7 +50,8 @@ pub enum ElectionEvent<'a> {
     Message(MachineId, ElectionMessage),
     /// There is a new schedule, which the leader announces with an immediate ping.
     Announce,
-    /// This node cannot perform the leader's duties. It steps down if another node is up.
+    /// This node cannot perform the leader's duties, such as running the scheduler. If it is the leader and
+    /// another node is up, it steps down.
     Resign,
 }
 
@@ -81,10 +83,10 @@ pub struct LeaderElectionStateMachine {
     pub(super) last_stable_at: Option<MonotonicTime>,
     /// The previous leader, if it has timed out.
     pub(super) lost_leader: Option<MachineId>,
-    /// The number of election attempts since there was last a leader.
+    /// The number of election attempts that this node has made since the cluster last had a leader.
     pub(super) attempts: u32,
     pub(super) started_at: MonotonicTime,
-    /// Whether this node can perform the leader's duties.
+    /// Whether this node could perform the leader's duties, such as running the scheduler.
     pub(super) eligible: bool,
 }
 
@@ -187,7 +189,8 @@ impl LeaderElectionStateMachine {
             && now >= self.last_stable_at.unwrap_or(self.started_at) + MINORITY_LEADER_DELAY
     }
 
-    /// Enters the waiting role, without a leader, and sets a randomized election timeout.
+    /// Puts this node into the `Waiting` state, in which it has no leader, and sets a randomized election
+    /// timeout.
     fn start_waiting(&mut self, now: MonotonicTime) {
         self.role = ElectionRole::Waiting;
         self.deadline = now + random_duration(&mut self.random, ELECTION_TIMEOUT_RANGE);
@@ -209,8 +212,8 @@ impl LeaderElectionStateMachine {
         random_duration(&mut self.random, range)
     }
 
-    /// Starts a pre-vote to find out whether this node could win the next epoch. An isolated node never gets
-    /// past this stage.
+    /// Starts a pre-vote, a non-binding poll that shows whether this node could win the next election. An
+    /// isolated node never wins the pre-vote, so it never starts a real election.
     fn start_pre_vote(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let cluster_size = self.members.cluster_size();
         self.role = ElectionRole::PreCandidate {
@@ -230,7 +233,7 @@ impl LeaderElectionStateMachine {
         }));
     }
 
-    /// Opens a new epoch, votes for this node and requests the votes of the peers.
+    /// Starts a new epoch (election term), votes for this node and requests the votes of the peers.
     fn become_candidate(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let cluster_size = self.members.cluster_size();
         self.vote(self.epoch + 1, self.settings.id, actions);
@@ -259,8 +262,9 @@ impl LeaderElectionStateMachine {
         actions.push(ElectionAction::Persist(self.durable));
     }
 
-    /// Makes this node the leader of a partition that has no quorum, in a new epoch. The node stays in this
-    /// role until a quorum responds to it or a leader with a quorum appears.
+    /// Makes this node the leader of a network partition that has no quorum, in a new epoch (election term).
+    /// The node remains such a minority leader until a quorum responds to it or a leader with a quorum
+    /// appears.
     fn become_minority_leader(&mut self, now: MonotonicTime, actions: &mut Vec<ElectionAction>) {
         let alive = match &mut self.role {
             ElectionRole::PreCandidate { votes, .. } => std::mem::take(votes),
@@ -370,8 +374,8 @@ impl LeaderElectionStateMachine {
             ElectionAction::Send(ping.leader, ElectionMessage { epoch, sent, body })
         };
         if ping.epoch < self.epoch {
-            // The ping is from an older epoch. Reply with this node's newer epoch, which forces the sender to
-            // be elected again before this node follows it.
+            // The ping is from an older epoch (election term). Reply with this node's newer epoch. The sender
+            // must then win a new election before this node follows it.
             return actions.push(reply(self.epoch));
         }
         let repeated = self
@@ -394,10 +398,11 @@ impl LeaderElectionStateMachine {
         actions.push(reply(self.epoch));
     }
 
-    /// Returns whether to follow the sender of `ping` instead of the current leader.
+    /// Returns whether this node should follow the sender of `ping` instead of its current leader.
     ///
-    /// A leader with a quorum outranks a minority leader regardless of the epochs. After that, the newer
-    /// epoch wins. If two separate clusters merge with equal epochs, the lower machine ID wins.
+    /// A leader with a quorum always wins over a leader without one. Otherwise, the leader with the newer
+    /// epoch (election term) wins. If the epochs are equal, which can happen when two separate clusters
+    /// merge, the lower machine ID wins.
     fn prefers(&self, ping: &LastAcceptedPing, minority: bool, now: MonotonicTime) -> bool {
         let (current, current_minority) = match self.role {
             ElectionRole::Leader { minority, .. } => (self.settings.id, minority),
@@ -462,8 +467,8 @@ impl LeaderElectionStateMachine {
         actions.push(ElectionAction::Send(from, reply));
     }
 
-    /// Counts the reply of the node `from` to this node's pre-vote request. `granted` is `None` if the node
-    /// refused. Otherwise it is the cluster size that the node knows.
+    /// Counts the reply of the node `from` to this node's pre-vote request. `granted` is `None` if that node
+    /// would not vote for this node. Otherwise it is the cluster size that the replying node has reported.
     fn count_pre_vote(
         &mut self,
         from: MachineId,

@@ -9,7 +9,8 @@ use super::state_machine::LeaderElectionStateMachine;
 use crate::cluster::MachineId;
 use crate::sys::time::MonotonicTime;
 
-/// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
+/// The number of nodes that the leader can reach, and the total number of nodes. The scheduler receives these
+/// counts in the `partition` field of its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct LeaderReachableClusterShare {
     /// The number of nodes that are up, including the leader.
@@ -33,7 +34,7 @@ pub struct ElectionStatus {
     pub num_votes_for_me: Option<u32>,
     /// The number of votes that this node needs as a candidate.
     pub needed_votes: Option<u32>,
-    /// The newest known epoch, or 0 before the first election.
+    /// The newest known epoch (election term), or 0 before the first election.
     pub epoch: u64,
     /// The time at which the election timer fires next.
     pub deadline: MonotonicTime,
@@ -41,7 +42,8 @@ pub struct ElectionStatus {
     pub last_stable_timestamp: Option<MonotonicTime>,
     /// Whether the leader lacks a quorum.
     pub minority: bool,
-    /// The share of the cluster that this node can reach, if it is the leader.
+    /// The number of nodes that this node can reach, and the total number of nodes. Set only if this node is
+    /// the leader.
     pub partition: Option<LeaderReachableClusterShare>,
     /// The previous leader, whose timeout triggered the last election.
     #[serde(skip)]
@@ -104,7 +106,7 @@ impl LeaderElectionStateMachine {
         self.members.cluster_size()
     }
 
-    /// Returns the peers. Only the leader knows whether they are up, with a delay of about 2 s.
+    /// Returns the peers. Their up/down status is tracked only on the leader, where it lags by about 2 s.
     pub fn members(&self) -> &[ElectionMember] {
         self.members.list()
     }

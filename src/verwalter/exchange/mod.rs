@@ -2,9 +2,10 @@
 //! reads a clock.
 //!
 //! Election packets announce which schedule each node has. The leader fetches every schedule that its
-//! scheduler has not processed, from any reachable node. It does so right after its election, before the
-//! scheduler may run, and again when a network partition heals. A follower fetches the schedule that its
-//! leader has computed. `ScheduleReplicationStateMachine::report` shows the leader which schedule is active on each node.
+//! scheduler has not processed, from any reachable node. The leader does this right after its election,
+//! before the scheduler may run, and again when a network partition heals. A follower fetches the schedule
+//! that its leader has computed. On the leader, `ScheduleReplicationStateMachine::report` returns which schedule
+//! is active on each node.
 //!
 //! # Driving the state machine
 //!

@@ -1,4 +1,5 @@
-//! The parent schedules, from which the leader's scheduler computes the next schedule.
+//! Tracks the parent schedules: the earlier schedules from which the leader's scheduler computes the next
+//! schedule.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -7,15 +8,17 @@ use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
-/// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
+/// Maximum number of parents (earlier schedules) that one scheduler run receives as input. Unless there was a
+/// network partition, a run has only one parent.
 const MAX_PARENTS: usize = 32;
 
-/// The parent schedules, from which the next scheduler run continues. These are the schedules that no
-/// successful local run has processed yet. The struct also records which schedules were already processed.
+/// The parents of the next scheduler run, which are the earlier schedules that the run receives as input. A
+/// schedule stays a parent until a scheduler run on this node has processed it successfully. The struct also
+/// records which schedules were already processed.
 #[derive(Debug, Clone, Default)]
 pub struct ParentSchedules {
     list: Vec<Rc<ClusterSchedule>>,
-    /// The hashes of the parents that were passed to the current run.
+    /// The hashes of the earlier schedules that were passed as input to the current scheduler run.
     in_use: Vec<String>,
     /// For each node that has computed schedules, the timestamp of its newest schedule that the local
     /// scheduler has processed.
@@ -23,14 +26,15 @@ pub struct ParentSchedules {
 }
 
 impl ParentSchedules {
-    /// Resets the parents to `last`, this node's latest schedule, at the start of a leadership term.
+    /// Makes `last`, this node's latest schedule, the only input schedule of the next scheduler run. Called
+    /// when this node becomes the leader.
     pub fn restart(&mut self, last: Option<Rc<ClusterSchedule>>) {
         self.list = last.into_iter().collect();
         self.in_use.clear();
     }
 
-    /// Returns whether the scheduler has yet to process the schedule with `stamp`. A schedule does not count
-    /// as new if a later schedule from the same leader is already known.
+    /// Returns whether the local scheduler has not yet processed the schedule that `stamp` identifies.
+    /// Returns `false` if a later schedule from the same leader is already known.
     pub fn is_new(&self, stamp: &ScheduleIdentityStamp) -> bool {
         let seen = self
             .seen
@@ -42,8 +46,9 @@ impl ParentSchedules {
         !seen && !self.list.iter().any(|s| covers(s.stamp()))
     }
 
-    /// Adds `schedule` as a parent, unless the scheduler has already processed it. It replaces any older
-    /// parent that the same node has computed. Returns whether the schedule was added.
+    /// Adds `schedule` to the input schedules of the next scheduler run, unless the scheduler has already
+    /// processed it. It replaces any older input schedule that the same node has computed. Returns whether
+    /// the schedule was added.
     pub fn add(&mut self, schedule: Rc<ClusterSchedule>) -> bool {
         let is_new = self.is_new(schedule.stamp());
         if is_new {
@@ -55,21 +60,23 @@ impl ParentSchedules {
         is_new
     }
 
-    /// Sorts the parents newest first. Ties are broken by hash, so that every leader uses the same order.
+    /// Sorts the input schedules of the next scheduler run, newest first. Ties are broken by hash, so that
+    /// every leader uses the same order.
     fn sort(&mut self) {
         let key = |s: &Rc<ClusterSchedule>| (s.stamp().timestamp, s.stamp().hash.clone());
         self.list.sort_by_key(|s| std::cmp::Reverse(key(s)));
         self.list.truncate(MAX_PARENTS);
     }
 
-    /// Returns the parents for a scheduler run that is starting, and marks them as in use.
+    /// Returns the earlier schedules that a starting scheduler run receives as input, and marks them as in
+    /// use.
     pub fn begin_run(&mut self) -> Vec<Rc<ClusterSchedule>> {
         self.in_use = self.list.iter().map(|s| s.stamp().hash.clone()).collect();
         self.list.clone()
     }
 
-    /// Replaces the parents of the finished run with its `result`. Parents that were added during the run
-    /// remain.
+    /// Replaces the input schedules of the finished scheduler run with the run's `result`. Schedules that
+    /// were added during the run remain inputs of the next run.
     pub fn finish_run(&mut self, result: Rc<ClusterSchedule>) {
         let in_use = std::mem::take(&mut self.in_use);
         let (mut done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.list)

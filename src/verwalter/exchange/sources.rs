@@ -11,13 +11,14 @@ use crate::verwalter::schedule::ScheduleIdentityStamp;
 /// The latest schedule status that a peer has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerScheduleReport {
-    /// The peer's latest schedule. For a leader, this is the schedule of its current term.
+    /// The identity of the peer's latest schedule. If the peer is the leader, this is the schedule that it
+    /// has computed since its election.
     pub schedule: Option<ScheduleIdentityStamp>,
     /// Whether the peer sent the report as the leader.
     pub is_leader: bool,
     /// Whether the peer has applied `schedule`.
     pub applied: bool,
-    /// The number of errors and failed roles on the peer.
+    /// The peer's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u32,
     pub received_at: MonotonicTime,
 }
@@ -44,7 +45,8 @@ impl ScheduleProvidingPeerTable {
         self.0 = ids.iter().map(source).collect();
     }
 
-    /// Stores a peer's report. Returns `true` if its schedule or leader flag has changed, or if the previous
+    /// Stores the schedule status that peer `id` has reported. Returns `true` if the peer has a different
+    /// schedule than before, or has become or stopped being the leader. Also returns `true` if its previous
     /// report is missing or stale.
     pub fn record_report(&mut self, id: MachineId, report: PeerScheduleReport) -> bool {
         let source = self.0.entry(id).or_default();

@@ -1,4 +1,4 @@
-//! The schedule exchange as a pure state machine that consumes events and produces actions.
+//! A pure state machine that replicates schedules between nodes. It consumes events and produces actions.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::election::{ElectionMessageBody, ElectionPacket, ElectionStatus};
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
-/// An input of the schedule exchange state machine.
+/// An input of the state machine that replicates schedules between nodes.
 #[derive(Debug, Clone)]
 pub enum ScheduleReplicationEvent<'a> {
     /// A timer tick. It must be sent once `ScheduleReplicationStateMachine::deadline` is reached, and is ignored before
@@ -29,12 +29,12 @@ pub enum ScheduleReplicationEvent<'a> {
     Packet(&'a ElectionPacket),
     /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
     Fetched(MachineId, Option<Rc<ClusterSchedule>>),
-    /// The local scheduler has computed a schedule from `ScheduleReplicationStateMachine::parents` during the current
-    /// leadership term.
+    /// The local scheduler has computed a new schedule since this node was last elected leader. The run
+    /// started from the schedules that `ScheduleReplicationStateMachine::parents` returned.
     Computed(Rc<ClusterSchedule>),
 }
 
-/// A side effect that the schedule exchange requests from its caller.
+/// A side effect that the schedule replication state machine requests from its caller.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ScheduleReplicationAction {
     /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleReplicationEvent::Fetched` must follow
@@ -46,19 +46,20 @@ pub enum ScheduleReplicationAction {
     /// The leader has fetched another existing schedule from a peer after the scheduler was started. The
     /// scheduler should run again soon to take that schedule into account.
     ParentAdded,
-    /// This node has the current leader's schedule. Store it, and apply it if it is not active yet.
+    /// This node has obtained the current leader's schedule. The caller must store the schedule, and apply it
+    /// if it is not active yet.
     Confirmed(Rc<ClusterSchedule>),
 }
 
-/// The state of the schedule exchange, serialized as `fetch_state` in `/v1/status`.
+/// The state of schedule replication on this node, serialized as `fetch_state` in `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state")]
 pub enum ScheduleReplicationStatus {
     /// The cluster has no leader.
     Unstable,
-    /// This node is the leader and has collected the parent schedules.
+    /// This node is the leader and has collected the existing schedules from its peers.
     StableLeader,
-    /// This node is the leader and is still collecting the parent schedules.
+    /// This node is the leader and is still collecting the existing schedules from its peers.
     Prefetching,
     /// This node is a follower.
     Replicating {
@@ -69,7 +70,8 @@ pub enum ScheduleReplicationStatus {
     },
 }
 
-/// This node's role in the schedule exchange, which follows from the election result.
+/// The part that this node plays in schedule replication, such as leader or follower. It is derived from the
+/// election result.
 #[derive(Debug, Clone, Copy)]
 enum ScheduleReplicationRole {
     None,
@@ -108,8 +110,9 @@ pub struct ScheduleReplicationStateMachine {
     /// schedule without roles for this node is not applied, because the leader may have computed it while
     /// this node was down.
     rejoin_grace_until: MonotonicTime,
-    /// A schedule that the leader computed while it considered this node down. The schedule is not applied
-    /// until the grace period after the reconnect ends. A newer schedule replaces it.
+    /// A schedule that the leader computed while it considered this node down. After reconnecting, this node
+    /// waits for a grace period before it applies that schedule. If a newer schedule arrives in the meantime,
+    /// the newer one is used instead.
     deferred: Option<Rc<ClusterSchedule>>,
     deadline: MonotonicTime,
 }
@@ -201,8 +204,8 @@ impl ScheduleReplicationStateMachine {
         self.last.as_ref()
     }
 
-    /// Returns the schedule stamp for outgoing packets. A leader only announces a schedule that it has
-    /// computed in its current term.
+    /// Returns the identity (timestamp, hash and origin) of the schedule that this node announces in its
+    /// election packets. A leader only announces a schedule that it has computed since its election.
     pub fn stamp(&self) -> Option<&ScheduleIdentityStamp> {
         let schedule = match self.role {
             ScheduleReplicationRole::Leader { .. } => self.stable(),
@@ -242,7 +245,8 @@ impl ScheduleReplicationStateMachine {
         report.schedule.as_ref()
     }
 
-    /// Updates this node's role from the election status. Returns whether the role has changed.
+    /// Updates from the election `status` whether this node replicates schedules as the leader or as a
+    /// follower. Returns whether that has changed.
     fn update_role(&mut self, status: &ElectionStatus, now: MonotonicTime) -> bool {
         let same = match self.role {
             ScheduleReplicationRole::None => !status.is_stable,
@@ -293,9 +297,9 @@ impl ScheduleReplicationStateMachine {
         self.sources.record_report(packet.id, report)
     }
 
-    /// Handles a schedule that was fetched from a peer. Returns `false` if the peer sent a schedule that this
-    /// node cannot use: one that the leader has already processed, or one that a follower did not expect from
-    /// its leader.
+    /// Handles a schedule that was fetched from a peer. Returns `false` if this node cannot use the schedule.
+    /// On the leader, that is a schedule which the scheduler has already processed. On a follower, it is a
+    /// schedule which the follower did not expect from its leader.
     fn on_fetched(
         &mut self,
         schedule: Rc<ClusterSchedule>,
@@ -313,7 +317,8 @@ impl ScheduleReplicationStateMachine {
             }
             ScheduleReplicationRole::Follower { leader, .. } => {
                 let stamp = schedule.stamp();
-                // The leader may have computed a newer schedule since its last ping.
+                // Also accept a schedule that is newer than the expected one, because the leader may have
+                // computed it since its last ping.
                 let satisfies =
                     |w: &ScheduleIdentityStamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
                 let is_expected = stamp.origin == leader && self.announced_by(leader).is_some_and(satisfies);
@@ -329,8 +334,8 @@ impl ScheduleReplicationStateMachine {
     }
 
     /// Returns whether applying `schedule` should be delayed. This is the case if this node has just
-    /// reconnected and the schedule removes all of its roles. The leader then computed the schedule while it
-    /// considered this node down.
+    /// reconnected and the schedule removes all roles (applications) from this node. Such a schedule
+    /// indicates that the leader computed it while it considered this node down.
     fn should_defer(&self, schedule: &ClusterSchedule, now: MonotonicTime) -> bool {
         let has_roles = |schedule: &ClusterSchedule| {
             let node = schedule

@@ -274,7 +274,8 @@ fn follower_accepts_only_the_leaders_schedule() {
 fn nothing_is_confirmed_before_the_leader_announces_a_schedule() {
     let old = schedule(3, 100);
     let mut node = ScheduleReplicationTestNode::new(Some(old.clone()));
-    // The candidate announces its latest schedule, which another node computed.
+    // A candidate's vote request announces the candidate's latest schedule, which a different node has
+    // computed.
     let vote = ElectionMessageBody::Vote {
         target: id(2),
         cluster_size: 4,
@@ -306,7 +307,8 @@ fn backs_off_from_peer_that_serves_invalid_schedules() {
     assert!((50..200).contains(&requests), "{requests} requests in an hour");
 }
 
-/// Returns a schedule in which the node under test has one role or no roles.
+/// Returns a schedule that assigns one role (application) to the node under test if `has_role` is true, and
+/// none otherwise.
 fn schedule_with_role(timestamp: u64, has_role: bool) -> Rc<ClusterSchedule> {
     let roles = if has_role {
         serde_json::json!({"one": {"roles": {"web": {}}}})
@@ -342,7 +344,8 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         let done = node.fetched(from, Some(&without));
         (node, done)
     };
-    // The node was never absent, so the schedule removes its role on purpose.
+    // The node was not disconnected long enough to count as down, so the schedule that removes its role
+    // (application) is intentional.
     assert_eq!(
         away(ABSENCE_THRESHOLD - ms(1)).1,
         [ScheduleReplicationAction::Confirmed(without.clone())]
@@ -362,7 +365,8 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         node.fetched(from, Some(&with)),
         [ScheduleReplicationAction::Confirmed(with.clone())]
     );
-    // If no newer schedule arrives, the deferred schedule is confirmed after the grace period.
+    // The node has postponed a schedule after reconnecting. If no newer schedule arrives, the postponed
+    // schedule is applied after the grace period.
     let end = other.now + REJOIN_GRACE_PERIOD;
     assert_eq!(other.exchange.deadline(), end);
     while other.now + ms(400) < end {

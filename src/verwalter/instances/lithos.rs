@@ -58,11 +58,12 @@ impl LithosInstanceStatusReader {
         }
     }
 
-    /// Returns all instances. The result is empty if lithos has never run or is too old to report instance
-    /// states.
+    /// Returns all service instances on this node. The result is empty if lithos has never run or is too old
+    /// to report instance states.
     ///
-    /// Containers outlive a killed `lithos_tree`. When lithos stops reporting, the instances of roles that
-    /// are still scheduled on this node are therefore reported as [`ReportedInstancePhase::Unknown`].
+    /// Containers keep running if the lithos supervisor process, `lithos_tree`, is killed. When lithos stops
+    /// reporting, the instances of applications that are still scheduled on this node are therefore reported
+    /// as [`ReportedInstancePhase::Unknown`].
     pub fn poll(&mut self, is_scheduled: impl Fn(&str) -> bool, now: ClockReading) -> InstancesByRole {
         let is_reporting = self.read(now).is_ok() && !self.has_lithos_exited();
         self.stale_since = (!is_reporting).then(|| self.stale_since.unwrap_or(now));
@@ -94,14 +95,15 @@ impl LithosInstanceStatusReader {
         Ok(())
     }
 
-    /// Returns true if the `lithos_tree` process that wrote the metric files has exited. Its PID file is in
-    /// the same directory.
+    /// Returns true if the lithos supervisor process (`lithos_tree`) that wrote the metric files has exited.
+    /// Its PID file is in the same directory as the metric files.
     fn has_lithos_exited(&self) -> bool {
         let pid = pid_file::read(&self.prefix.with_file_name("master.pid"));
         pid.filter(|pid| *pid > 0)
             .is_some_and(|pid| match running_name(pid) {
                 Some(name) => name != "lithos_tree",
-                // If `/proc` is mounted with `hidepid`, only root can see the process.
+                // If `/proc` is mounted with `hidepid`, only root can see the process there. Check for the
+                // process with a null signal instead.
                 None => kill(Pid::from_raw(pid), None) != Err(Errno::EPERM),
             })
     }
@@ -251,8 +253,9 @@ mod tests {
             [summarize(&web[0]), summarize(&web[1])],
             [(9, true, Some("exit code 1".into())), (10, false, None)]
         );
-        // A partially written state is ignored. Later, the instance has run long enough to leave the crash
-        // loop, even though the wall clock was set back.
+        // First, lithos has only partly written an instance's state, and the reader ignores that state.
+        // Later, the instance has run long enough to no longer count as crash-looping, even though the wall
+        // clock was set back.
         writer.set_state(1, 1, UnixTime::ZERO, "reastarting");
         assert!(lithos.poll(|_| true, at(2000))["shop"]["web"][0].crashes);
         let clock_set_back = ClockReading {
@@ -277,7 +280,8 @@ mod tests {
             instances.collect::<Vec<_>>()
         };
         assert_eq!(states(0), ["ready", "ready"]);
-        // `lithos_tree` was killed. Its PID is either reused by another program or unused.
+        // The lithos supervisor process, `lithos_tree`, was killed. Its PID is either reused by another
+        // program or unused.
         for (pid, ms) in [(std::process::id(), 10_000), (999_999_999, 20_000)] {
             std::fs::write(t.0.join("master.pid"), pid.to_string()).unwrap();
             assert_eq!(states(ms), ["ready", "ready"]);

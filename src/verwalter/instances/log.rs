@@ -1,7 +1,7 @@
-//! Extracts from the output log of a role the lines that explain why an instance fails.
+//! Extracts the lines that explain why an instance fails from the output log of its role (application).
 //!
-//! All daemons and versions of a role share one log. lithos writes a marker line whenever an instance starts
-//! or exits. These lines delimit the runs of an instance.
+//! All services and versions of a role share one log. lithos writes a marker line whenever an instance starts
+//! or exits. These marker lines delimit the runs of an instance.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -22,26 +22,29 @@ const MAX_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 300;
 const CANNOT_START_PREFIX: &str = "Cannot start ";
 
-/// Reads the output log of `role` on this node, and returns the lines that explain why one of its daemons
-/// fails (see [`last_lines`]).
+/// Reads the output log of the application `role` on this node, and returns the lines that explain why one of
+/// its services fails (see [`last_lines`]).
 pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<Vec<String>> {
     let Some((daemon, _)) = failing_instance(role, services) else {
         return Ok(Vec::new());
     };
-    // With `output-log: process`, each daemon has its own file.
+    // If lithos is configured with `output-log: process`, each service has its own log file instead of
+    // sharing the application's file.
     let dir = ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR)?;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
     let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
     let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();
     let mut file = files.max_by_key(modified).ok_or(io::ErrorKind::NotFound)?;
-    // A shorter file is read from its beginning.
+    // Seek to the last `LOG_TAIL_BYTES` of the file. The seek fails for a shorter file, which is then read
+    // from its beginning.
     let _ = file.seek(SeekFrom::End(-i64::from(LOG_TAIL_BYTES)));
     let mut bytes = Vec::new();
     file.take(LOG_TAIL_BYTES.into()).read_to_end(&mut bytes)?;
     Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
 }
 
-/// Returns the last output of the role's first failing daemon, or the reason why it cannot start.
+/// Finds the first failing service of the application `role`. Returns that service's last output in `log`, or
+/// the reason why it cannot start.
 pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<String> {
     let Some((daemon, instance)) = failing_instance(role, services) else {
         return Vec::new();
@@ -77,8 +80,8 @@ fn failing_instance<'a>(
 #[derive(Debug, Default)]
 struct InstanceLogSegment {
     output: Vec<String>,
-    /// The marker line that lithos logged when this run exited or failed to start. The uptime is removed from
-    /// the text.
+    /// The marker line that lithos logged when this run of the instance exited or failed to start. The
+    /// instance's uptime is removed from the line.
     exit: Option<String>,
 }
 
@@ -92,8 +95,8 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
             reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
         ];
     }
-    // Only consider the latest runs that exited in the same way. An earlier run with a different exit may
-    // belong to the previous version.
+    // Consider only the most recent runs of the instance that have the same exit status. An earlier run with
+    // a different exit status may belong to the previous version of the application.
     let finished = runs.into_iter().rev().skip_while(|run| run.exit != last_exit);
     let mut same_failure = finished.take_while(|run| run.exit == last_exit);
     let with_output = same_failure.find(|run| !run.output.is_empty());
@@ -128,7 +131,8 @@ enum OutputLogLine {
     OtherInstance,
 }
 
-/// Parses a line in any `output-format`. A `plain` line does not name its instance, so it counts as output of every instance.
+/// Parses a line of a container's output log, in any of the formats that lithos' `output-format` setting
+/// allows. A line in the `plain` format does not name its instance, so it counts as output of every instance.
 fn parse_line(line: &str, role: &str, name: &str) -> OutputLogLine {
     if let Some((_, text)) = line
         .strip_suffix(" -----")
@@ -166,8 +170,9 @@ mod tests {
     const CRASH: &str = r#"!Process "shop/web.0" exited with code 1, uptime 0s"#;
 
     /// Builds a log from `lines` and returns the lines that explain the instance's failure. A line that
-    /// starts with `!` becomes a lithos marker line. `cause` is the exit cause of a crashing instance. With
-    /// `None`, the instance is running but not ready.
+    /// starts with `!` becomes one of the markers that lithos logs when an instance starts or exits. `cause`
+    /// is the reason why a crashing instance exited. If `cause` is `None`, the instance is running but not
+    /// ready.
     fn extract_lines(lines: &[&str], cause: Option<&str>) -> Vec<String> {
         let format = |line: &&str| match line.strip_prefix('!') {
             Some(marker) => format!("2031-04-05T06:07:08Z: ----- {marker} -----\n"),

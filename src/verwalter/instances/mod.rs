@@ -18,14 +18,16 @@ use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use crate::sys::time::UnixTime;
 
-/// The `text` of a `ClusterProblem` for a node that the leader cannot reach, as sent between nodes.
+/// The `text` of a `ClusterProblem` for a node that the leader cannot reach. This is the wording that nodes
+/// send to each other.
 pub const UNREACHABLE_WIRE_TEXT: &str = "does not answer";
 
 /// The text that is displayed in place of `UNREACHABLE_WIRE_TEXT`.
 const UNREACHABLE_DISPLAY_TEXT: &str = "is unreachable";
 
-/// The status of one service instance. Its states and exit causes are defined in `metrics::instance`. A
-/// status from another node may contain values that only a later release defines.
+/// The status of one service instance. The possible states and exit causes are defined in
+/// `metrics::instance`. A status from another node may contain values that only a later version of verwalter
+/// defines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceInstanceStatus {
@@ -57,24 +59,25 @@ impl ServiceInstanceStatus {
     }
 }
 
-/// Service instances by role (the lithos sandbox name) and then by daemon (the lithos process name).
+/// Service instances, indexed by application and then by service. The application (role) name is the name of
+/// the lithos sandbox, and the service (daemon) name is the name of the lithos process.
 pub type InstancesByRole = BTreeMap<String, BTreeMap<String, Vec<ServiceInstanceStatus>>>;
 
-/// A problem with a node, or with a daemon's instances on a node.
+/// A problem with a node, or with the instances of one service on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterProblem {
     /// The name of the affected node.
     pub node: String,
-    /// The affected role, or empty if the problem concerns the node itself.
+    /// The affected role (application), or empty if the problem concerns the node itself.
     pub role: String,
-    /// The affected daemon of `role`, or empty if the problem concerns the node itself.
+    /// The affected service of the application `role`, or empty if the problem concerns the node itself.
     pub daemon: String,
     /// The human-readable description, such as `is in a crash loop: exit code 1, 27 restarts`.
     pub text: String,
     /// The machine-readable category of the problem.
     pub kind: ClusterProblemKind,
-    /// The address of the clone, if the problem is a duplicate machine ID.
+    /// If the problem is a duplicate machine ID, the IP address of the second host that uses the ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
 }
@@ -83,17 +86,17 @@ pub struct ClusterProblem {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClusterProblemKind {
-    /// Instances of a daemon are unhealthy.
+    /// Some instances of a service are unhealthy.
     Instances,
     /// The leader cannot reach the node.
     #[serde(rename = "silent")]
     Unreachable,
-    /// The node has errors, which its status lists.
+    /// The node has errors. Its `/v1/status` response lists them.
     Errors,
     /// Another host has the node's machine ID. Only other nodes can detect this.
     #[serde(rename = "copy")]
     DuplicateId,
-    /// Any other problem, including kinds that only a later release defines.
+    /// Any other problem, including kinds that only a later version of verwalter defines.
     #[default]
     #[serde(other)]
     Other,
@@ -109,8 +112,9 @@ impl ClusterProblem {
         }
     }
 
-    /// Returns the description of the problem for display. For an unreachable node, this differs from the
-    /// `text` field, which must keep its old wording because nodes that run 0.10.0 compare it.
+    /// Returns the description of the problem for display. For an unreachable node, the description differs
+    /// from the `text` field. That field must keep its old wording, because nodes that run verwalter 0.10.0
+    /// match on it.
     pub fn description(&self) -> &str {
         match self.kind {
             ClusterProblemKind::Unreachable => UNREACHABLE_DISPLAY_TEXT,
@@ -128,12 +132,12 @@ pub struct NodeHealthReport {
     /// The problems of the whole cluster, if the reporting node is the leader.
     #[serde(rename = "troubles")]
     pub problems: Vec<ClusterProblem>,
-    /// The node's progress in applying its roles. Absent in the report of a 0.10 node.
+    /// The node's progress in applying its roles (applications). Absent if the node runs verwalter 0.10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleApplyProgress>,
 }
 
-/// Returns one problem for each daemon that has unhealthy instances on `node`.
+/// Returns one problem for each service that has unhealthy instances on `node`.
 pub fn instance_problems<'a>(
     node: &'a str,
     services: &'a InstancesByRole,
@@ -153,10 +157,11 @@ pub fn instance_problems<'a>(
     })
 }
 
-/// Returns an error if a daemon is running on `node` although its role is scheduled only on other nodes.
+/// Returns an error if a service is running on `node` although its application is scheduled only on other
+/// nodes.
 ///
-/// This happens if verwalter's storage directory is lost. verwalter only removes roles that it has a record
-/// of, so the daemon keeps running.
+/// This happens if verwalter's storage directory is lost. verwalter only stops applications that it has an
+/// on-disk record of, so the service keeps running.
 pub fn misplaced_daemon_error(
     services: &InstancesByRole,
     schedule: &Map<String, Value>,
@@ -183,8 +188,8 @@ pub fn misplaced_daemon_error(
     })
 }
 
-/// Describes the problem with a daemon's instances. Returns `None` if all instances are healthy or still
-/// starting.
+/// Describes the problem with the `instances` of one service. Returns `None` if all instances are healthy or
+/// still starting.
 fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     if instances
         .iter()
@@ -218,8 +223,9 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     Some(text + &count_suffix)
 }
 
-/// Summarizes each role on a node for the scheduler: the numbers of total, ready and crashing instances, the
-/// restarts, and the time of the last start or exit.
+/// Summarizes the instances of each role (application) on a node for the scheduler. The summary has the
+/// numbers of total, ready and crashing instances, the number of restarts, and the time of the last start or
+/// exit.
 pub fn counts(services: &InstancesByRole) -> Value {
     let count = |daemons: &BTreeMap<String, Vec<ServiceInstanceStatus>>| {
         let all = || daemons.values().flatten();

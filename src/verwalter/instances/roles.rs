@@ -1,5 +1,5 @@
-//! Tracks the health of each role on a node separately, so that one failing role does not delay or roll back
-//! the rollout of another role.
+//! Tracks the health of each role (application) on a node separately, so that one failing role does not delay
+//! or roll back the rollout of another role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,12 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::{instance_problems, InstancesByRole};
 
-/// Progress of a node in applying its roles. Part of the report at `/v1/instances`.
+/// A node's progress in applying its roles (applications). This is part of the health report at
+/// `/v1/instances`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoleApplyProgress {
-    /// Roles whose last rendering or removal failed.
+    /// The roles (applications) for which the last attempt to render or remove them failed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
     /// Present while the node has applied only a part of its schedule.
@@ -24,20 +25,21 @@ pub struct RoleApplyProgress {
 pub struct PartiallyAppliedSchedule {
     /// Hash of the schedule.
     pub hash: String,
-    /// Roles that are waiting, being rendered, being removed or failing.
+    /// The roles (applications) that are not applied yet: they are waiting, being rendered, being removed or
+    /// failing.
     pub unapplied: BTreeSet<String>,
 }
 
-/// The health of each role on one node, as it appears in the scheduler's input. Both fields are absent for a
-/// node that runs release 0.10.
+/// The health of each role (application) on one node, as it appears in the scheduler's input. Both fields are
+/// absent for a node that runs verwalter 0.10.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct NodeRoleHealthFields {
-    /// The number of errors of each role. A failed render counts as one error, and so does each daemon with
-    /// unhealthy instances.
+    /// The number of errors of each role (application). A failure to render the role's templates counts as
+    /// one error. Each service with unhealthy instances also counts as one error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_errors: Option<BTreeMap<String, u32>>,
-    /// Roles of the newest schedule that the node has not applied yet. If this field is present, the node has
-    /// applied all other roles.
+    /// The roles (applications) of the newest schedule that the node has not applied yet. If this field is
+    /// present, the node has applied all other roles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unapplied_roles: Option<BTreeMap<String, bool>>,
 }

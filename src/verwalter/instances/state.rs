@@ -1,7 +1,7 @@
 //! The state and last exit cause of an instance, as nodes report them at `/v1/instances`.
 //!
-//! Both are serialized as the strings of [`crate::metrics::instance`]. A string from a newer release is
-//! preserved, so that it can be displayed and forwarded.
+//! Both values are serialized as the strings that [`crate::metrics::instance`] defines. An unknown string
+//! from a newer version of verwalter is preserved, so that it can be displayed and forwarded.
 
 use std::fmt;
 
@@ -15,11 +15,12 @@ const UNKNOWN: &str = "unknown";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum ReportedInstancePhase {
-    /// The phase that lithos reports.
+    /// The lifecycle phase of the instance, as reported by the container supervisor lithos.
     Reported(ServiceInstancePhase),
     /// lithos has stopped reporting the instance.
     Unknown,
-    /// A state that this release does not define. It counts as neither ready nor failing.
+    /// A state that this version of verwalter does not define. An instance in this state counts as neither
+    /// ready nor failing.
     Unrecognized(String),
 }
 
@@ -53,9 +54,9 @@ impl From<ReportedInstancePhase> for String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum ReportedInstanceExitCause {
-    /// The cause that lithos reports.
+    /// The exit cause of the instance, as reported by the container supervisor lithos.
     Reported(InstanceExitCause),
-    /// A cause that this release does not define.
+    /// An exit cause that this version of verwalter does not define.
     Unrecognized(String),
 }
 

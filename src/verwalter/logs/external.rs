@@ -1,5 +1,6 @@
-//! Access to the logs of other programs. The `log-dirs` key in the files under `sandbox/` in the
-//! configuration directory lists the directories that may be served.
+//! Gives access to the log files of other programs. Only the directories that the operator lists under the
+//! key `log-dirs` may be served. That key is read from the YAML files in the `sandbox/` subdirectory of the
+//! configuration directory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -33,7 +34,7 @@ struct ExternalLogConfig {
     log_dirs: BTreeMap<String, PathBuf>,
 }
 
-/// The directories of external logs that may be served, by name.
+/// The directories with log files of other programs that verwalter may serve, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExternalLogDirs(pub BTreeMap<String, PathBuf>);
 

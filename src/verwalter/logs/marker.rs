@@ -4,8 +4,8 @@ use serde_derive::Serialize;
 
 use crate::sys::calendar::UtcDateTime;
 
-/// The position in a text log that an index record points to. A segment is one file of a log. The offset is
-/// the size of that file in bytes just before the event's line was written.
+/// The position in a text log that a record of the log index points to. The position consists of a log file
+/// (segment) and a byte offset. The offset is the size of that file just before the event's line was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "variant", content = "fields")]
 pub enum DeploymentLogPosition {
@@ -15,7 +15,7 @@ pub enum DeploymentLogPosition {
     Changes(String, u64),
     /// A position in a role's log: the role name, the name of the log file (segment) and a byte offset.
     Role(String, String, u64),
-    /// The `NAME/path` of an external log and its size.
+    /// A position in another program's log: the log's name in the form `NAME/path`, and its size in bytes.
     External(String, u64),
 }
 
@@ -28,18 +28,19 @@ pub enum DeploymentLogMarker {
     DeploymentChanges,
     /// Rendering of a role started.
     RoleStart,
-    /// The commands of the named render file started.
+    /// The commands of a render file (`*.render.yaml`) started. The string is the name of that file.
     ActionStart(String),
-    /// The commands of the named render file finished, or one of them failed.
+    /// The commands of a render file (`*.render.yaml`) finished, or one of them failed. The string is the
+    /// name of that file.
     ActionFinish(String),
     /// Rendering of a role failed. In the log, this marker is followed by the error message and then by a
     /// `RoleFinish` marker.
     RoleError,
     /// Rendering of a role finished, successfully or not.
     RoleFinish,
-    /// All roles of a deployment were processed.
+    /// All roles (applications) in a deployment, which is one batch of renders, were processed.
     DeploymentFinish,
-    /// A record of the current size of an external log.
+    /// The current size of another program's log file was recorded.
     ExternalLog,
 }
 
@@ -81,7 +82,8 @@ pub fn format_index_record(
     line
 }
 
-/// Formats the marker line for a text log. `role` is empty for logs that do not belong to a role.
+/// Formats the line that marks an event in a text log. `role` is the name of the application, or empty for a
+/// log that does not belong to an application.
 pub fn format_marker_line(
     at: UtcDateTime,
     deployment: &str,

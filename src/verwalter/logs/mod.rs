@@ -40,8 +40,7 @@ use crate::sys::time::UnixTime;
 
 pub use retention::LogRetentionLimits;
 
-/// The placeholder that replaces the name of a log file (segment) when there is no log directory, as in a dry
-/// run.
+/// The placeholder that is used as the log file name when there is no log directory, as in a dry run.
 const DRY_RUN_SEGMENT: &str = "dry-run";
 
 /// A handle for writing deployment logs and their index.
@@ -59,10 +58,12 @@ enum FallbackLogSink {
     Discard,
 }
 
-/// The identifier of a text log.
+/// Identifies one of the text logs: the global log, the log of schedule changes, or the log of one role
+/// (application).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeploymentLogStream {
-    /// The log of deployments as a whole.
+    /// The global log, which records the start and end of each deployment, schedule hashes and scheduler
+    /// output.
     Global,
     /// The log of changes reported by the scheduler.
     Changes,
@@ -71,7 +72,7 @@ pub enum DeploymentLogStream {
 }
 
 impl DeploymentLogStream {
-    /// Returns the name of the stream's subdirectory.
+    /// Returns the name of the subdirectory that holds the files of this log.
     fn dir_name(&self) -> &str {
         match self {
             DeploymentLogStream::Global => ".global",
@@ -81,7 +82,7 @@ impl DeploymentLogStream {
     }
 }
 
-/// An open segment of a text log.
+/// An open file of a text log. A log consists of several files, because it is rotated.
 #[derive(Debug)]
 pub struct DeploymentLogFile {
     stream: DeploymentLogStream,
@@ -203,7 +204,8 @@ impl DeploymentLogWriter {
         })
     }
 
-    /// Writes a marker line to `log` and adds an index record that points to that line.
+    /// Writes a line for the event `marker` to `log`, and adds a record that points to this line to the log
+    /// index.
     pub fn write_marker(
         &self,
         log: &mut DeploymentLogFile,
@@ -238,7 +240,8 @@ impl DeploymentLogWriter {
         self.append_index_record(deployment, &position, &DeploymentLogMarker::DeploymentChanges)
     }
 
-    /// Appends a record to the index.
+    /// Appends a record of the event `marker` to the log index. `pointer` is the position of the event in a
+    /// text log.
     pub fn append_index_record(
         &self,
         deployment: &str,
@@ -263,8 +266,9 @@ impl DeploymentLogWriter {
         try_lock_file(File::from(dir), true)
     }
 
-    /// Removes files that exceed the age limit, then the oldest files until the total size is within the size
-    /// limit. The size limit never removes a current segment. Returns the number of removed files.
+    /// Removes the log files that exceed the age limit. Then removes the oldest files until the total size is
+    /// within the size limit. The file that a log currently writes to is never removed because of the size
+    /// limit. Returns the number of removed files.
     pub fn expire(&self, limits: &LogRetentionLimits) -> io::Result<usize> {
         match &self.root {
             Some(root) => retention::expire(root, limits, UnixTime::now()),
@@ -274,8 +278,8 @@ impl DeploymentLogWriter {
 }
 
 impl FallbackLogSink {
-    /// Opens the sink. Standard output is unbuffered, so that writes stay in order with the output of child
-    /// processes.
+    /// Opens the destination for log output that is used when there is no log directory. Standard output is
+    /// unbuffered, so that writes stay in order with the output of child processes.
     fn file(self) -> io::Result<File> {
         match self {
             FallbackLogSink::Stdout => io::stdout().as_fd().try_clone_to_owned().map(File::from),

@@ -20,8 +20,8 @@ pub enum RequestedLogStream<'a> {
     Role(&'a str),
 }
 
-/// Opens one file of a deployment log for reading. `name` is `latest`, a file name, or only the timestamp in
-/// a file name, which is the form that index records use.
+/// Opens one file of a deployment log for reading. `name` can be `latest`, a full file name, or only the
+/// timestamp part of a file name. Records in the log index use the timestamp form.
 ///
 /// Fails with `NotFound` if the file is missing, if `name` is not a valid log file name, or if the file is a
 /// symlink.

@@ -61,8 +61,8 @@ pub fn expire(root: &ConfinedRootDir, limits: &LogRetentionLimits, now: UnixTime
     Ok(removed)
 }
 
-/// Removes the `latest` symlink of an inactive stream, such as that of a deleted role. Also removes the
-/// stream's directory if it is empty.
+/// Removes the `latest` symlink of a log that is no longer written, such as the log of a deleted application.
+/// Also removes the log's directory if it is empty.
 fn remove_inactive_stream(root: &ConfinedRootDir, path: &str) -> io::Result<()> {
     let dir = path.rsplit_once('/').map_or(path, |(dir, _)| dir);
     root.unlink(format!("{dir}/{}", segment::LATEST_LINK))?;

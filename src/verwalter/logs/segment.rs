@@ -1,4 +1,4 @@
-//! Log segments: the files of a log stream, and the `latest` symlink that points to the current file.
+//! Manages the files (segments) of a rotated log, and the `latest` symlink that points to the current file.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -13,12 +13,12 @@ use crate::sys::path::ConfinedRootDir;
 
 /// The size at which a text log is rotated.
 pub const MAX_SEGMENT_BYTES: u64 = 10 << 20;
-/// The name of the symlink to the current segment.
+/// The name of the symlink that points to the current file of a log.
 pub const LATEST_LINK: &str = "latest";
-/// The name of the directory that contains the index.
+/// The name of the directory that contains the index of the deployment logs.
 pub const INDEX_DIR: &str = ".index";
 
-/// Extracts the timestamp from a segment name of the form `log.TIMESTAMP.txt` or `index.TIMESTAMP.json`.
+/// Extracts the timestamp from a log file name of the form `log.TIMESTAMP.txt` or `index.TIMESTAMP.json`.
 pub fn parse_timestamp(name: &str) -> Option<&str> {
     let text = name.strip_prefix("log.").and_then(|n| n.strip_suffix(".txt"));
     let index = name.strip_prefix("index.").and_then(|n| n.strip_suffix(".json"));
@@ -28,15 +28,15 @@ pub fn parse_timestamp(name: &str) -> Option<&str> {
     timestamp.bytes().all(|b| b.is_ascii_digit()).then_some(timestamp)
 }
 
-/// Returns the file name of the current segment in `dir`.
+/// Returns the name of the current log file in `dir`.
 pub fn latest_name(root: &ConfinedRootDir, dir: &str) -> Option<String> {
     let name = root.read_link(format!("{dir}/{LATEST_LINK}")).ok()?;
     let name = name.to_str()?;
     parse_timestamp(name).map(|_| name.to_string())
 }
 
-/// Opens the current text segment in `dir` and returns its timestamp and the file. Creates a new segment if
-/// there is none or the current one has reached `max_bytes`.
+/// Opens the current text log file in `dir`, and returns the timestamp from its name together with the file.
+/// Creates a new file if there is none or the current one has reached `max_bytes`.
 pub fn open_text_segment(
     root: &ConfinedRootDir,
     dir: &str,
@@ -57,7 +57,7 @@ pub fn open_text_segment(
     Ok((timestamp, file))
 }
 
-/// Opens the index segment for the day of `at`.
+/// Opens the log index file for the day of `at`.
 pub fn open_index_segment(root: &ConfinedRootDir, at: UtcDateTime) -> io::Result<File> {
     let name = format!("index.{:04}{:02}{:02}.json", at.year, at.month, at.day);
     match latest_name(root, INDEX_DIR) {
@@ -74,7 +74,7 @@ fn create_segment(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<F
     Ok(file)
 }
 
-/// Opens a segment for appending. Symlinks are not followed, because the owner of the directory may be less
+/// Opens a log file for appending. Symlinks are not followed, because the owner of the directory may be less
 /// privileged than this process.
 fn open_for_append(root: &ConfinedRootDir, dir: &str, name: &str) -> io::Result<File> {
     let flags = OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;

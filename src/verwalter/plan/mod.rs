@@ -82,8 +82,8 @@ fn add_actions(state: &mut Value, actions: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Replaces the runtime metadata in the scheduler input with the metadata in the configuration directory, if
-/// there is any. The leader would read the same metadata from the same files.
+/// Replaces the application metadata in the scheduler input `state` with the metadata from the `runtime/`
+/// directory in `config`, if there is any. The leader would read the same metadata from the same files.
 fn load_runtime_metadata(state: &mut Value, config: &Path) {
     let root = runtime::open(config);
     if matches!(root, Ok(None)) {
@@ -115,7 +115,8 @@ fn summary(role_changes: &[ScheduledRoleChange]) -> String {
     }
 }
 
-/// Returns the active schedule from the scheduler input `state`. It is the newest entry of `parents`.
+/// Returns the active schedule from the scheduler input `state`. This is the newest entry of `parents`, the
+/// input's list of previous schedules.
 fn active_schedule(state: &Value) -> Map<String, Value> {
     let parent = state.get("parents").and_then(|parents| parents.get(0));
     parent.and_then(Value::as_object).cloned().unwrap_or_default()

@@ -1,17 +1,17 @@
 //! Exit codes of `verwalter_render`.
 
-/// The variables or the `sandbox/` configuration directory are invalid, or another process kept rendering the
-/// same role for too long.
+/// The exit code for invalid template variables or an invalid `sandbox/` configuration directory. It is also
+/// used if another process keeps rendering the same role (application) for too long.
 pub const INVALID_ARGUMENTS: i32 = 3;
-/// The variables do not name a template directory.
+/// The exit code for the case that the template variables do not specify a template directory.
 pub const NO_TEMPLATE: i32 = 4;
-/// The daemon and the renderer have different versions.
+/// The exit code for the case that the verwalter daemon and `verwalter_render` have different versions.
 pub const VERSION_MISMATCH: i32 = 5;
-/// A template or render file is invalid.
+/// The exit code for an invalid template or render file (`*.render.yaml`).
 pub const INVALID_TEMPLATES: i32 = 10;
-/// A command of a render file failed.
+/// The exit code for a failed command in a render file (`*.render.yaml`).
 pub const COMMAND_FAILED: i32 = 20;
-/// The log directory is missing, or temporary files cannot be written.
+/// The exit code for a missing log directory, or for temporary files that cannot be written.
 pub const DIRECTORY_UNAVAILABLE: i32 = 81;
 
 /// Exit codes and their descriptions, for the manual page and the daemon's log.

@@ -18,7 +18,7 @@ const MAX_INPUT_BYTES: u64 = 256 << 20;
 /// The default timeout for all commands of a role combined.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The validated variables and arguments for rendering one role.
+/// The validated variables and arguments for rendering the templates of one role (application).
 #[derive(Debug)]
 pub struct RoleRenderParams {
     /// The template variables.
@@ -27,13 +27,15 @@ pub struct RoleRenderParams {
     pub role: String,
     /// The ID that identifies this deployment in the logs.
     pub deployment_id: String,
-    /// The directory that contains the templates and render files.
+    /// The directory that contains the templates and the render files (`*.render.yaml`), which list the
+    /// commands to run.
     pub template_dir: PathBuf,
     /// The configuration directory, from `--config-dir`.
     pub config_dir: PathBuf,
     /// The log directory, from `--log-dir`.
     pub log_dir: PathBuf,
-    /// True with `--check-dir`, which reads only the given template directory.
+    /// True if `--check-dir` was given. The program then reads only the template directory that this option
+    /// names.
     pub is_check: bool,
     /// True if commands are printed instead of run.
     pub dry_run: bool,
@@ -171,9 +173,9 @@ fn find_template_dir(
     let template = variables.get("template").and_then(Value::as_str);
     match template.and_then(|template| normalize_relative(Path::new(template))) {
         Some(relative_dir) => {
-            // A new configuration that removes a role may also remove the role's templates, which are needed
-            // to render the removal. A configuration deployment therefore keeps the replaced templates in
-            // `.templates.former`.
+            // Removing a role (application) from a node requires its templates, but the new configuration may
+            // have deleted them. A configuration deployment therefore keeps the previous templates in
+            // `.templates.former`. Look in both directories.
             let [current, former] =
                 ["templates", ".templates.former"].map(|dir| config.join(dir).join(&relative_dir));
             let is_template_removed = is_removal && !current.exists() && former.is_dir();

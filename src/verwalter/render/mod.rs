@@ -1,5 +1,5 @@
-//! The `verwalter_render` command, which renders the templates of one role and runs the commands in its
-//! render files.
+//! The `verwalter_render` command, which renders the templates of one role (application) and runs the
+//! commands in its render files (`*.render.yaml`).
 //!
 //! The `input` module reads variables and arguments, `prepare` validates templates and render files, and
 //! `run` applies the changes to the node. A failure before `run` leaves the node unchanged, which the exit
@@ -36,7 +36,8 @@ use crate::sys::fs::{try_lock_file, FileLock, LockedTempDir};
 
 /// The renderer's version, in the format of the `verwalter_version` template variable.
 pub const VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
-/// The template variable that lists the role's `once` daemons on this node.
+/// The template variable that lists an application's singleton (`once`) daemons on this node. Such a daemon
+/// must never run on two nodes at the same time.
 pub const ONCE_DAEMONS: &str = "once_daemons";
 /// The maximum time to wait for another process to finish rendering the same role.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -99,8 +100,9 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?;
     let logs = match input.dry_run {
         true => Ok(DeploymentLogWriter::stdout()),
-        // `--report` means that the daemon started this render. The daemon has checked the log directory at
-        // its startup, so a directory that has disappeared since then must not prevent the render.
+        // The `--report` option means that the verwalter daemon started this process. The daemon checked the
+        // log directory when it started. If the directory has disappeared since then, render without logs
+        // instead of failing.
         false if parsed.has(VerwalterRenderFlag::Report) => Ok(DeploymentLogWriter::open(&input.log_dir)
             .unwrap_or_else(|e| {
                 run::warn_log_unwritable(&e);
@@ -139,8 +141,8 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     session.write_templates(&jobs)?;
     session.run(&jobs)?;
     if parsed.has(VerwalterRenderFlag::Report) && !input.dry_run {
-        // The role is already applied, so a failure to print the report is not fatal. The daemon just cannot
-        // detect later changes to the role's files.
+        // The role (application) is already applied, so a failure to print the list of written files is not
+        // fatal. The only consequence is that the daemon cannot detect later changes to those files.
         report::print(session.written_files).unwrap_or_else(|e| {
             print_stderr(&format!(
                 "warning: cannot print the report: {e}; the role was applied, but later changes to its \

@@ -1,5 +1,5 @@
-//! Renders templates and validates render files and their commands, so that errors are found before any
-//! command runs.
+//! Renders templates, and validates the render files (`*.render.yaml`) and their commands. Errors are thereby
+//! found before any command runs.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -11,7 +11,7 @@ use super::commands::{files, PreparedRenderCommand};
 use super::render_file::{RenderCommandPlaceholders, RenderFileConfig};
 use crate::verwalter::template::{directory, TemplateDirRenderer};
 
-/// The rendered templates and the commands of one render file.
+/// The rendered templates and the commands of one render file (`*.render.yaml`).
 #[derive(Debug)]
 pub struct RenderFileJob {
     /// The path of the render file, relative to the template directory.
@@ -20,9 +20,11 @@ pub struct RenderFileJob {
     pub rendered_templates: Vec<RenderedTemplate>,
     /// The commands to run, in order.
     pub steps: Vec<PreparedRenderCommand>,
-    /// Files that external commands write, in addition to the destinations of `!Copy` and `!SplitText`.
+    /// The files that the render file's external programs write. The destinations of `!Copy` and `!SplitText`
+    /// commands are tracked separately.
     pub targets: Vec<String>,
-    /// True if the role is rendered again when a target file is modified externally.
+    /// True if the templates are rendered and applied again when another program modifies one of the written
+    /// files.
     pub correct_drift: bool,
 }
 
@@ -94,8 +96,8 @@ fn is_render_file(name: &str) -> bool {
     name.ends_with(".render.yaml") || name.ends_with(".render.yml")
 }
 
-/// Builds the job for one render file. Fails on the first template that cannot be rendered or the first
-/// invalid command.
+/// Renders the templates and prepares the commands of one render file (`*.render.yaml`). Fails on the first
+/// template that cannot be rendered or the first invalid command.
 fn build_job(
     file: &str,
     render_file: &RenderFileConfig,
@@ -130,8 +132,8 @@ fn build_job(
     })
 }
 
-/// Tries the `!SplitText` commands in `step` on the rendered templates without writing any files. An error is
-/// thereby reported before anything on the node is changed.
+/// Performs a dry run of the `!SplitText` commands in `step`, using the rendered templates `texts`. An error
+/// is thereby reported before anything on the node is changed.
 fn validate_split_steps(step: &PreparedRenderCommand, texts: &[RenderedTemplate]) -> Result<(), String> {
     match step {
         PreparedRenderCommand::Split {

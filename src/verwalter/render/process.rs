@@ -1,7 +1,7 @@
-//! Runs the external programs of render commands.
+//! Runs the external programs that the commands in render files (`*.render.yaml`) specify.
 //!
-//! Each program runs in its own process group without standard input. It is terminated on timeout or when the
-//! renderer receives a termination signal.
+//! Each program runs in its own process group without standard input. The program is terminated on timeout,
+//! or when `verwalter_render` receives a termination signal.
 
 use std::env;
 use std::ffi::OsString;
@@ -62,7 +62,8 @@ impl RenderCommandRunner {
             crate::tell!("{}: {error}", program.display());
             process::exit_now(127);
         };
-        // Both parent and child set the process group, so that it exists regardless of which runs first.
+        // Both the parent and the child set the child's process group, so that the group exists regardless of
+        // which process runs first.
         let _ = process::set_process_group(child.pid, child.pid);
         match self.wait(child.pid) {
             Ok(ChildWaitStatus::Exited(0)) => Ok(()),
@@ -75,7 +76,8 @@ impl RenderCommandRunner {
         }
     }
 
-    /// Waits for the process to exit. If the runner had to terminate the process, the error is the reason.
+    /// Waits for the process `pid` to exit. If the process had to be terminated because of a timeout or a
+    /// signal, returns an error with that reason.
     fn wait(&self, pid: i32) -> Result<ChildWaitStatus, String> {
         let mut deadline = self.deadline;
         let mut reason = None;

@@ -187,11 +187,12 @@ pub struct RenderFileConfig {
     on_remove: Option<Vec<RenderFileCommand>>,
     /// Files that the commands write. The paths may contain placeholders.
     pub targets: Vec<String>,
-    /// True if the role is rendered again when a target file is modified externally.
+    /// True if the templates are rendered and applied again when another program modifies one of the written
+    /// files.
     pub correct_drift: bool,
 }
 
-/// A command as written in a render file, with unexpanded placeholders.
+/// A command as written in a render file (`*.render.yaml`), with unexpanded placeholders.
 #[derive(Debug, Clone, Deserialize)]
 pub enum RenderFileCommand {
     /// Runs a program with arguments.
@@ -210,7 +211,7 @@ pub enum RenderFileCommand {
         /// The permissions of the destination file, as an octal string.
         mode: Option<String>,
     },
-    /// Records the current size of an external log.
+    /// Records the current size of another program's log file in the deployment log index.
     PeekLog(String),
     /// Splits a file into one file per section.
     SplitText {
@@ -225,7 +226,7 @@ pub enum RenderFileCommand {
         /// The permissions of the destination files, as an octal string.
         mode: Option<String>,
     },
-    /// Removes matching files that are not in a keep list.
+    /// Removes the files that match a pattern, except those whose names are listed in the file `keep_list`.
     CleanFiles {
         /// The glob pattern for the files to remove.
         pattern: String,
@@ -285,7 +286,8 @@ impl RenderFileConfig {
         document.decode(&RENDER_FILE_SCHEMA)
     }
 
-    /// Returns the commands for applying the role, or for removing it if `is_removal` is true.
+    /// Returns the commands that install the role (application) on the node. If `is_removal` is true, returns
+    /// the commands that remove it instead.
     pub fn commands(&self, is_removal: bool) -> &[RenderFileCommand] {
         match &self.on_remove {
             Some(commands) if is_removal => commands,
@@ -371,9 +373,9 @@ impl RenderFileCommand {
 
 /// The values of the placeholders in the commands of a render file.
 pub struct RenderCommandPlaceholders<'a> {
-    /// The value of `{{ role }}`.
+    /// The name of the role (application), which replaces the placeholder `{{ role }}`.
     pub role: &'a str,
-    /// The values of `{{ files.NAME }}`, by name.
+    /// The path of each rendered template, by name. The path replaces the placeholder `{{ files.NAME }}`.
     pub files: &'a BTreeMap<&'a str, &'a str>,
 }
 

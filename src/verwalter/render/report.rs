@@ -1,4 +1,5 @@
-//! The report of the files that a render wrote. The daemon uses it to detect drift.
+//! The list of files that `verwalter_render` has written. The daemon uses this list to detect when another
+//! program modifies the files.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +9,8 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::commands::digest;
 
-/// The state of a target file at the end of a render.
+/// The digest and permissions of a file that `verwalter_render` has written, as they were when rendering
+/// finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenderedFileFingerprint {
     /// The absolute path of the file.
@@ -19,7 +21,7 @@ pub struct RenderedFileFingerprint {
     /// The permission bits of the file.
     #[serde(default)]
     pub mode: u32,
-    /// True if the role is rendered again when this file is modified externally.
+    /// True if the templates are rendered and applied again when another program modifies this file.
     #[serde(default)]
     #[serde(rename = "corrects")]
     pub correct_drift: bool,
@@ -48,8 +50,8 @@ impl RenderedFileFingerprint {
     }
 }
 
-/// Prints the digest and mode of the `written` files as JSON, with one entry per file. The files are read
-/// only now, because a later command may have changed or removed a file after it was written.
+/// Prints the digest and mode of the `written` files as JSON, with one entry per file. The files are read in
+/// this function rather than when they are written, because a later command may change or remove a file.
 pub fn print(mut written: Vec<RenderedFileFingerprint>) -> io::Result<()> {
     written.sort_by(|a, b| (&a.path, !a.correct_drift).cmp(&(&b.path, !b.correct_drift)));
     written.dedup_by(|a, b| a.path == b.path);

@@ -1,4 +1,5 @@
-//! Applies a role to the node: writes the rendered templates, runs the commands and logs each step.
+//! Applies a role (application) to the node: writes the rendered templates, runs the commands and logs each
+//! step.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +18,7 @@ use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
 use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};
 
-/// The state of one render of a role while its commands run.
+/// The state of `verwalter_render` while it runs the commands that apply one role (application).
 pub struct RoleRenderSession<'a> {
     /// The variables and arguments of this render.
     pub input: &'a RoleRenderParams,
@@ -25,23 +26,23 @@ pub struct RoleRenderSession<'a> {
     pub logs: &'a DeploymentLogWriter,
     /// The open log file of the role.
     pub role_log: DeploymentLogFile,
-    /// The directories of external logs that `!PeekLog` may read.
+    /// The directories with log files of other programs that the `!PeekLog` command may read.
     pub external_log_dirs: ExternalLogDirs,
     pub runner: RenderCommandRunner,
     /// The last output of the program that failed.
     pub failure_output: String,
-    /// The target files that have been written so far.
+    /// The files that the commands have written to their final destinations so far.
     pub written_files: Vec<RenderedFileFingerprint>,
-    /// The digest of each directory that a `!Condition` checks for changes. The digests are taken before the
-    /// first command of the current render file runs.
+    /// The digest of each directory that a `!Condition` command checks for changes. The digests are taken
+    /// before the first command of the current render file (`*.render.yaml`) runs.
     pub initial_digests: BTreeMap<String, Option<String>>,
     /// Whether the current command is inside a `!Condition`.
     pub is_in_condition: bool,
 }
 
 impl RoleRenderSession<'_> {
-    /// Writes the rendered templates to the paths at which the commands read them. Errors have exit code 81,
-    /// and no command has run yet.
+    /// Writes the rendered templates to the temporary paths at which the commands read them. An error has
+    /// exit code 81, which indicates that no command has run yet.
     pub fn write_templates(&mut self, jobs: &[RenderFileJob]) -> Result<(), RoleRenderError> {
         for text in jobs.iter().flat_map(|job| &job.rendered_templates) {
             let arrow = format!("{:?} -> {:?}", text.source, text.path);
@@ -92,7 +93,8 @@ impl RoleRenderSession<'_> {
         Ok(())
     }
 
-    /// Records the digests of all `!Condition` directories in `job`. Fails if a directory cannot be read.
+    /// Records the digest of each directory that a `!Condition` command in `job` checks for changes. Fails if
+    /// a directory cannot be read.
     fn snapshot_condition_dirs(&mut self, job: &RenderFileJob) -> Result<(), String> {
         self.initial_digests.clear();
         for step in &job.steps {
@@ -162,8 +164,8 @@ impl RoleRenderSession<'_> {
         let text = fs::read_to_string(src).map_err(|e| format!("{src}: {e}"))?;
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
         if sections.is_empty() && !self.input.is_removal {
-            // Do not treat a file without sections as a request to remove all destination files. Such a file
-            // is more often a mistake.
+            // The source file of this `!SplitText` command has no sections. Do not treat that as a request to
+            // remove all destination files, because it is more often a mistake.
             self.log_line("No sections found; the existing files are left unchanged");
             return Ok(());
         }
@@ -208,11 +210,12 @@ impl RoleRenderSession<'_> {
         result
     }
 
-    /// Returns the comma-separated names of the role's `once` daemons, for `lithos_switch`. After a reboot,
-    /// lithos does not start these daemons until `lithos_switch` runs again.
+    /// Returns the comma-separated names of the application's singleton (`once`) daemons. The names are
+    /// passed to `lithos_switch`, the tool that installs a new process list in lithos. After a reboot, lithos
+    /// does not start these daemons until `lithos_switch` runs again.
     ///
-    /// Returns an empty list inside a `!Condition`. A conditional `lithos_switch` may not run after the
-    /// reboot, and the daemons would then never start.
+    /// Returns an empty list if the current command is inside a `!Condition`. A conditional `lithos_switch`
+    /// may not run after the reboot, and the daemons would then never start.
     fn once_daemons(&self) -> String {
         let daemons = self
             .input
@@ -228,7 +231,8 @@ impl RoleRenderSession<'_> {
         names.join(",")
     }
 
-    /// Records the current size of an external log. A failure is logged, but does not fail the role.
+    /// Records the current size of another program's log file in the deployment log index. A failure is
+    /// logged, but does not make the render fail.
     fn record_external_log_size(&mut self, name: &str) {
         let size = match self.external_log_dirs.open(name) {
             Ok(file) => file.metadata().map(|m| m.len()),
@@ -294,7 +298,8 @@ pub fn warn_log_unwritable(e: &io::Error) {
     ));
 }
 
-/// Writes a rendered template. The parent directories are new and private to this process.
+/// Writes a rendered template to `path`. Its parent directories are newly created and private to this
+/// process.
 fn write_text(path: &Path, text: &str) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         fs::DirBuilder::new().mode(0o700).recursive(true).create(dir)?;

@@ -1,7 +1,8 @@
-//! A cache of the last successfully read runtime metadata, which stays active while files are unreadable.
+//! Caches the application metadata that was last read successfully from the `runtime/` directory. The cached
+//! values stay in use while files are unreadable.
 //!
-//! A syntax error, or a deployment that replaces a directory, must not look like the removal of an
-//! application.
+//! Without the cache, a syntax error or a deployment that replaces a directory would look like the removal of
+//! an application.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +18,7 @@ use crate::sys::time::UnixTime;
 /// The time for which a directory must be missing before it counts as removed.
 pub const REMOVAL_DELAY: Duration = Duration::from_secs(30);
 
-/// The runtime metadata tree and the directories that it was read from.
+/// The application metadata from the `runtime/` directory, and the subdirectories that it was read from.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuntimeMetadataCache {
@@ -36,7 +37,8 @@ impl RuntimeMetadataCache {
         RuntimeMetadataCache { tree, dirs }
     }
 
-    /// Returns the value of the file or directory at the key path `keys`.
+    /// Returns the cached metadata of a file or directory. `keys` are the components of its path, without
+    /// file extensions.
     pub fn get(&self, keys: &[String]) -> Option<&Value> {
         let (last, parents) = keys.split_last()?;
         let mut current = &self.tree;
@@ -46,7 +48,8 @@ impl RuntimeMetadataCache {
         current.get(last)
     }
 
-    /// Returns true if the parent directory of `keys` is known to contain files.
+    /// Returns true if the cache lists the directory that contains the file at the path `keys`, which means
+    /// that this directory has held metadata files.
     pub(super) fn has_parent_dir(&self, keys: &[String]) -> bool {
         let dir = keys.split_last().map(|(_, parents)| parents.join("/"));
         dir.is_some_and(|dir| self.dirs.contains_key(&dir))
@@ -61,7 +64,7 @@ impl RuntimeMetadataCache {
     }
 
     /// Marks the unreadable directory at the path `keys` as present, so that it does not count as removed.
-    /// Does the same for its subdirectories that `previous` lists.
+    /// Also marks the subdirectories that the `previous` cache lists for it.
     pub(super) fn mark_subtree_present(&mut self, previous: &RuntimeMetadataCache, keys: &[String]) {
         let dir = keys.join("/");
         let descendants = previous.dirs.keys().filter(|name| is_within(name, &dir));

@@ -1,8 +1,8 @@
 //! Runtime metadata: the descriptions of application versions that build tools write for the scheduler.
 //!
-//! The files under `runtime/` form one tree of nested objects, keyed by path. For example,
-//! `shop/v1.5/daemons.yaml` becomes `daemons` in `v1.5` in `shop`. An unreadable file is reported and keeps
-//! its cached value. The metadata is read in the scheduler's worker process, which has time and memory
+//! The files under `runtime/` form one tree of nested objects, keyed by path. For example, the content of
+//! `shop/v1.5/daemons.yaml` is stored at `["shop"]["v1.5"]["daemons"]`. An unreadable file is reported and
+//! keeps its cached value. The metadata is read in the scheduler's worker process, which has time and memory
 //! limits.
 
 pub mod cache;
@@ -22,8 +22,8 @@ use crate::config::guard::MAX_FILE_BYTES;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 
-/// The supported file extensions and their parsers. These extensions are stripped from keys, as is the `.d`
-/// suffix of a directory.
+/// The supported extensions of metadata files, and their parsers. When a file name is turned into a key of
+/// the metadata tree, its extension is removed. The `.d` suffix of a directory name is removed too.
 const FORMATS: &[(&str, MetadataFileParser)] = &[
     (".yaml", yaml::parse_with_warning),
     (".yml", yaml::parse_with_warning),
@@ -35,7 +35,8 @@ const FORMATS: &[(&str, MetadataFileParser)] = &[
 /// the position is known.
 type MetadataFileParser = fn(&str) -> Result<(Value, Option<String>), String>;
 
-/// The result of reading the runtime metadata, including any errors and warnings.
+/// The result of reading the application metadata in the `runtime/` directory, including any errors and
+/// warnings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LoadedRuntimeMetadata {
     /// The metadata tree, in the form that is cached for the next scan.
@@ -44,8 +45,8 @@ pub struct LoadedRuntimeMetadata {
     pub problems: Vec<String>,
     /// One warning for each file that was parsed, but possibly not as its author intended.
     pub warnings: Vec<String>,
-    /// The files that are unreadable and have no cached value on this node, so their content is unknown. Each
-    /// file is given as its path of keys in the metadata tree.
+    /// The metadata files whose content is unknown, because they are unreadable and this node has no cached
+    /// value for them. Each file is given as the components of its path, without file extensions.
     pub unread: Vec<Vec<String>>,
 }
 
@@ -143,7 +144,8 @@ impl LoadedRuntimeMetadata {
             .push(format!("runtime{slash}{path}:{reason}{suffix}"));
     }
 
-    /// Restores the previous value at `keys`. Returns true if there was such a value.
+    /// Copies the cached value of the file or directory at the path `keys` from `previous` into the new
+    /// metadata. Returns true if there was a cached value.
     fn keep_previous(&mut self, previous: &RuntimeMetadataCache, keys: &[String]) -> bool {
         if keys.is_empty() && !previous.tree.is_empty() {
             self.cache.tree.clone_from(&previous.tree);
@@ -152,9 +154,10 @@ impl LoadedRuntimeMetadata {
         let value = previous.get(keys);
         match value {
             Some(value) => cache::insert(&mut self.cache.tree, keys, value.clone()),
-            // An unreadable file without a cached value in a known directory is new, so no role depends on it
-            // yet. This does not hold for the files of an application version, because the version may have
-            // been added while this node was down.
+            // The file is unreadable and has no cached value. If its directory was read before, the file is
+            // new and no application depends on it yet, so it can be ignored. The exception is a file that
+            // describes an application version, because the version may have been added while this node was
+            // down.
             None if previous.has_parent_dir(keys) && !keys.iter().any(|key| is_version(key)) => {}
             None => self.unread.push(keys.to_vec()),
         }
@@ -162,8 +165,8 @@ impl LoadedRuntimeMetadata {
     }
 }
 
-/// Returns true if `key` names a version. As in the Lua toolbox, a version name starts with `v` followed by a
-/// digit.
+/// Returns true if `key` names an application version. A version name starts with `v` followed by a digit.
+/// The scheduler's built-in Lua library uses the same rule.
 pub fn is_version(key: &str) -> bool {
     let digit = key.strip_prefix('v').and_then(|rest| rest.chars().next());
     digit.is_some_and(|first| first.is_ascii_digit())
@@ -216,7 +219,8 @@ fn missing_file_error(root: &ConfinedRootDir, path: &Path) -> Result<String, Str
     }
 }
 
-/// Converts a path to metadata keys by stripping the extension from each component.
+/// Converts the path of a metadata file to its list of keys in the metadata tree, by removing the extension
+/// from each path component.
 fn path_to_keys(path: &Path) -> Vec<String> {
     let extensions = || FORMATS.iter().map(|(extension, _)| *extension).chain([".d"]);
     path.iter()

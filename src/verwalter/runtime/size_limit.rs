@@ -1,5 +1,5 @@
-//! Enforces the limit on the total size of runtime metadata. If the limit is exceeded, files of the largest
-//! applications are skipped.
+//! Enforces the limit on the total size of the application metadata in the `runtime/` directory. If the limit
+//! is exceeded, files of the applications with the most metadata are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -26,13 +26,14 @@ pub struct OverLimitMetadataFiles<'a> {
 #[derive(Default)]
 struct ApplicationMetadataFiles<'a> {
     size: u64,
-    /// The application's files, as tuples of (is new, modification time, path, size). Files that an earlier
-    /// scan has read sort before new files. Within each group, older files sort first.
+    /// The application's metadata files, as tuples of (is new, modification time, path, size). A file is new
+    /// if no earlier scan has read it. New files sort last. Apart from that, older files sort first.
     files: BTreeSet<(bool, i64, &'a Path, u64)>,
 }
 
-/// Selects the metadata files to skip so that the rest fit within `MAX_TOTAL_BYTES`. Smaller applications get
-/// their share of the limit first. Within an application, older files take priority.
+/// Selects the metadata files to skip so that the remaining files fit within `MAX_TOTAL_BYTES`. Applications
+/// with less metadata get their share of the limit first. Within an application, older files are kept in
+/// preference to newer ones.
 pub fn find_over_limit_files<'a>(
     root: &ConfinedRootDir,
     paths: &[&'a Path],

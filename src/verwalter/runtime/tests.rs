@@ -1,4 +1,5 @@
-//! Tests that runtime metadata has the same values, key paths and ignored files as in the original verwalter.
+//! Tests that the metadata in the `runtime/` directory is read as in the original verwalter project: with the
+//! same values, the same keys and the same ignored files.
 
 use super::*;
 use crate::sys::fs::tests::TestTempDir;
@@ -206,7 +207,8 @@ fn unreadable_file_keeps_cached_value() {
         assert_eq!(broken.unread.len(), 0);
         previous = broken.cache;
     }
-    // New files that were never valid have no cached value.
+    // Add new files with syntax errors. They have never been parsed successfully, so they have no cached
+    // value.
     fs::write(t.0.join("shop/notes.yaml"), "[").unwrap();
     fs::write(t.0.join("shop/v2.yaml"), "[").unwrap();
     let new = read_with_cache(&t, &previous, 0);
@@ -216,7 +218,7 @@ fn unreadable_file_keeps_cached_value() {
     );
     fs::remove_file(t.0.join("shop/notes.yaml")).unwrap();
     fs::remove_file(t.0.join("shop/v2.yaml")).unwrap();
-    // A node without a cache has never read these files.
+    // Simulate a node with an empty cache, which has never read the metadata files that are now broken.
     let fresh = read_with_cache(&t, &RuntimeMetadataCache::default(), 0);
     assert_eq!(
         fresh.unread,
@@ -263,7 +265,8 @@ fn missing_directory_counts_as_removed_after_delay() {
         json!({"shop": {"v1": 1}, "site": {"v1": 1}})
     );
     assert_eq!(removed.problems.len(), 0);
-    // A single removed file takes effect immediately. Removing the whole tree is delayed.
+    // The removal of a single metadata file takes effect immediately. The removal of the whole directory tree
+    // takes effect only after a delay.
     fs::remove_file(t.0.join("shop/v1.yaml")).unwrap();
     fs::write(t.0.join("shop/v3.yaml"), "3").unwrap();
     let replaced = read_with_cache(&t, &removed.cache, 40_000);

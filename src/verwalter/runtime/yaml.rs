@@ -1,8 +1,8 @@
 //! Converts YAML 1.2, as written by build tools, to JSON values.
 //!
-//! The limits of [`crate::config::guard`] on size, depth and number of values apply after aliases are
-//! expanded. The guard itself is not used here, because it enforces the YAML dialect of the configuration
-//! parser.
+//! The limits on size, depth and number of values that [`crate::config::guard`] defines apply after aliases
+//! are expanded. The checking code of that module is not used here, because it also enforces the restricted
+//! YAML dialect of configuration files.
 
 use std::collections::HashMap;
 
@@ -13,11 +13,11 @@ use yaml_rust2::scanner::{Marker, TScalarStyle};
 use crate::config::guard::{MAX_DEPTH, MAX_NODES};
 use crate::verwalter::schedule::canonical;
 
-/// The number of bytes in a string that count as one additional value towards `MAX_NODES`, the limit on the
-/// number of values in a document.
+/// `MAX_NODES` limits the number of values in a YAML document. A string counts as one value, plus one more
+/// value for each `BYTES_PER_NODE` bytes of its length.
 const BYTES_PER_NODE: usize = 64;
 
-/// Parses YAML and discards the warning. Used for tests and fuzzing.
+/// Parses a YAML document and discards any warning about duplicate keys. Used for tests and fuzzing.
 #[cfg(any(test, feature = "internals"))]
 pub fn read(text: &str) -> Result<Value, String> {
     parse_with_warning(text).map(|(value, _)| value)
@@ -55,28 +55,29 @@ fn format_with_position(at: &Marker, message: &str) -> String {
 /// A YAML sequence or mapping whose end has not been parsed yet.
 struct UnfinishedYamlCollection {
     anchor: usize,
-    /// The combined weight of the values inside this collection. A value's weight is the amount that it
-    /// counts towards the document size limit, `MAX_NODES`.
+    /// The size of this collection's contents, as a number of values. A long string counts as several values.
+    /// The size is checked against the document size limit, `MAX_NODES`.
     weight: usize,
     items: YamlCollectionItems,
 }
 
 enum YamlCollectionItems {
     List(Vec<Value>),
-    /// The entries so far, and the key that is waiting for its value.
+    /// The entries of a YAML mapping that have been parsed so far, and a key whose value has not been parsed
+    /// yet.
     Mapping(Map<String, Value>, Option<String>),
 }
 
 #[derive(Default)]
 struct YamlToJsonBuilder {
     open: Vec<UnfinishedYamlCollection>,
-    /// The values that have a YAML anchor, by anchor ID. Each value is paired with the amount that it counts
-    /// towards the document size limit.
+    /// The values that have a YAML anchor, by anchor ID. Each value is paired with its size, as a number of
+    /// nested values. The size is added to the document size each time an alias refers to the anchor.
     anchors: HashMap<usize, (Value, usize)>,
-    /// The amount that all values parsed so far count towards the document size limit. An alias counts as
-    /// much as the value that it refers to.
+    /// The size of the document parsed so far, as a number of values. A long string counts as several values,
+    /// and an alias has the size of the value that it refers to. The total must not exceed `MAX_NODES`.
     total_weight: usize,
-    /// The key that was just parsed, if the mapping already contains it.
+    /// The mapping key that was just parsed, if it is a duplicate of an earlier key in the same mapping.
     duplicate_key: Option<String>,
     result: Value,
 }
@@ -86,7 +87,8 @@ impl YamlToJsonBuilder {
         match handle_event {
             Event::Scalar(text, style, anchor, tag) => {
                 let weight = 1 + text.len() / BYTES_PER_NODE;
-                // Keys always become strings, so keep the spelling of keywords such as `TRUE` and `Null`.
+                // Mapping keys always become strings. If a key is a YAML keyword such as `TRUE` or `Null`,
+                // keep its original spelling.
                 let is_keyword = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
                 let value = if is_keyword && self.expects_key() {
                     Value::String(text)
@@ -147,8 +149,8 @@ impl YamlToJsonBuilder {
             YamlCollectionItems::List(items) => Value::Array(items),
             YamlCollectionItems::Mapping(items, _) => Value::Object(items),
         };
-        // The items of the collection already count towards the size limit, so add only 1 for the collection
-        // itself.
+        // The items of the sequence or mapping were already added to the document size when they were parsed.
+        // Add only 1 for the collection itself.
         self.add_weight(1)?;
         self.store_anchor(&value, open.weight + 1, open.anchor);
         self.push_value(value, open.weight + 1)
@@ -178,7 +180,8 @@ impl YamlToJsonBuilder {
         }
     }
 
-    /// Adds `value` to the innermost open collection, or makes it the result if no collection is open.
+    /// Adds `value` to the innermost YAML sequence or mapping that is still being parsed. If there is none,
+    /// `value` becomes the result of the whole document.
     fn push_value(&mut self, value: Value, weight: usize) -> Result<(), String> {
         let Some(open) = self.open.last_mut() else {
             self.result = value;

@@ -16,7 +16,8 @@ use crate::sys::fs::replace;
 
 /// The file name suffix of every backup.
 const BACKUP_SUFFIX: &str = ".json.gz";
-/// The name prefix of each backup series, and the number of backups to retain in that series.
+/// The name prefix of each kind of backup (hourly, daily and weekly), and the number of backups of that kind
+/// to retain.
 const BACKUP_SERIES: [(&str, usize); 3] = [("hourly-", 36), ("daily-", 14), ("weekly-", 12)];
 
 /// Creates any missing backups for the current hour, day and week, and removes expired ones. If no backup is
@@ -65,8 +66,8 @@ pub fn rotate(storage: &Path, schedule: &ClusterSchedule, now: UtcDateTime) -> R
     Ok(())
 }
 
-/// Returns the sorted names of all backups without their suffix. Within each series, the oldest backup comes
-/// first.
+/// Returns the sorted names of all schedule backups, without the file name suffix. Among the backups of one
+/// kind (hourly, daily or weekly), the oldest comes first.
 pub fn names(storage: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory(storage))
         .into_iter()
@@ -81,8 +82,8 @@ pub fn names(storage: &Path) -> Vec<String> {
     names
 }
 
-/// Returns the path of the backup `name`. The file contains a gzipped schedule with its timestamp, hash and
-/// origin. Returns `None` if `name` is not a valid backup name.
+/// Returns the path of the backup `name`. The file contains a gzipped schedule with its timestamp, its hash
+/// and the ID of the leader that computed it. Returns `None` if `name` is not a valid backup name.
 pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
     let valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     valid.then(|| directory(storage).join(format!("{name}{BACKUP_SUFFIX}")))

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::verwalter::roles;
 
-/// The kind of change to a role on a node.
+/// The way in which a new schedule changes a role (application) on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleChangeKind {
@@ -31,7 +31,7 @@ pub struct RoleVariableChange {
     pub after: Value,
 }
 
-/// A role on a node that a new schedule would render differently.
+/// A change to a role (application) on one node between two schedules.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduledRoleChange {
     /// The hostname of the node.
@@ -45,8 +45,9 @@ pub struct ScheduledRoleChange {
     pub variables: Vec<RoleVariableChange>,
 }
 
-/// Returns all differences between two schedules, sorted by node and role. Variables are compared after
-/// merging, as templates see them.
+/// Returns all differences between two schedules, sorted by node and role (application). Global, per-node and
+/// per-role variables are merged before the comparison, so the result shows the values that templates
+/// receive.
 pub fn diff_schedules(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<ScheduledRoleChange> {
     let nodes = |data: &Map<String, Value>| -> BTreeSet<String> {
         let nodes = data.get("nodes").and_then(Value::as_object);
@@ -152,8 +153,8 @@ pub fn format_changes(changes: &[ScheduledRoleChange]) -> String {
     text
 }
 
-/// Replaces control characters with `?`. Names can come from any program, and a terminal would interpret
-/// control characters.
+/// Replaces the control characters in `name` with `?`. Names in a schedule are untrusted, and a terminal
+/// would interpret control characters.
 pub fn sanitize_for_terminal(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_control() { '?' } else { c })

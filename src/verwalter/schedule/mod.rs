@@ -1,4 +1,5 @@
-//! The schedule, which is the scheduler's decision for the whole cluster, and its origin.
+//! The schedule, which is the scheduler's decision for the whole cluster, together with the leader that
+//! computed it.
 //!
 //! A schedule from a peer or from disk is used only after [`ClusterSchedule::read`] has verified it.
 
@@ -33,17 +34,19 @@ pub struct ScheduleIdentityStamp {
     pub origin: MachineId,
 }
 
-/// A cluster schedule with its stamp. The hash in the stamp always matches the data.
+/// A cluster schedule with its identifying metadata: timestamp, hash and the leader that computed it. The
+/// hash always matches the data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterSchedule {
     stamp: ScheduleIdentityStamp,
     data: Map<String, Value>,
-    /// The data as [`canonical`] JSON. It is cached because several callers need it, and serializing
-    /// megabytes would delay heartbeats too much.
+    /// The schedule's data as [`canonical`] JSON. The text is cached because several callers need it, and
+    /// serializing megabytes again would delay election heartbeats too much.
     text: String,
 }
 
-/// The format in which a schedule is sent and stored.
+/// The JSON wrapper in which a schedule is sent and stored. It holds the schedule's data, timestamp, hash and
+/// originating leader.
 #[derive(Deserialize)]
 struct ScheduleEnvelope {
     timestamp: UnixTime,
@@ -114,8 +117,8 @@ impl ClusterSchedule {
         &self.text
     }
 
-    /// Serializes the schedule with its envelope for sending to peers. The JSON is compact, and the keys of
-    /// the data are sorted.
+    /// Serializes the schedule with its timestamp, hash and originating leader, for sending to peers. The
+    /// JSON is compact, and the keys of the data are sorted.
     pub fn to_json(&self) -> String {
         let ScheduleIdentityStamp {
             timestamp,

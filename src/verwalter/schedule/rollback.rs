@@ -1,4 +1,5 @@
-//! Adjusts an earlier schedule for a rollback, so that the scheduler does not immediately roll forward again.
+//! Adjusts an earlier schedule for a rollback, so that the scheduler does not immediately deploy the newer
+//! versions again.
 
 use std::collections::BTreeSet;
 
@@ -6,24 +7,25 @@ use serde_json::{json, Map, Value};
 
 use super::rollout::{self, RoleRolloutProgress};
 
-/// The schedule key of the daemons that must never run twice: `{"ROLE/DAEMON": {on, at, …}}`.
+/// The key under which a schedule lists its singleton daemons, which must never run on two nodes at the same
+/// time. The value has the form `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE_KEY: &str = "once";
 
-/// The schedule key of the daemons that must stay on the nodes that hold their persistent data:
-/// `{"ROLE/DAEMON": {at, idle}}`.
+/// The key under which a schedule lists the daemons that must stay on the nodes that hold their persistent
+/// data. The value has the form `{"ROLE/DAEMON": {at, idle}}`.
 const PINNED_KEY: &str = "pinned";
-/// The schedule key of the rollouts that have finished but are still monitored. Such a rollout is rolled back
-/// if its instances enter a crash loop.
+/// The key under which a schedule lists the rollouts that have finished but are still monitored. Such a
+/// rollout is rolled back if its instances enter a crash loop.
 const WATCHED_KEY: &str = "watched";
-/// The schedule key of the nodes that operators have drained.
+/// The key under which a schedule lists the nodes that operators have drained.
 const DRAINED_KEY: &str = "drained";
 
 /// Returns the data of the `earlier` schedule, adjusted so that it can replace the `active` schedule in a
 /// rollback.
 ///
-/// If the rollback changes the version of a role, the version in the active schedule is marked as `failed`.
-/// Otherwise the scheduler would roll that version out again. Schedulers that use the toolbox retry a failed
-/// version only at an operator's request.
+/// If the rollback changes the version of a role (application), the version in the active schedule is marked
+/// as `failed`. Otherwise the scheduler would roll that version out again. Schedulers that use verwalter's
+/// built-in Lua library retry a failed version only at an operator's request.
 pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
     for (role, restored) in RoleRolloutProgress::all(earlier) {
@@ -74,12 +76,12 @@ fn keep_active_value(data: &mut Map<String, Value>, active: &Map<String, Value>,
     }
 }
 
-/// Edits the restored schedule `data` so that `once` daemons, which must never run twice, stay only on the
-/// nodes where the `active` schedule runs them. The scheduler moves such a daemon later, after it has exited
-/// on its current node.
+/// Edits the restored schedule `data` so that singleton (`once`) daemons stay on the nodes where the `active`
+/// schedule runs them. Such a daemon must never run on two nodes at the same time. The scheduler moves it
+/// later, after it has exited on its current node.
 ///
-/// Daemons with persistent data (pinned daemons) are treated the same way, because their earlier nodes do not
-/// have the current data.
+/// Daemons with persistent data (pinned daemons) also stay where they are, because the nodes in the earlier
+/// schedule do not have their current data.
 fn prevent_duplicate_instances(data: &mut Map<String, Value>, active: &Map<String, Value>) {
     let tables = [data.get(ONCE_KEY), active.get(ONCE_KEY), active.get(PINNED_KEY)]
         .into_iter()
@@ -151,7 +153,8 @@ mod tests {
             restored_rollout_state(halfway.clone(), at("v3")),
             with_failed("v1", "v3")
         );
-        // The rollback was meant for a different role, so this role is unchanged.
+        // Both schedules have the same version of this role (application), as when the operator rolls back
+        // because of another role. The rollout state stays unchanged.
         assert_eq!(restored_rollout_state(at("v1"), at("v1")), at("v1"));
         assert_eq!(
             restored_rollout_state(at("v1"), with_failed("v1", "v2")),

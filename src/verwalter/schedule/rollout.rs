@@ -1,7 +1,7 @@
-//! The rollout state of each role, which a schedule stores under `upgrades`.
+//! The rolling update state of each role (application), which a schedule stores under the key `upgrades`.
 //!
-//! `toolbox/upgrade.lua` advances this state. The daemon reads it to report on deployments, and
-//! rewrites it when an operator restores an earlier schedule.
+//! The built-in Lua module `toolbox/upgrade.lua` advances this state. The daemon reads the state to report on
+//! deployments, and rewrites it when an operator restores an earlier schedule.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Number, Value};
 
 use crate::verwalter::distribution::ipc::RolloutSummary;
 
-/// The schedule key of the rollout states, by role.
+/// The key under which a schedule stores the rollout state of each role (application).
 pub const KEY: &str = "upgrades";
 
 /// A map that is keyed by node name.
@@ -34,8 +34,8 @@ pub struct RoleRolloutProgress {
     /// The reason why `failed` was rolled back. For display only.
     #[serde(rename = "why", skip_serializing_if = "Option::is_none")]
     pub failure_reason: Option<String>,
-    /// Nodes that became unreachable after they received the version that was then rolled back. That version
-    /// is retried once, when all of these nodes are up again.
+    /// The nodes that became unreachable after they were updated, in a rollout that was then rolled back.
+    /// When all of these nodes are up again, the rollout is retried once.
     #[serde(rename = "missing", skip_serializing_if = "Option::is_none")]
     pub unreachable_nodes: Option<Vec<String>>,
     /// The reason why the rollout is not advancing. For display only.
@@ -74,8 +74,8 @@ pub struct RoleRolloutProgress {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub failing_since: MapByNodeName<Number>,
-    /// Nodes that still run the version of an earlier rollout, which a newer rollout replaced before it
-    /// finished.
+    /// The nodes that still run the version of an earlier, unfinished rollout. A newer rollout has superseded
+    /// that rollout.
     #[serde(
         rename = "between",
         deserialize_with = "by_node",
@@ -86,16 +86,18 @@ pub struct RoleRolloutProgress {
     /// unreachable.
     #[serde(rename = "again", skip_serializing_if = "std::ops::Not::not")]
     pub is_retry: bool,
-    /// The name of the leader, set only if the leader has no runtime metadata for the version that is being
-    /// rolled out.
+    /// The name of the leader, if the leader's `runtime/` directory has no metadata for the version that is
+    /// being rolled out. Otherwise `None`.
     #[serde(rename = "lacking", skip_serializing_if = "Option::is_none")]
     pub leader_without_version: Option<String>,
-    /// Fields of a newer release or of a custom scheduler.
+    /// The JSON fields that this struct does not define. They may come from a newer version of verwalter or
+    /// from a custom scheduler.
     #[serde(flatten)]
     pub unknown_fields: Map<String, Value>,
 }
 
-/// The version that a node received during a rollout that was later superseded.
+/// The application version that a node received during a rollout, if a newer rollout superseded that rollout
+/// before it finished.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SupersededRolloutVersion {
     /// The name of the version.
@@ -113,13 +115,14 @@ fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<M
 }
 
 impl RoleRolloutProgress {
-    /// Reads the state of `role` from the data of a schedule. Returns `None` if the role has none.
+    /// Reads the rollout state of `role` from the data of a schedule. Returns `None` if the role has no
+    /// rollout state.
     pub fn for_role(schedule: &Map<String, Value>, role: &str) -> Result<Option<Self>, String> {
         let value = schedule.get(KEY).and_then(|states| states.get(role));
         value.map(|value| Self::decode(role, value)).transpose()
     }
 
-    /// Reads the state of every role that has one.
+    /// Reads the rollout state of every role (application) for which the schedule has one.
     pub fn all(schedule: &Map<String, Value>) -> impl Iterator<Item = (&String, Result<Self, String>)> {
         let states = schedule.get(KEY).and_then(Value::as_object);
         states
@@ -136,7 +139,8 @@ impl RoleRolloutProgress {
         })
     }
 
-    /// Converts the state into the summary that image distribution uses and sends to `verwalter_ctl deploy`.
+    /// Converts the rollout state into a summary. The image distribution process uses the summary and sends
+    /// it to `verwalter_ctl deploy`.
     pub fn into_summary(self) -> RolloutSummary {
         RolloutSummary {
             from: self.from,

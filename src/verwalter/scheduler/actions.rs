@@ -5,8 +5,9 @@
 //! it is fixed. Otherwise each action is tried alone, oldest first, and an action that fails again is
 //! rejected.
 //!
-//! A bad action therefore cannot block scheduling. Actions that fail only in combination, for example because
-//! the second depends on the result of the first, succeed one after the other.
+//! A bad action therefore cannot block scheduling. Some actions fail only when they are in the same run, for
+//! example because the second depends on the result of the first. Such actions succeed when they are tried
+//! one after the other.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +19,7 @@ use crate::sys::time::UnixTime;
 pub const MAX_PENDING: usize = 1000;
 /// The maximum number of rejected actions that are retained.
 pub const MAX_REJECTED: usize = 100;
-/// The number of failed runs after which an action is rejected.
+/// The number of failed scheduler runs after which an operator action is rejected.
 const MAX_ATTEMPTS: u32 = 2;
 
 /// An operator action that was rejected because it made the scheduler fail.
@@ -40,7 +41,7 @@ enum OperatorActionBatchMode {
     All,
     /// No actions, to test whether the scheduler itself is broken.
     Empty,
-    /// Only the oldest action.
+    /// Only the oldest pending action, to test whether that action makes the scheduler fail.
     OldestOnly,
 }
 
@@ -109,7 +110,7 @@ impl SchedulerActionQueue {
     /// Records that a scheduler run with the actions in `batch` failed.
     ///
     /// Returns the action that was rejected as a result, if any, and whether another run should follow
-    /// immediately. The flag is false if the scheduler itself is broken.
+    /// immediately. No immediate run follows if the scheduler fails even without actions.
     pub fn record_failure(
         &mut self,
         batch: &BTreeMap<u64, Value>,
@@ -122,7 +123,8 @@ impl SchedulerActionQueue {
         }
         match self.mode {
             OperatorActionBatchMode::Empty => (None, false),
-            // If the batch was empty, the failure already shows that the scheduler itself is broken.
+            // If the failed run received no operator actions, the failure already shows that the scheduler
+            // itself is broken.
             OperatorActionBatchMode::All => {
                 self.mode = OperatorActionBatchMode::Empty;
                 (None, !batch.is_empty())

@@ -1,5 +1,5 @@
-//! The framing of messages between the daemon and the scheduler worker. Each frame has a length, a kind and a
-//! text payload.
+//! The framing of messages between the daemon and the scheduler worker process. Each frame has a length, a
+//! message type and a text payload.
 //!
 //! ```text
 //! u32 length of the rest, little-endian | u8 kind | text
@@ -7,8 +7,8 @@
 
 use std::io;
 
-/// The maximum payload size. It must fit the scheduler input, which includes the runtime metadata and the
-/// schedules of several leaders.
+/// The maximum payload size of a message. The limit must be large enough for the scheduler input, which
+/// includes all application metadata and possibly the schedules of several former leaders.
 pub const MAX_PAYLOAD_BYTES: usize = 128 << 20;
 /// The size of the length and kind fields that precede the payload.
 const HEADER_BYTES: usize = 5;
@@ -18,20 +18,20 @@ const HEADER_BYTES: usize = 5;
 pub enum SchedulerWorkerMessageKind {
     /// A request to run the scheduler. The payload is the JSON input.
     Run = 1,
-    /// Errors in the runtime metadata, one per line.
+    /// The errors from reading the application metadata in the `runtime/` directory, one per line.
     Problems = 2,
-    /// The runtime metadata as JSON.
+    /// The application metadata from the `runtime/` directory, as JSON.
     Runtime = 3,
-    /// A confirmation that the code is loaded and ready to run. The payload is empty.
+    /// A confirmation that the scheduler's code is loaded and ready to run. The payload is empty.
     Loaded = 4,
-    /// A report that the code cannot be used. The payload is the reason.
+    /// A report that the scheduler's code cannot be loaded. The payload is the reason.
     Failed = 5,
-    /// The result of a run as JSON.
+    /// The result of a scheduler run, as JSON.
     Result = 6,
     /// A request to preview the changes that a run would make. The payload is the JSON input.
     Preview = 7,
-    /// A JSON list of the metadata files that this node has never been able to read. Each file is given as
-    /// its path of keys in the metadata tree.
+    /// A JSON list of the application metadata files that this node has never been able to read. Each file is
+    /// given as the components of its path, without file extensions.
     Unread = 8,
 }
 

@@ -39,22 +39,24 @@ pub struct SchedulerClusterSnapshot {
     pub current_id: MachineId,
     /// The zone and the resources of this node.
     pub facts: NodeZoneAndCapacity,
-    /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
-    /// election, it is every schedule that the new leader collected.
+    /// The previous schedules from which the scheduler computes the next one, in any order. Normally this is
+    /// only the latest schedule. After an election, it is every schedule that the new leader has collected
+    /// from its peers.
     pub parents: Vec<Rc<ClusterSchedule>>,
     /// All other known nodes, including unreachable ones.
     pub peers: Vec<SchedulerSnapshotPeer>,
-    /// The number of addresses that this node was configured to join, as long as no peer has ever responded.
-    /// Otherwise 0.
+    /// The number of seed addresses that this node was configured to join. The value is 0 once any peer has
+    /// responded.
     pub unanswered: usize,
     /// Metrics by peer, or an empty object if there are none.
     pub metrics: Value,
     /// For each deployed image, the fraction (0 to 1) that each node has received.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
-    /// The variables of deployed versions that at least one node can run, by application and version. Runtime
-    /// metadata with the same names takes precedence.
+    /// The variables of the deployed versions that at least one node can run, by application and version. If
+    /// the `runtime/` directory has metadata for the same application and version, that metadata takes
+    /// precedence.
     pub versions: BTreeMap<String, Map<String, Value>>,
-    /// The number of failed roles and daemon errors on this node.
+    /// This node's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u64,
     /// True if this node has applied the newest schedule.
     pub applied: bool,
@@ -76,7 +78,7 @@ pub struct SchedulerSnapshotPeer {
     pub addr: Option<SocketAddr>,
     /// The full name of the peer.
     pub name: String,
-    /// The short hostname of the peer, which is its key in the `nodes` of a schedule.
+    /// The short hostname of the peer. A schedule uses this name as the peer's key in its `nodes` object.
     pub hostname: String,
     /// The time at which the peer was discovered.
     pub known_since: UnixTime,
@@ -89,9 +91,9 @@ pub struct SchedulerSnapshotPeer {
     /// The zone and the resources of the peer.
     #[serde(flatten)]
     pub facts: NodeZoneAndCapacity,
-    /// The stamp of the schedule that the peer last reported.
+    /// The identity (timestamp, hash and origin) of the schedule that the peer last reported.
     pub schedule: Option<ScheduleIdentityStamp>,
-    /// The number of failed roles and daemon errors on the peer.
+    /// The peer's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u64,
     /// True if the peer has applied all roles of the newest schedule.
     pub applied: bool,
@@ -103,8 +105,8 @@ pub struct SchedulerSnapshotPeer {
     pub role_health: NodeRoleHealthFields,
 }
 
-/// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
-/// appended afterwards.
+/// The fields of the scheduler input that must be serialized to JSON. The previous schedules (`parents`) and
+/// the application metadata (`runtime`) are already JSON text, and are appended afterwards.
 #[derive(Serialize)]
 struct SchedulerSnapshotJson<'a> {
     now: UnixTime,
@@ -180,10 +182,11 @@ impl SchedulerClusterSnapshot {
         text
     }
 
-    /// Adds the deployed versions to the runtime metadata, and returns the resulting JSON text.
+    /// Adds the deployed versions to the application metadata in `runtime`, and returns the resulting JSON
+    /// text.
     ///
-    /// `runtime` starts with the metadata as a JSON object. Further fields of the scheduler input may follow
-    /// that object, and they are preserved.
+    /// The text `runtime` starts with the metadata as a JSON object. Further fields of the scheduler input
+    /// may follow that object, and they are preserved.
     fn with_versions<'a>(&self, runtime: &'a str) -> Cow<'a, str> {
         let mut values = serde_json::Deserializer::from_str(runtime).into_iter::<Map<String, Value>>();
         let (false, Some(Ok(mut tree))) = (self.versions.is_empty(), values.next()) else {

@@ -105,7 +105,7 @@ pub enum SchedulerEvent {
         /// The scheduler's response to each completed action, by action ID.
         responses: BTreeMap<u64, Option<Value>>,
     },
-    /// An action made the scheduler fail twice and will not be retried.
+    /// An operator action made the scheduler fail twice and will not be retried.
     ActionRejected(RejectedOperatorAction),
 }
 
@@ -137,26 +137,27 @@ pub struct SchedulerRunner {
     poller: EpollPoller,
     token: u64,
     is_leader: bool,
-    /// True if a worker has started or finished loading the current version of the scheduler's files.
+    /// True if a scheduler worker process has started or finished loading the current version of the
+    /// scheduler's files.
     load_started: bool,
     watch: Option<InotifyWatcher>,
     timing: SchedulerTimers,
     actions: SchedulerActionQueue,
     /// The worker that is loading the files, and its start time.
     loading: Option<(SchedulerWorkerProcess, MonotonicTime)>,
-    /// The worker that has loaded the files. It is either idle or executing a run.
+    /// The worker process that has loaded the scheduler's files. It is either idle or running the scheduler.
     loaded: Option<SchedulerWorkerProcess>,
     run: Option<ActiveSchedulerRun>,
-    /// True if the leader has loaded code that has not finished a run yet.
+    /// True if this node is the leader and has loaded scheduler code that has not completed a run yet.
     awaits_first_run: bool,
     status: SchedulerDiagnostics,
 }
 
 impl SchedulerRunner {
-    /// Creates a runner for `scheduler/v1/` and `runtime/` in `config`, which must be an absolute path.
-    /// Nothing is started or read yet.
+    /// Creates a runner for the scheduler code in `scheduler/v1/` and the application metadata in `runtime/`.
+    /// Both directories are in `config`, which must be an absolute path. Nothing is started or read yet.
     ///
-    /// `poller` reports `token` when `poll` has work to do. The runtime metadata is cached in `storage`.
+    /// `poller` reports `token` when `poll` has work to do. The application metadata is cached in `storage`.
     pub fn new(
         config: &Path,
         storage: &Path,
@@ -250,8 +251,8 @@ impl SchedulerRunner {
                 .contains_key(&FailingDaemonComponent::SchedulerLoad)
     }
 
-    /// Returns true if the scheduler's files have changed, and the reported errors and the schedule are still
-    /// based on the old files.
+    /// Returns true if the scheduler's files have changed but have not taken effect yet. The reported errors
+    /// and the schedule are then still based on the old files.
     pub fn is_reloading(&self) -> bool {
         !self.load_started
             || self.timing.has_unread_changes()
@@ -287,7 +288,7 @@ impl SchedulerRunner {
         self.status.input.as_deref()
     }
 
-    /// Returns the output of the last run, followed by its error if it failed.
+    /// Returns the log output of the last scheduler run. If the run failed, its error is appended.
     pub fn log(&self) -> &str {
         &self.status.log
     }
@@ -333,7 +334,7 @@ impl SchedulerRunner {
         if !self.load_started {
             self.load(now);
         }
-        // An inotify error is ignored, because it only delays the reload.
+        // Ignore an inotify error, because it only delays the reload of the scheduler's files.
         if self
             .watch
             .as_mut()
@@ -360,7 +361,8 @@ impl SchedulerRunner {
         None
     }
 
-    /// Starts a worker that loads the files. The previous worker stays in use until loading succeeds.
+    /// Starts a new worker process that loads the scheduler's files. The previous worker process stays in use
+    /// until loading succeeds.
     fn load(&mut self, now: MonotonicTime) {
         self.load_started = true;
         self.timing.reload_started();
@@ -434,7 +436,7 @@ impl SchedulerRunner {
                 self.status
                     .set_error(FailingDaemonComponent::SchedulerLoad, Some(frame.text));
                 // The new scheduler code cannot be loaded. If the old code is still loaded, run it with the
-                // new metadata. Otherwise, wait for the files to change.
+                // newly read application metadata. Otherwise, wait for the files to change.
                 match self.loaded {
                     Some(_) => self.timing.request_run(now),
                     None => self.timing.clear_run_request(),
@@ -444,10 +446,12 @@ impl SchedulerRunner {
                 let process = self.loading.take().map(|(process, _)| process);
                 self.status.set_error(FailingDaemonComponent::SchedulerLoad, None);
                 self.timing.reset_backoff();
-                // A follower only checks that the code loads.
+                // Keep the worker process only on the leader. A follower only checks that the scheduler code
+                // can be loaded.
                 if self.is_leader {
                     self.loaded = process;
-                    // Abandon any run of the old code and start a new run.
+                    // Abandon any run of the old scheduler code, and start a new run with the code that was
+                    // just loaded.
                     self.run = None;
                     self.awaits_first_run = true;
                     self.timing.request_run(now);
@@ -467,11 +471,12 @@ impl SchedulerRunner {
         }
     }
 
-    /// Handles a load failure that may be transient.
+    /// Handles a failure to load the scheduler that may be transient, because the scheduler's files did not
+    /// cause it.
     fn handle_load_failure(&mut self, now: MonotonicTime, error: String) {
-        // Schedule another attempt to load the scheduler, because nothing else would trigger one. The files
-        // did not cause the failure, so they will not change. A follower also has no scheduler runs that
-        // would trigger a reload.
+        // Schedule another attempt to load the scheduler, because nothing else would trigger one. The
+        // scheduler's files did not cause the failure, so no file change can be expected. On a follower,
+        // there are also no scheduler runs that would trigger a reload.
         self.timing.schedule_reload_retry(now);
         self.loading = None;
         self.status

@@ -1,5 +1,5 @@
-//! A worker process that handles a single request and then exits, so that the request cannot delay or break
-//! regular scheduler runs.
+//! A scheduler worker process that handles a single request, such as a preview or a query, and then exits.
+//! Such a request therefore cannot delay or break regular scheduler runs.
 
 use std::io;
 use std::os::fd::AsFd;

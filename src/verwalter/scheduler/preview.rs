@@ -11,10 +11,12 @@ use super::{SchedulerClusterSnapshot, SchedulerRunner};
 use crate::sys::time::MonotonicTime;
 
 impl SchedulerRunner {
-    /// Starts a worker that computes the changes that `action` would cause in `state`.
+    /// Starts a worker process that runs the scheduler with the input `state` and the operator's `action`,
+    /// and reports the resulting changes without applying them.
     ///
-    /// The worker uses the scheduler's poller. Polling the worker yields a JSON object with `changes`,
-    /// `notes`, `answer` and `log`, or the scheduler's error. Fails if the process cannot be started.
+    /// The worker process is registered with the same poller as the scheduler. Polling the worker yields a
+    /// JSON object with `changes`, `notes`, `answer` and `log`, or the scheduler's error. Fails if the
+    /// process cannot be started.
     pub fn preview(
         &self,
         action: Value,

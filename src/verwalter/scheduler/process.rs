@@ -16,9 +16,10 @@ use crate::verwalter::runtime::cache;
 
 /// The number of bytes requested per read from the worker.
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// The value of `GLIBC_TUNABLES` that makes math results identical on all CPUs of an architecture. It
-/// disables fused multiply-add, which changes the last digit of some `math` results. The value lists each CPU
-/// feature under its name in glibc 2.33 and its name in older versions.
+/// The value of `GLIBC_TUNABLES` that makes floating-point results identical on all CPUs of an architecture.
+/// The value disables fused multiply-add, which changes the last digit of some results of Lua's `math`
+/// functions. Each CPU feature is listed twice: under its name in glibc 2.33, and under its name in older
+/// versions.
 const DETERMINISTIC_MATH_TUNABLES: &str =
     "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2,-FMA_Usable,-FMA4_Usable,-AVX2_Usable";
 
@@ -49,7 +50,7 @@ impl SchedulerWorkerCommand {
         }
     }
 
-    /// Makes the worker cache the runtime metadata in the directory `storage`.
+    /// Makes the worker process cache the application metadata from `runtime/` in the directory `storage`.
     pub fn with_metadata_cache(mut self, storage: &Path) -> SchedulerWorkerCommand {
         self.env
             .push((METADATA_CACHE_ENV_VAR.into(), cache::path(storage).into()));
@@ -76,8 +77,8 @@ pub struct SchedulerWorkerProcess {
 }
 
 impl SchedulerWorkerProcess {
-    /// Starts a worker. The worker adds the directories that it reads to the inotify descriptor `watch`.
-    /// `poller` reports `token` when `next_message` has work to do.
+    /// Starts a scheduler worker process. The process adds a watch to the inotify descriptor `watch` for each
+    /// directory that it reads. `poller` reports `token` when `next_message` has work to do.
     pub fn start(
         command: &SchedulerWorkerCommand,
         watch: BorrowedFd<'_>,
@@ -127,7 +128,7 @@ impl SchedulerWorkerProcess {
         self.written = 0;
         self.write_buffer
             .extend(SchedulerWorkerMessage::encode(kind, text)?);
-        // A write error is reported later, when the exit of the worker is detected.
+        // Ignore a write error here. It is reported later, when the exit of the worker process is detected.
         let _ = self.write();
         Ok(())
     }
@@ -190,8 +191,8 @@ impl SchedulerWorkerProcess {
         }
     }
 
-    /// Reaps the worker and describes its exit. Called at EOF, because the worker closes its output only when
-    /// it exits.
+    /// Reaps the worker process and describes its exit status. Called at EOF on the worker's output pipe,
+    /// because the worker closes that pipe only when it exits.
     fn describe_exit(&mut self) -> String {
         let code = self.kill();
         match code.checked_sub(128) {

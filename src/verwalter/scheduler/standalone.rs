@@ -77,7 +77,7 @@ pub struct StandaloneScheduler {
     poller: EpollPoller,
     process: SchedulerWorkerProcess,
     limits: SchedulerResourceLimits,
-    /// The metadata under `runtime/`, as JSON.
+    /// The application metadata from the `runtime/` directory, as JSON.
     pub runtime: String,
     /// The errors from reading the metadata, one per line.
     pub problems: String,
@@ -110,8 +110,8 @@ impl StandaloneScheduler {
         Ok(scheduler)
     }
 
-    /// Runs the scheduler with the JSON input `state`. Fails if the worker exits or times out. Errors of the
-    /// scheduler code itself are part of the returned report.
+    /// Runs the scheduler with the JSON input `state`. Fails if the worker process exits or times out. An
+    /// error in the scheduler's own code does not fail this function, and is returned in the report instead.
     pub fn run(&mut self, state: &str) -> Result<SchedulerRunReport, String> {
         self.process
             .send(SchedulerWorkerMessageKind::Run, state)

@@ -59,7 +59,8 @@ struct SchedulerTestDaemon {
 }
 
 impl SchedulerTestDaemon {
-    /// Creates a daemon that is the leader and has `main` as its `main.lua`.
+    /// Creates a test daemon that is the cluster leader. `main` is the source code of its scheduler,
+    /// `main.lua`.
     fn new(main: &str) -> SchedulerTestDaemon {
         SchedulerTestDaemon::with_env(main, &[])
     }
@@ -328,7 +329,8 @@ fn reloads_changed_files_and_reports_invalid_ones() {
         "{}",
         daemon.error("runtime")
     );
-    // The file is in a directory that was created after startup.
+    // Write a metadata file into a directory that was created after the daemon started. The scheduler must
+    // detect the file.
     daemon.write("runtime/shop/v2.yaml", "2");
     assert_eq!(daemon.next_schedule()["v"]["shop"]["v2"], 2);
     assert_eq!(daemon.error("runtime"), "");
@@ -426,8 +428,8 @@ fn crashed_worker_is_replaced_for_next_run() {
     assert_ne!(daemon.pid(), first);
 }
 
-/// The scheduler exercises every source of nondeterminism: string conversion, floating point, iteration order
-/// and random numbers.
+/// Checks that scheduling is deterministic across processes. The test scheduler exercises every source of
+/// nondeterminism: string conversion, floating point, iteration order and random numbers.
 #[test]
 fn equal_states_give_equal_schedules_in_every_process() {
     let main = "
@@ -445,7 +447,8 @@ fn equal_states_give_equal_schedules_in_every_process() {
                      texts = { tostring(list), tostring(print), ('%s'):format({}) }, state = list(state.peers) }
         end }";
     let mut hashes: Vec<String> = Vec::new();
-    // Each process has its own addresses and hash seeds. The large padding also shifts the memory layout.
+    // Each worker process has its own memory addresses and hash seeds. A large `PADDING` environment variable
+    // also shifts the memory layout.
     for padding in ["", "x", &"x".repeat(100_000)] {
         let mut daemon = SchedulerTestDaemon::with_env(main, &[("PADDING", padding)]);
         daemon.next_schedule();
@@ -454,8 +457,8 @@ fn equal_states_give_equal_schedules_in_every_process() {
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }
 
-/// Checks that the worker computes `math.exp` without fused multiply-add. With that CPU feature, the result
-/// would end in `789e28`.
+/// Checks that the scheduler worker process computes `math.exp` without the CPU's fused multiply-add
+/// instructions. With those instructions, the last digits of the result would differ (`…789e28`).
 #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
 #[test]
 fn math_functions_do_not_depend_on_cpu_features() {

@@ -50,7 +50,8 @@ impl SchedulerTimers {
         self.run_after(MIN_RUN_GAP, now);
     }
 
-    /// Requests a run after a node report. Reports that arrive close together share one run.
+    /// Requests a scheduler run because a node has reported a status change. Reports that arrive close
+    /// together share one run.
     pub fn request_batched_run(&mut self, now: MonotonicTime) {
         self.run_after(REPORT_BATCH_INTERVAL, now);
     }
@@ -83,7 +84,8 @@ impl SchedulerTimers {
         self.next_run_at = Some(now + self.interval);
     }
 
-    /// Resets the backoff, for example after new code was loaded.
+    /// Resets the exponential backoff between scheduler runs, for example after new scheduler code was
+    /// loaded.
     pub fn reset_backoff(&mut self) {
         self.interval = Duration::ZERO;
     }
@@ -99,7 +101,7 @@ impl SchedulerTimers {
         self.changed = Some((first, now));
     }
 
-    /// Records that a reload is starting, which clears any pending reload.
+    /// Records that a reload of the scheduler's files is starting, and cancels any scheduled reload.
     pub fn reload_started(&mut self) {
         (self.changed, self.reload_retry_at) = (None, None);
     }

@@ -1,8 +1,8 @@
 //! The `verwalter_simulate` command, which runs a scheduler against a simulated cluster whose nodes fail and
 //! recover.
 //!
-//! The `script` module parses the events, `world` applies them and runs the scheduler, and `scenarios`
-//! generates random event sequences.
+//! The `script` module parses the simulation script. `world` applies the script's events to the simulated
+//! cluster and runs the scheduler. `scenarios` generates random event sequences.
 
 pub mod flags;
 mod nodes;
@@ -40,7 +40,8 @@ enum SimulatorOutputFormat {
 struct SimulationFailure {
     line: usize,
     reason: String,
-    /// For a random scenario, its seed and a script that reproduces the failure.
+    /// If the failure occurred in a random scenario, the scenario's seed and a simulator script that
+    /// reproduces the failure.
     scenario: Option<(u64, String)>,
 }
 
@@ -122,7 +123,8 @@ impl SimulationFailure {
     }
 }
 
-/// Runs the scheduler. An error means that the worker is unusable, so a new worker replaces it.
+/// Runs the scheduler with the JSON input `state`. After an error, the scheduler's worker process is
+/// unusable, so this function replaces it with a new one.
 fn run_scheduler(
     scheduler: &mut StandaloneScheduler,
     config: &Path,
@@ -139,7 +141,8 @@ fn run_scheduler(
 struct SimulationScriptRunner<'a> {
     config: &'a Path,
     output: SimulatorOutputFormat,
-    /// The scheduler and the simulated cluster. `None` before the first `machines` statement.
+    /// The scheduler and the simulated cluster. `None` until the script declares the nodes with a `machines`
+    /// statement.
     cluster: Option<(StandaloneScheduler, SimulatedCluster)>,
     invariants: Vec<InstanceCountCondition>,
     optional_events: Vec<SimulatorStatement>,

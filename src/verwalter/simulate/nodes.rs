@@ -1,4 +1,5 @@
-//! Parses the `machines` statement, which declares nodes in groups that share a zone and resources.
+//! Parses the `machines` statement of a simulator script. The statement declares groups of nodes, and the
+//! nodes of a group have the same availability zone and resources.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Generates random scenarios for a simulated cluster, and shrinks a scenario that violates an invariant to a
-//! minimal one.
+//! Generates random scenarios (event sequences) for a simulated cluster. If a scenario violates an invariant,
+//! it is reduced to a minimal scenario that still fails.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,8 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The time limit for shrinking a failing scenario. With thousands of nodes, each attempt is slow.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The invariants that random scenarios must preserve, and the additional events that they may contain.
+/// The invariants that must hold in random scenarios, and the additional events that the scenarios may
+/// contain.
 pub struct RandomScenarioRules<'a> {
     pub invariants: &'a [InstanceCountCondition],
     pub optional_events: &'a [SimulatorStatement],
@@ -25,7 +26,7 @@ pub struct RandomScenarioRules<'a> {
 /// A random scenario that violates an invariant or makes the scheduler fail.
 #[derive(Debug, PartialEq)]
 pub struct FailingScenario {
-    /// The seed that reproduces this scenario on its own.
+    /// The random seed that reproduces this scenario without running the scenarios before it.
     pub seed: u64,
     pub error: String,
     pub events: Vec<SimulatorStatement>,
@@ -50,7 +51,8 @@ impl RandomScenarioRules<'_> {
     ) -> Result<(), FailingScenario> {
         let max_down = params.max_down.unwrap_or(start.tolerated_failures());
         for number in 0..params.count {
-            // Each scenario has its own seed, so that it can be reproduced on its own.
+            // Each scenario has its own random seed, so that it can be reproduced without running the
+            // scenarios before it.
             let seed = params.seed.unwrap_or(1).wrapping_add(number);
             let mut random = SeededRng::new(seed);
             let (mut world, mut events) = (start.clone(), Vec::new());
@@ -89,7 +91,8 @@ impl RandomScenarioRules<'_> {
         })
     }
 
-    /// Picks the next random event. After that event, at most `max_down` nodes are stopped or partitioned.
+    /// Picks the next random event. The event is chosen so that at most `max_down` nodes are stopped or cut
+    /// off by a network partition afterwards.
     fn random_event(
         &self,
         world: &SimulatedCluster,
@@ -195,7 +198,8 @@ mod tests {
     #[test]
     fn shrinking_keeps_only_necessary_events() {
         let mut tries = 0;
-        // The failure needs events 4 and 17. It also needs event 10 as long as event 9 is present.
+        // In this test, a scenario fails only if it contains events 4 and 17. If it contains event 9, it must
+        // also contain event 10 to fail.
         let mut fails = |events: &[u32]| {
             tries += 1;
             let has = |n| events.contains(&n);

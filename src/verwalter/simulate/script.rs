@@ -8,7 +8,7 @@ use serde_json::Value;
 /// A condition on the number of running instances, such as `shop/web >= 2`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InstanceCountCondition {
-    /// The role or daemon to count, as `ROLE` or `ROLE/DAEMON`.
+    /// The application or service whose instances are counted, written as `ROLE` or `ROLE/DAEMON`.
     pub target: String,
     pub relation: InstanceCountOperator,
     pub number: u64,
@@ -27,8 +27,8 @@ pub struct RandomScenarioParams {
     pub count: u64,
     /// The seed of the first scenario. Each further scenario uses the next number.
     pub seed: Option<u64>,
-    /// The maximum number of nodes that are stopped or cut off at the same time. With `None`, the maximum is
-    /// the largest number that still leaves the cluster a quorum.
+    /// The maximum number of nodes that may be stopped or cut off by a network partition at the same time.
+    /// `None` selects the largest number at which the cluster still has a quorum.
     pub max_down: Option<usize>,
 }
 
@@ -38,7 +38,7 @@ pub struct RandomScenarioParams {
 pub enum SimulatorStatement {
     /// Declares the nodes of the cluster.
     DeclareNodes(Vec<String>),
-    /// Lets every partition schedule, even without a quorum.
+    /// Lets every network partition elect a leader and run the scheduler, even without a quorum.
     AllowMinority,
     /// Starts (true) or stops (false) the named nodes.
     SetPower(Vec<String>, bool),
@@ -48,7 +48,8 @@ pub enum SimulatorStatement {
     Heal,
     /// Submits an operator action.
     Action(Value),
-    /// Merges additional runtime metadata into the metadata of the configuration.
+    /// Adds application metadata. The value is merged into the metadata from the configuration's `runtime/`
+    /// directory.
     Runtime(Value),
     /// Advances the simulated time by this number of seconds.
     Wait(Duration),
@@ -56,12 +57,12 @@ pub enum SimulatorStatement {
     Expect(InstanceCountCondition),
     /// Asserts that a condition holds after every following statement.
     Always(InstanceCountCondition),
-    /// Asserts that a condition is never true from this statement on, not even temporarily. Once a script has
-    /// this statement, simulated nodes no longer stop instances instantly, so that temporary overlaps can be
-    /// detected.
+    /// Asserts that a condition is never true from this statement on, not even temporarily. In a script with
+    /// this statement, simulated nodes take time to stop instances. The simulator can then detect that an old
+    /// and a new instance briefly run at the same time.
     Never(InstanceCountCondition),
-    /// Applies an event and runs the scheduler only once. The script continues even if some nodes have not
-    /// received the new schedule.
+    /// Applies an event and runs the scheduler only once, instead of waiting for the schedule to stop
+    /// changing. The script continues even if some nodes have not received the new schedule.
     Quick(Box<SimulatorStatement>),
     /// Adds the given event to the events that random scenarios may generate. A `split` event without node
     /// names cuts off a random set of nodes.

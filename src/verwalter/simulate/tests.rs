@@ -17,7 +17,8 @@ fn report_with_nodes(nodes: Value) -> Result<SchedulerRunReport, String> {
     })
 }
 
-/// Places the role `a` on `count` nodes: the leader, followed by the first reachable peers.
+/// Returns a schedule that places the role (application) `a` on `count` nodes: the leader, followed by the
+/// first reachable peers.
 fn place_on_first_nodes(state: &Value, count: usize) -> Value {
     let leader = state["current_host"].as_str();
     let peers = state["peers"].as_object().into_iter().flat_map(Map::values);
@@ -78,8 +79,8 @@ fn partitioned_node_keeps_running_its_schedule() {
     assert_eq!(counts, [3, 3, 2, 3, 3, 1, 2]);
 }
 
-/// Returns the nodes that ran the scheduler for the last statement of `script`, and the quorum error if there
-/// is one.
+/// Runs the simulator `script`. Returns the names of the nodes that ran the scheduler for the last statement,
+/// and an error message if no network partition has a quorum.
 fn leaders_after(script: &str) -> (String, Option<String>) {
     let steps = parse_statements(script);
     let SimulatorStatement::DeclareNodes(names) = &steps[0] else {
@@ -108,8 +109,8 @@ fn scheduling_requires_majority_of_all_nodes() {
         ("machines m{1..4}\nsplit m3 m4", ""),
         ("machines m{1..5}\nsplit m1 m2", "m3"),
         ("machines m{1..5}\nsplit m3 m4 m5", "m3"),
-        // Stopped nodes count towards the total. The partition with two of five nodes is the largest, but has
-        // no quorum.
+        // Stopped nodes still count towards the cluster size. The largest network partition has two running
+        // nodes out of five, which is not a quorum.
         ("machines m{1..5}\nstop m1 m2\nsplit m3", ""),
         ("machines m{1..5}\nstop m1 m2 m3", ""),
         ("machines m{1..5}\nstop m1 m2 m3\nstart m2", "m2"),
@@ -171,8 +172,8 @@ fn reports_non_convergence_and_invalid_node_names() {
     assert_eq!(duplicate_error, "duplicate node name \"m2\"");
 }
 
-/// Uses a scheduler with a deliberate bug, which random scenarios must find. The scheduler drops the second
-/// instance if an action arrives while a node is unreachable.
+/// Checks that random scenarios find a deliberate bug in a scheduler. The buggy scheduler drops an
+/// application's second instance if an operator action arrives while a node is unreachable.
 #[test]
 fn failing_random_scenario_is_found_shrunk_and_reproducible() {
     let world = cluster("a b c d");
@@ -215,7 +216,8 @@ fn failing_random_scenario_is_found_shrunk_and_reproducible() {
     };
     let replayed = rules.run_scenarios(&world, &params(1, failing.seed, Some(1)), &mut run, &mut |_| {});
     assert_eq!(replayed, Err(failing));
-    // The bug never occurs if no node goes down.
+    // The test scheduler's deliberate bug is triggered only when a node goes down, so scenarios without node
+    // failures pass.
     let mut done = 0;
     let result = rules.run_scenarios(&world, &params(5, 3, Some(0)), &mut run, &mut |number| {
         done = number

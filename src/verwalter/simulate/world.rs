@@ -1,7 +1,8 @@
 //! A simulated cluster with nodes that can be stopped, a network that can be partitioned, and a clock.
 //!
-//! Schedules propagate as in a real cluster. Each partition that may schedule has its own leader and its own
-//! schedule. After the partition heals, the leader receives the schedules of all former partitions.
+//! Schedules propagate as in a real cluster. Each network partition that can elect a leader has its own
+//! leader and its own schedule. After the network heals, the leader receives the schedules of all former
+//! partitions.
 
 mod instances;
 
@@ -32,7 +33,8 @@ const MIN_RUN_INTERVAL: Duration = Duration::from_secs(5);
 const QUICK_STEP: Duration = Duration::from_secs(1);
 /// The maximum interval between scheduler runs.
 const MAX_RUN_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of runs after which a schedule that keeps changing counts as not converging.
+/// The maximum number of scheduler runs that the simulator waits for the schedule to stop changing. After
+/// that, it reports that the schedule does not converge.
 const MAX_CONVERGENCE_RUNS: u64 = 100;
 
 /// A callback that runs the scheduler with a JSON input.
@@ -69,7 +71,7 @@ pub struct SimulatedNode {
 #[derive(Debug, Clone)]
 struct SimulatedLeader {
     node_index: usize,
-    /// The epoch in which this leader was elected.
+    /// The epoch (election term) in which this leader was elected.
     epoch: u64,
     /// True if more than half of all nodes were reachable during this leader's last run.
     has_quorum: bool,
@@ -80,23 +82,24 @@ struct SimulatedLeader {
 #[derive(Debug, Clone)]
 pub struct SimulatedCluster {
     pub nodes: Vec<SimulatedNode>,
-    /// True if partitions without a quorum also schedule.
+    /// True if network partitions without a quorum may also elect a leader and run the scheduler.
     allow_minority: bool,
     /// The conditions of the script's `never` statements, which must not be true even temporarily. If there
     /// are any, simulated nodes do not stop instances instantly.
     forbidden_conditions: Vec<InstanceCountCondition>,
     now: UnixTime,
-    /// The runtime metadata, including additions made by the script.
+    /// The application metadata from the `runtime/` directory, including additions made by the simulator
+    /// script.
     runtime: Value,
     actions: BTreeMap<u64, Value>,
     leaders: Vec<SimulatedLeader>,
-    /// The epoch of the most recent election.
+    /// The epoch (term number) of the most recent leader election.
     epoch: u64,
 }
 
 impl SimulatedCluster {
     /// Creates a cluster in which all nodes are up and the scheduler has not run yet. `runtime` is the
-    /// runtime metadata as JSON.
+    /// application metadata for the scheduler, as JSON.
     pub fn new(names: &[String], runtime: &str) -> Result<SimulatedCluster, String> {
         let mut nodes = Vec::new();
         for (number, (name, facts)) in (1u128..).zip(nodes::parse_nodes(names)?) {
@@ -284,8 +287,9 @@ impl SimulatedCluster {
         !self.forbidden_conditions.is_empty()
     }
 
-    /// Runs the scheduler once in each network partition. If the simulated time in seconds is odd, the new
-    /// schedule reaches only the leader and the next node, which simulates an incomplete delivery.
+    /// Runs the scheduler once in each network partition. To simulate incomplete delivery, the new schedule
+    /// sometimes reaches only the leader and one other node. This happens whenever the simulated time is an
+    /// odd number of seconds.
     fn run_once(&mut self, run: &mut SchedulerCallback<'_>) -> Result<(), String> {
         let is_partial_delivery = self.now.as_secs() % 2 == 1;
         for partition in self.partitions() {
@@ -306,8 +310,8 @@ impl SimulatedCluster {
         let end = self.now + min_duration;
         let (mut interval, mut last) = (MIN_RUN_INTERVAL, None);
         for _ in 0..MAX_CONVERGENCE_RUNS.saturating_add(min_duration.as_secs() / MIN_RUN_INTERVAL.as_secs()) {
-            // Run the scheduler again while nodes are still stopping instances, because its last input did
-            // not show those instances as stopped.
+            // While nodes are still stopping instances, keep running the scheduler. The scheduler has not yet
+            // received an input in which those instances are stopped.
             let mut is_changed = self.checks_transient_states() && self.has_unsettled_nodes();
             for partition in self.partitions() {
                 if let Some(change) = self.schedule_partition(partition, false, run)? {
@@ -337,7 +341,7 @@ impl SimulatedCluster {
         ))
     }
 
-    /// Returns true if a node that has a leader is still stopping instances.
+    /// Returns true if any node that can reach a leader is still stopping instances.
     fn has_unsettled_nodes(&self) -> bool {
         let has_leader = |node: &&SimulatedNode| node.is_up && self.can_schedule(node.partition);
         self.nodes.iter().filter(has_leader).any(|node| !node.is_settled)
@@ -388,11 +392,12 @@ impl SimulatedCluster {
         Ok((!is_same).then_some((before, schedule)))
     }
 
-    /// Determines the leader of `partition`, removes it from the list of current leaders and returns it.
-    /// Returns `None` if the partition cannot have a leader.
+    /// Determines the leader of the network partition `partition`, removes that leader from the list of
+    /// current leaders and returns it. Returns `None` if the partition cannot have a leader.
     ///
     /// An existing leader is kept if possible. Otherwise the first running node is elected. When partitions
-    /// merge, a leader with a quorum wins. Among equals, the most recently elected leader wins.
+    /// merge, a leader with a quorum wins over a leader without one. If that does not decide, the most
+    /// recently elected leader wins.
     fn take_leader(&mut self, partition: usize) -> Option<SimulatedLeader> {
         let leaders = std::mem::take(&mut self.leaders);
         let node_of = |leader: &SimulatedLeader| &self.nodes[leader.node_index];

@@ -1,4 +1,4 @@
-//! A cursor for scanning the source of a Trimmer template.
+//! A cursor for scanning the source of a template in Trimmer, one of verwalter's template languages.
 
 /// An error in a Trimmer template, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,7 +9,8 @@ use super::jinja::JinjaEngine;
 use super::{TrimmerTemplate, TrimmerVariables};
 use crate::config::document::read_limited;
 
-/// The Trimmer and Jinja templates of a directory, with the variables for rendering them.
+/// The templates of one directory, in the Trimmer and Jinja template languages, with the variables for
+/// rendering them.
 pub struct TemplateDirRenderer {
     trimmer: BTreeMap<String, TrimmerTemplate>,
     trimmer_variables: TrimmerVariables,
@@ -17,8 +18,8 @@ pub struct TemplateDirRenderer {
 }
 
 impl TemplateDirRenderer {
-    /// Loads every template among the files `names` in `dir`, whether or not it is used. Also returns the
-    /// errors of the templates that could not be loaded.
+    /// Loads each of the files `names` in `dir` that is a template, even if nothing uses it. Returns the
+    /// renderer, and the errors of the templates that could not be loaded.
     pub fn read(
         dir: &Path,
         names: &[String],
@@ -86,8 +87,8 @@ fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
             path.display()
         ));
     }
-    // Strip the byte order mark that some Windows editors add. It would appear in the output and hide a
-    // header line.
+    // Strip the byte order mark that some Windows editors add. The mark would appear in the output, and would
+    // prevent a declaration on the template's first line from being recognized.
     if bytes.starts_with(b"\xef\xbb\xbf") {
         bytes.drain(..3);
     }

@@ -1,5 +1,6 @@
-//! Parses the expressions of Trimmer templates into a syntax tree. A chain of operators becomes one flat
-//! node, and only brackets add nesting. The tree therefore stays shallow even for a long expression.
+//! Parses the expressions of the Trimmer template language into a syntax tree. A chain of operators such as
+//! `a + b + c` becomes one node with a list of operands, and only brackets add nesting. The tree therefore
+//! stays shallow even for a long expression.
 
 use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerTemplateError};
 use super::value::TemplateValue;
@@ -57,7 +58,8 @@ const MULTIPLICATIVE_OPERATORS: [(&str, TrimmerOperator); 3] = [
     ("%", TrimmerOperator::Remainder),
 ];
 
-/// One element of an operator chain: the operator, its byte offset and its right operand.
+/// One step in a chain of operators such as `a + b - c`. The fields are the operator, its byte offset in the
+/// template source, and its right operand.
 pub type OperatorChainLink = (TrimmerOperator, usize, TrimmerExpression);
 
 /// A parsed Trimmer expression. The `usize` fields are byte offsets for error messages.

@@ -6,8 +6,9 @@ use serde::Serialize;
 
 use super::string_methods::MAX_PAD_WIDTH;
 
-/// The names by which a template can pass a filter's arguments as keywords, with one entry per argument. An
-/// entry lists the argument's names in Jinja and in Tera, separated by a space.
+/// The keyword names of a template filter's arguments, with one entry per argument. An entry has the
+/// argument's name in the Jinja template language and its name in the Tera template language, separated by a
+/// space.
 type FilterArgumentNames = &'static [&'static str];
 
 /// Registers the filters in `environment`.
@@ -49,7 +50,8 @@ pub fn register_filters(environment: &mut Environment<'static>) {
     }
 }
 
-/// Returns true if the template that is being rendered is a Tera template.
+/// Returns true if the template that is being rendered is written for Tera, a template language that is
+/// similar to Jinja.
 pub fn is_tera(state: &State<'_, '_>) -> bool {
     state.name().ends_with(".tera")
 }
@@ -114,10 +116,12 @@ fn json_encode(value: &Value, pretty: Option<bool>) -> Result<String, Error> {
     to_json(value, (pretty == Some(true)).then_some(2))
 }
 
-/// Implements the `truncate` filter, which shortens a string and appends the `end` marker.
+/// Implements the `truncate` filter, which shortens a string and appends the suffix `end`, such as an
+/// ellipsis.
 ///
-/// In a Jinja template, the marker counts towards the length, a string that is only slightly too long is
-/// kept, and the cut is made at a word boundary. In a Tera template, none of these rules apply.
+/// In a Jinja template, three rules apply: the suffix counts towards the length, a string that is only
+/// slightly too long is kept, and the cut is made at a word boundary. In a Tera template, none of these rules
+/// apply.
 fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<String, Error> {
     let (length, cuts_words, end, leeway): (Option<usize>, Option<bool>, Option<&str>, Option<usize>) =
         from_args(&rest)?;

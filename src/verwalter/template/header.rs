@@ -31,8 +31,8 @@ pub enum TemplateOutputFilter {
 #[derive(Debug, Clone, Default)]
 pub struct TemplateHeader {
     pub syntax: TemplateWhitespaceMode,
-    /// The named validators and filters. The entry named `default` applies to expressions without an explicit
-    /// filter.
+    /// The validators and escaping filters that the template header declares, by name. The entry named
+    /// `default` applies to expressions without an explicit filter.
     pub filters: Vec<(String, TemplateOutputFilter)>,
 }
 
@@ -107,7 +107,7 @@ impl TemplateHeader {
     }
 }
 
-/// Returns the keyword of `line` if the line is a header declaration.
+/// If `line` is a declaration in the template header, returns its keyword: `syntax`, `validate` or `filter`.
 fn header_keyword(line: &str) -> Option<&'static str> {
     let rest = line.strip_prefix("## ")?;
     let known = ["syntax", "validate", "filter"].into_iter();
@@ -125,8 +125,8 @@ fn parse_whitespace_mode(offset: usize, value: &str) -> Result<TemplateWhitespac
 
 /// Compiles `pattern` with anchors, so that every alternative has to match the whole string.
 fn compile_anchored(offset: usize, pattern: &str) -> Result<Regex, TrimmerTemplateError> {
-    // First compile the pattern on its own. Once it is wrapped in `^(?:…)$`, a pattern with unbalanced
-    // parentheses could compile by accident.
+    // Check that the pattern compiles on its own before adding the anchors. A pattern with unbalanced
+    // parentheses could compile by accident once it is wrapped in `^(?:…)$`.
     let compiled = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     compiled.or_else(|e| {
         let message = e.to_string();

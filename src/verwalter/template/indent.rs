@@ -3,7 +3,8 @@
 use super::cursor::{error_at, TrimmerTemplateError};
 use super::parser::{TemplateBlockKind, TemplateSyntaxNode};
 
-/// Dedents the body of every block to the level of the statement that opens the block.
+/// Dedents the body of every `## if` and `## for` block in a template to the indentation of the statement
+/// that opens the block.
 ///
 /// Fails if a line is indented less than the statement that opens its block.
 pub fn dedent(nodes: &mut [TemplateSyntaxNode]) -> Result<(), TrimmerTemplateError> {
@@ -34,8 +35,8 @@ fn strip(nodes: &mut [TemplateSyntaxNode], surplus: usize) -> Result<(), Trimmer
     Ok(())
 }
 
-/// Returns the number of bytes by which the least indented line in `body` is indented beyond `indent`. Empty
-/// lines are ignored.
+/// Finds the least indented line in `body`, and returns by how many bytes its indentation exceeds `indent`.
+/// Empty lines are ignored.
 fn min_extra_indent(body: &[TemplateSyntaxNode], indent: usize) -> Result<usize, TrimmerTemplateError> {
     let mut min_extra = None;
     for node in body {

@@ -93,8 +93,8 @@ impl JinjaEngine {
     }
 }
 
-/// Rewrites `for key, value in object` to use the `pairs` filter, so that the loop yields keys and values as
-/// in Tera.
+/// Rewrites each loop `for key, value in object` in the template source to use the `pairs` filter. The loop
+/// then yields keys and values, as it does in the Tera template language.
 ///
 /// Line numbers and `raw` blocks are preserved.
 fn rewrite_key_value_loops(text: &str) -> String {
@@ -110,8 +110,8 @@ fn rewrite_key_value_loops(text: &str) -> String {
     })
 }
 
-/// Writes `value` to the template output. Jinja templates print `True` and `None`, like Python. Tera
-/// templates print `true` and an empty string.
+/// Writes `value` to the template output. A Jinja template prints true as `True` and null as `None`, like
+/// Python. A Tera template prints them as `true` and an empty string.
 fn format_value(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
     match value.kind() {
         ValueKind::Bool if filters::is_tera(state) => Ok(write!(out, "{}", value.is_true())?),

@@ -13,8 +13,8 @@
 //! | `## validate NAME: REGEX`, `## filter NAME: builtin.…` | header: defines a named validator or filter; `default` applies to values without one |
 //!
 //! A missing attribute is undefined and prints nothing. A missing variable is an error, so that a typo does
-//! not produce an empty configuration. A template cannot read files or run forever: its output is limited to
-//! 16 MiB and one million fragments.
+//! not produce an empty configuration. A template cannot read files or run forever. Its output is limited to
+//! 16 MiB, and one render may evaluate at most one million syntax nodes and loop iterations.
 
 mod cursor;
 pub mod directory;
@@ -42,7 +42,7 @@ use crate::config::{ConfigDiagnostic, ConfigDiagnosticList};
 
 pub use self::engines::TemplateDirRenderer;
 
-/// The variables of a Trimmer template, by name.
+/// The variables for a template in the Trimmer template language, by name.
 #[derive(Debug, Clone, Default)]
 pub struct TrimmerVariables(TemplateValueMap);
 

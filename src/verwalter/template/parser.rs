@@ -1,4 +1,4 @@
-//! Parses the source of a Trimmer template into a syntax tree.
+//! Parses the source of a template in the Trimmer template language into a syntax tree.
 
 use super::cursor::{error_at, TemplateCursor, TrimmerTemplateError};
 use super::expression::{parse_expression, parse_name, TrimmerExpression};
@@ -29,7 +29,8 @@ pub enum TemplateSyntaxNode {
     /// A `{{ value }}` expression whose result is printed.
     Output {
         value: TrimmerExpression,
-        /// Index of the validator or filter in `TemplateHeader::filters`.
+        /// The index in `TemplateHeader::filters` of the validator or escaping filter that is applied to the
+        /// printed value.
         filter_index: Option<usize>,
         before: TemplateWhitespaceMarker,
         after: TemplateWhitespaceMarker,
@@ -92,10 +93,10 @@ pub fn parse(text: &str) -> Result<(TemplateHeader, Vec<TemplateSyntaxNode>), Tr
 struct TemplateParser<'a> {
     cursor: TemplateCursor<'a>,
     header: TemplateHeader,
-    /// The nodes parsed so far in the innermost open block.
+    /// The syntax nodes parsed so far in the innermost `## if` or `## for` block that has not ended yet.
     nodes: Vec<TemplateSyntaxNode>,
-    /// The stack of blocks whose end has not been parsed yet, innermost last. Each block is paired with the
-    /// nodes that precede it in its parent block.
+    /// The stack of `## if` and `## for` blocks whose end has not been parsed yet, innermost last. Each block
+    /// is paired with the syntax nodes that precede it in its enclosing block.
     open_blocks: Vec<(TemplateControlBlock, Vec<TemplateSyntaxNode>)>,
     /// True if the previous line ended with the line continuation marker `##`.
     is_continuation: bool,

@@ -9,7 +9,8 @@ use super::writer::TemplateOutputBuffer;
 use crate::config::suggest;
 
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
-/// Maximum number of nodes and loop iterations that one render may evaluate.
+/// Maximum number of syntax tree nodes and loop iterations that may be evaluated while one template is
+/// rendered.
 const MAX_NODES: u32 = 1_000_000;
 
 /// Renders a parsed template. See [`super::TrimmerTemplate::render`] for the possible errors.
@@ -137,7 +138,8 @@ impl<'a> TemplateRenderer<'a> {
         let outer_scope_len = self.bindings.len();
         match (names, iterable) {
             (_, TemplateValue::Undefined | TemplateValue::Null) => {}
-            // Lua cannot distinguish an empty list from an empty object, so either loop form accepts both.
+            // Template variables come from Lua, which cannot distinguish an empty list from an empty object.
+            // A loop over a list and a loop over an object therefore both accept either empty value.
             (_, empty @ (TemplateValue::List(..) | TemplateValue::Object(..))) if !empty.is_truthy() => {}
             ([item], TemplateValue::List(items, _)) => {
                 for value in items.iter() {
@@ -253,8 +255,8 @@ impl<'a> TemplateRenderer<'a> {
         Ok(value)
     }
 
-    /// Evaluates a chained comparison such as `a < b < c`, which is true if every adjacent pair compares
-    /// true.
+    /// Evaluates a chained comparison such as `a < b < c`. The result is true if each single comparison, here
+    /// `a < b` and `b < c`, is true.
     fn evaluate_comparison(
         &self,
         first: &TrimmerExpression,
@@ -274,8 +276,8 @@ impl<'a> TemplateRenderer<'a> {
         Ok(TemplateValue::Bool(true))
     }
 
-    /// Evaluates `and` or `or`. Returns the first operand whose truthiness equals `stop_on`, or else the last
-    /// operand.
+    /// Evaluates `and` or `or` with short-circuiting. Returns the first operand whose boolean value equals
+    /// `stop_on`, or the last operand if there is none.
     fn short_circuit(
         &self,
         operands: &[TrimmerExpression],

@@ -124,7 +124,8 @@ impl TemplateValue {
             TemplateValue::Object(entries, _) => {
                 Ok(entries.get(name).cloned().unwrap_or(TemplateValue::Undefined))
             }
-            // Lua serializes an empty object as an empty list.
+            // Treat an empty list as an empty object, because the Lua scheduler serializes an empty table as
+            // a list.
             TemplateValue::List(items, _) if items.is_empty() => Ok(TemplateValue::Undefined),
             other => Err(format!(
                 "{} has no attribute {name:?}; only objects have attributes",

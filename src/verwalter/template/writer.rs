@@ -1,7 +1,8 @@
 //! Collects the output of a template and applies whitespace control.
 //!
-//! Template whitespace is buffered until more output follows, because a `-` or `+` marker on either side may
-//! still change it. The values of expressions are never modified.
+//! In `{{- x +}}`, the `-` marker removes the adjacent whitespace, and the `+` marker collapses it to one
+//! space. Whitespace from the template is therefore buffered until more output follows. The values of
+//! expressions are never modified.
 
 use super::header::TemplateWhitespaceMode;
 use super::parser::TemplateWhitespaceMarker;
@@ -10,10 +11,11 @@ use super::parser::TemplateWhitespaceMarker;
 #[derive(Debug, Default)]
 pub struct TemplateOutputBuffer {
     text: String,
-    /// Whitespace from the template that comes after the output written so far. It is held back because a
-    /// following `-` or `+` marker may still change it.
+    /// Whitespace from the template that follows the output written so far. It is not written yet, because
+    /// the next expression may remove it (`{{-`) or collapse it to one space (`{{+`).
     pending_whitespace: String,
-    /// The whitespace control marker that precedes `pending_whitespace`.
+    /// The whitespace control marker of the expression that precedes `pending_whitespace`, as in `-}}` or
+    /// `+}}`.
     trim: TemplateWhitespaceMarker,
     is_oneline: bool,
 }
@@ -54,7 +56,8 @@ impl TemplateOutputBuffer {
             .push_str(text.get(end..).unwrap_or_default());
     }
 
-    /// Appends the value of an expression and applies the whitespace control markers on both sides.
+    /// Appends the value of a `{{ … }}` expression to the output. `before` and `after` are the expression's
+    /// whitespace control markers (`-` or `+`), which are applied to the adjacent whitespace.
     pub fn write_value(
         &mut self,
         before: TemplateWhitespaceMarker,
@@ -78,8 +81,8 @@ impl TemplateOutputBuffer {
         self.trim = after;
     }
 
-    /// Returns the complete output. A `-` or `+` marker at the end of the output removes the trailing
-    /// whitespace.
+    /// Returns the complete output. If the last expression ends with `-}}` or `+}}` and only whitespace
+    /// follows it, that whitespace is removed.
     pub fn finish(mut self) -> String {
         if self.trim == TemplateWhitespaceMarker::Keep && !self.is_oneline {
             self.text.push_str(&self.pending_whitespace);

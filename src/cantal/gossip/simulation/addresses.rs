@@ -1,5 +1,5 @@
-//! Tests which address the cluster uses for nodes that have both a public and a private address: during
-//! outages, after restarts and between sites.
+//! Tests which address the cluster uses for a node that has both a public and a private address. The tests
+//! cover network outages, restarts and clusters that span several sites.
 
 use super::*;
 
@@ -123,7 +123,7 @@ fn a_pinned_peer_is_ignored_at_its_public_address_until_it_is_removed() {
     cluster.join(1, private(0));
     cluster.run(30);
     cluster.disconnected = Some(1);
-    // Node 1 now behaves like version 0.10, which tries every address.
+    // Node 1 now behaves like cantal 0.10, which tries every address of a peer, including public ones.
     cluster.restart(1, &["0.0.0.0/0"]);
     cluster.join(1, public(0));
     cluster.restart(0, &[]);
@@ -154,8 +154,8 @@ fn sites_use_public_addresses_between_them_and_private_ones_within() {
 #[test]
 fn a_node_that_had_moved_to_the_public_network_returns_after_an_upgrade() {
     let mut cluster = DualHomedCluster::new(&[0; 3]);
-    // Simulate the state that version 0.10 leaves after it has moved node 1 to the public network. Nodes 1
-    // and 2 have no `--join` option for each other.
+    // Simulate the peer addresses that cantal 0.10 saved after it had switched node 1 to the public network.
+    // Nodes 1 and 2 have no `--join` option for each other.
     let saved = [
         [public(1), private(2)],
         [public(0), public(2)],

@@ -13,7 +13,7 @@ fn isolated_node() -> (GossipStateMachine, ClockReading) {
     (GossipStateMachine::new(local_identity, 1, now), now)
 }
 
-/// Encodes a ping from another node that shares the given peers.
+/// Encodes a ping from another node whose peer list is `shared_peers`.
 fn ping_with_peers(shared_peers: Vec<RelayedPeerDescription>, now: UnixTime) -> Vec<u8> {
     let mut packet = GossipPacket::decode(&hex(PING)).unwrap();
     packet.kind = GossipPacketKind::Ping { now };
@@ -78,9 +78,9 @@ fn malformed_packet_gets_no_response_and_changes_nothing() {
         hex("9bffffffffffffffff"),
         hex("5bffffffffffffffff"),
         [&valid[..], &[0]].concat(),
-        // The malformed packets have an unknown type, no `me` key, null as `friends`, or a string as the
-        // time. Others have a machine ID that has an odd length, is empty, is not hexadecimal or is 4000
-        // bytes long.
+        // Each of these packets has one defect: an unknown packet type, a missing `me` key, null instead of
+        // the `friends` list, a string instead of the timestamp, or an invalid machine ID (odd length, empty,
+        // not hexadecimal, or 4000 bytes long).
         replaced("64 50696e67", "64 50756e67"),
         replaced("62 6d65 a5", "62 6d66 a5"),
         replaced("67 667269656e6473 80", "67 667269656e6473 f6"),
@@ -153,7 +153,8 @@ fn never_pings_unusable_or_own_addresses() {
     );
 }
 
-/// A relayed report with a far-future or ancient timestamp must not block newer reports.
+/// A node may relay a peer's status report with a timestamp far in the future or past. Such a report must not
+/// prevent newer reports from being accepted.
 #[test]
 fn impossible_report_times_do_not_block_newer_reports() {
     for time in [1 << 63, u64::MAX, 1_900_000_000_000 + 86_400_000, 0] {
@@ -182,7 +183,8 @@ fn impossible_report_times_do_not_block_newer_reports() {
     }
 }
 
-/// A single burst of 1000 packets must not make this node flood a third party for an hour.
+/// An attacker sends one burst of 1000 packets that announce fake peers at a victim's address. The node must
+/// not flood the victim with pings for the next hour.
 #[test]
 fn pings_to_fake_peers_at_one_address_are_rate_limited() {
     let (mut node, mut now) = isolated_node();

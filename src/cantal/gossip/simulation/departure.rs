@@ -73,7 +73,7 @@ fn removed_node_returns_only_by_sending_a_packet() {
     assert!(error.contains("is alive"), "{error}");
     assert!(remove(&mut cluster, "n9").unwrap_err().contains("no node has"));
     cluster.down[3] = true;
-    // Node 4 misses the removal and keeps sharing the removed peer.
+    // Node 4 does not receive the removal announcement, and keeps listing the removed peer in its packets.
     cluster.broken_links = vec![(0, 4)];
     cluster.run(Duration::from_secs(30));
     changes(&mut cluster, 1);
@@ -103,7 +103,8 @@ fn spoofed_departure_from_another_address_is_ignored() {
     cluster.nodes[1].leave(now);
     let goodbye = cluster.nodes[1].take_output().0.remove(0).bytes;
     assert_eq!(GossipPacket::decode(&goodbye).unwrap().departed, [identity(1).id]);
-    // The departure packet is a ping, so older agents still accept it.
+    // A node announces that it is leaving with a packet of type ping, so older agents still accept the
+    // packet.
     let fixture = include_bytes!("../../../../fuzz/corpus/cantal_packet/goodbye");
     let packet = GossipPacket::decode(fixture).unwrap();
     assert_eq!(

@@ -46,8 +46,8 @@ fn peer_reachable_by_other_nodes_is_not_declared_dead() {
         .all(|(_, name, change)| name == "n2" && *change == PeerStatusChange::Unreachable));
 }
 
-/// A peer's address changes only once the old address has timed out, so that a spoofed packet cannot redirect
-/// a responsive peer.
+/// A node switches to a peer's new address only after the old address has stopped responding. A spoofed
+/// packet therefore cannot redirect the traffic for a responsive peer.
 #[test]
 fn node_is_found_at_its_new_address() {
     let mut cluster = SimulatedGossipCluster::new(4);

@@ -29,15 +29,18 @@ pub struct ApplicationMetricFiles {
     meta_version: (u64, FileTimestamp),
     /// Device and inode number of the `.values` file.
     pub identity: (u64, u64),
-    /// Whether both files are in-memory snapshots of remote files.
+    /// Whether the `.meta` and `.values` files are in-memory copies of files on a remote file system.
     pub is_copy: bool,
     length: usize,
     pub fields: Vec<MetricFileField>,
-    /// Series key and history slot of each field. Fields with `None` are not recorded.
+    /// For each field of the `.values` file, the key of its time series and the cached index of that series
+    /// in the metric history. Fields with `None` are not recorded.
     keys: Vec<Option<(TimeSeriesKey, CachedSeriesIndex)>>,
-    /// Whether the files contain more metrics than the agent reads.
+    /// Whether the files contain more metrics than the agent's size limits allow, so that some metrics are
+    /// ignored.
     pub is_truncated: bool,
-    /// A log message that names the first skipped metric and the reason.
+    /// If some metrics in the files cannot be recorded, a log message that names the first such metric and
+    /// the reason.
     pub skip_warning: Option<String>,
     /// Time at which the counters started from zero, if known.
     created_at: Option<SystemTime>,
@@ -46,8 +49,8 @@ pub struct ApplicationMetricFiles {
 }
 
 impl ApplicationMetricFiles {
-    /// Parses the `.meta` file, and returns a descriptive error if it is invalid. `is_first` is `true` if the
-    /// process had no metric files before.
+    /// Parses the `.meta` file of newly opened metric files, and returns a descriptive error if the file is
+    /// invalid. `is_first` is `true` if these are the first metric files that the process has had.
     pub fn new(
         opened: OpenedMetricFiles,
         name: Option<&str>,
@@ -81,7 +84,8 @@ impl ApplicationMetricFiles {
             })?);
         }
         let is_long = text.len() as u64 != meta_stat.size;
-        // Decode lossily, so that one name in another encoding does not lose all other metrics.
+        // Replace invalid UTF-8 instead of failing, so that one metric name in another encoding does not
+        // cause the loss of all other metrics.
         let text = String::from_utf8_lossy(&text);
         let parsed = meta::parse_truncating(&text).map_err(|e| {
             invalid_data(format!(
@@ -127,13 +131,14 @@ impl ApplicationMetricFiles {
     pub fn read(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let length = self.values.read_prefix(buffer, self.length)?.len();
         buffer.truncate(length);
-        // Check after reading, so that values are never decoded with the layout from a different `.meta`
-        // file.
+        // Check that the files are unchanged only after reading the values, so that values are never decoded
+        // with the layout from a different `.meta` file.
         Ok(self.is_copy || self.are_current())
     }
 
-    /// Returns `false` if either file was unlinked, because the application exited or replaced it, or if the
-    /// `.meta` file was rewritten.
+    /// Returns `true` if the open metric files are still the application's current files. Returns `false` if
+    /// the `.meta` or `.values` file was unlinked (on exit or replacement), or if the `.meta` file was
+    /// rewritten.
     fn are_current(&self) -> bool {
         let meta_stat = at::fstat(self.meta.as_fd());
         meta_stat.is_ok_and(|stat| stat.nlink > 0 && (stat.size, stat.mtime) == self.meta_version)
@@ -157,9 +162,10 @@ impl ApplicationMetricFiles {
         true
     }
 
-    /// Records the final counter values after the application has exited or its files were replaced.
-    /// Otherwise, much of the work of short-lived workers would be lost, because it happens after their last
-    /// scan. Gauges are not recorded, because they are meaningless once the process has exited.
+    /// Records the final counter values after the application has exited or has replaced its metric files.
+    /// Without this, counter increments after the last scan would be lost, and these are a large share for
+    /// short-lived processes. Gauges are not recorded, because they are meaningless once the process has
+    /// exited.
     pub fn record_final_values(&self, buffer: &mut Vec<u8>, history: &mut MetricHistory) {
         if !self.is_recorded || self.is_copy {
             return;
@@ -168,7 +174,8 @@ impl ApplicationMetricFiles {
         let (Ok(meta), Ok(values)) = (at::fstat(self.meta.as_fd()), at::fstat(self.values.as_fd())) else {
             return;
         };
-        // A `.values` file that outlives its `.meta` file may have a different layout by now.
+        // If the `.meta` file was changed or deleted but the `.values` file still exists, the values may have
+        // a different layout by now.
         if (meta.size, meta.mtime) != self.meta_version || (meta.nlink == 0 && values.nlink > 0) {
             return;
         }
@@ -180,9 +187,9 @@ impl ApplicationMetricFiles {
             let series = history.get(&key.pairs().collect::<Vec<_>>());
             matches!(value, MetricValue::Counter(count) if series.is_some_and(|series| *count > series.last().0))
         };
-        // Record the old files' values only if a counter has grown. A series takes one sample per scan, and
-        // otherwise that sample should come from the replacement files. For example, a script may replace its
-        // files on every change.
+        // Record the values of the old metric files only if one of their counters has grown. A series accepts
+        // only one sample per scan, and if nothing has grown, that sample should come from the new files.
+        // This matters for a script that replaces its metric files on every change.
         if counts.iter().any(has_grown) {
             for (key, value) in counts {
                 history.record_cached(&mut CachedSeriesIndex::default(), || key.clone(), value);
@@ -203,7 +210,8 @@ impl ApplicationMetricFiles {
             .is_some_and(|(age, scan_interval)| age.as_millis() <= 2 * u128::from(scan_interval))
     }
 
-    /// Returns the key and type of a field if it is a counter or the sum of a histogram.
+    /// Returns the series key and numeric type of the field at `index`, if that field is a counter or the sum
+    /// of a histogram.
     fn cumulative_series(&self, index: usize) -> Option<(&TimeSeriesKey, SampleNumericType)> {
         let (key, _) = self.keys.get(index)?.as_ref()?;
         match self.fields.get(index)?.kind {
@@ -219,8 +227,9 @@ impl ApplicationMetricFiles {
 /// Returns the time at which the counters started from zero. This is normally the modification time of the
 /// `.meta` file.
 ///
-/// If `is_first` is set, the process had no metric files before and may continue the counters of its
-/// predecessor. The creation time of the `.values` file is then used if it is earlier.
+/// `is_first` is true if these are the process's first metric files. The process may then have reused the
+/// `.values` file of an earlier process and continued its counters. In that case, the creation time of the
+/// `.values` file is used if it is earlier.
 fn counter_start_time(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
     let meta_modified = meta.metadata().ok()?.modified().ok()?;
     let values_created = values.metadata().and_then(|metadata| metadata.created()).ok();
@@ -257,8 +266,9 @@ fn first_skip_warning(
 pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<TimeSeriesKey> {
     let labels: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
-    // Processes in the cgroups of user sessions and user services get no `cgroup` label. This keeps their
-    // series keys compatible with earlier versions, which did not measure those cgroups.
+    // Processes in the cgroups of user sessions and user services get no `cgroup` label. Earlier cantal
+    // versions did not measure those cgroups, and omitting the label keeps the series keys the same as in
+    // those versions.
     let group = process
         .cgroup
         .as_ref()

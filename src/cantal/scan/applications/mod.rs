@@ -1,6 +1,6 @@
 //! Collects the metrics that applications publish in files. The `CANTAL_PATH` environment variable of a
-//! process gives the path prefix of its files, relative to its own root directory. Processes that share a
-//! path may each have separate files at `CANTAL_PATH.PID`.
+//! process gives the path prefix of its metric files, relative to the process's root directory. If several
+//! processes have the same `CANTAL_PATH`, each may have its own files with the prefix `CANTAL_PATH.PID`.
 //!
 //! All of this input is untrusted. Files are resolved inside the root of the process, and a symlink in the
 //! last component is not followed. Only regular files are read. A file must belong to the user of the process
@@ -30,7 +30,7 @@ use super::processes::{ProcessSnapshot, ProcessStatsReader};
 use crate::cantal::history::MetricHistory;
 use crate::sys::proc::{find_field, parse_numbers, ProcfsReader};
 
-/// Maximum number of values per scan from all processes of one user. Root is exempt.
+/// Maximum number of metric values that one scan accepts from all processes of one user. Root is exempt.
 const MAX_VALUES_PER_USER: usize = 20_000;
 /// Maximum number of scans between attempts to open metric files that do not exist yet.
 const MAX_RETRY_INTERVAL_SCANS: u64 = 5;
@@ -46,21 +46,24 @@ struct MetricPublishingProcess {
     start_time: u64,
     name: Option<String>,
     files: Option<ApplicationMetricFiles>,
-    /// Files that the process removed or replaced during the current scan.
+    /// Metric files that the process removed or replaced during the current scan. They stay open so that
+    /// their final values can be recorded.
     previous_files: Option<ApplicationMetricFiles>,
     /// Whether the process has ever had metric files.
     had_files: bool,
     /// Whether the metric files must be opened again, because they are missing, were replaced, or are shared
     /// with another process.
     needs_open: bool,
-    /// Whether the metric files are on a non-local file system. The helper process then sends copies of the
-    /// files, and the agent does not read them directly.
+    /// Whether the metric files are on a non-local file system, where reads may hang. The agent does not read
+    /// such files directly, but receives copies from its helper process.
     is_remote: bool,
-    /// Whether a request to the helper process is outstanding.
+    /// Whether the agent is waiting for its helper process to open this process's metric files.
     request_pending: bool,
-    /// Number of the scan in which the helper process last responded.
+    /// Number of the metric scan in which the helper process last responded to a request to open this
+    /// process's metric files.
     last_response_scan: u64,
-    /// Number of the scan in which the next request to the helper process is due.
+    /// Number of the metric scan in which the agent will next ask its helper process to open this process's
+    /// metric files.
     next_request_scan: u64,
     /// Current number of scans between two requests to the helper process to open the metric files.
     retry_interval: u64,
@@ -72,16 +75,17 @@ struct MetricPublishingProcess {
 #[derive(Default)]
 pub struct ApplicationMetricCollector {
     publishers: BTreeMap<u32, MetricPublishingProcess>,
-    /// Responses from the helper process that have not been processed yet.
+    /// Unprocessed responses of the helper process to requests to open metric files, each with its request.
     responses: Vec<(OpenMetricFilesRequest, io::Result<OpenedMetricFiles>)>,
     seen: MetricFileScanProgress,
-    /// Files of processes that have exited since the last scan.
+    /// Metric files of processes that have exited since the last scan. They stay open so that their final
+    /// values can be recorded.
     exited_files: Vec<ApplicationMetricFiles>,
     scan_number: u64,
     buffer: Vec<u8>,
     /// Number of processes with readable metric files.
     pub readable_count: usize,
-    /// Total number of values rejected by the per-user limit.
+    /// Total number of metric values that were dropped because a user's processes published too many values.
     pub rejected_values: u64,
     /// Pending log messages about unreadable metric files. Each problem is reported once.
     pub warnings: Vec<String>,
@@ -91,7 +95,7 @@ pub struct ApplicationMetricCollector {
 #[derive(Default)]
 struct MetricFileScanProgress {
     files: BTreeSet<(u64, u64)>,
-    /// Number of values read, by UID.
+    /// Number of metric values read in this scan, by the UID of the publishing process.
     counts: BTreeMap<u32, usize>,
 }
 
@@ -135,9 +139,9 @@ impl ApplicationMetricCollector {
         self.publishers.insert(process.pid, application);
     }
 
-    /// Records the metrics of all processes, and asks the helper process to open any files that are not open
-    /// yet. A file shared by several processes, such as the workers of a server, is attributed to the lowest
-    /// PID.
+    /// Records the application metrics of all processes, and asks the agent's helper process to open any
+    /// metric files that are not open yet. If several processes share a file, such as the workers of a
+    /// server, its metrics are attributed to the process with the lowest PID.
     pub fn record(
         &mut self,
         processes: &BTreeMap<u32, ProcessStatsReader>,
@@ -176,7 +180,8 @@ impl ApplicationMetricCollector {
         self.seen = seen;
     }
 
-    /// Queues a response from the helper process for `record_responses`.
+    /// Stores the helper process's response to a request to open metric files. `record_responses` processes
+    /// the response later.
     pub fn queue_response(
         &mut self,
         request: OpenMetricFilesRequest,
@@ -215,7 +220,8 @@ impl ApplicationMetricCollector {
                     .extend(application.report_problem(process, Some(e.to_string()))),
             }
         }
-        // Handle exited processes last, so that files taken over by another process are counted only once.
+        // Handle the metric files of exited processes last. If a running process has taken over such files,
+        // their values are then counted only once.
         for files in self
             .exited_files
             .drain(..)
@@ -249,8 +255,9 @@ impl ApplicationMetricCollector {
         };
         let problem = match application.read(&mut seen.files, &mut self.buffer, self.scan_number) {
             Ok(None) => {
-                // Record the final values of the previous files before new files are opened. This matters for
-                // a server's master process, to which the files of one worker after another are attributed.
+                // If the process's metric files were replaced, record the final values of the old files
+                // before opening new ones. This happens regularly for a server's master process, because the
+                // agent attributes the files of successive worker processes to the master.
                 if let Some(previous) = application.previous_files.take() {
                     previous.record_final_values(&mut self.buffer, history);
                 }
@@ -306,8 +313,8 @@ impl MetricPublishingProcess {
         }
     }
 
-    /// Reads the `.values` file into `buffer`. Returns `None` if there are no files, they were replaced, or
-    /// they were already read for another process.
+    /// Reads the process's `.values` metric file into `buffer`. Returns `None` if the process has no metric
+    /// files, if the files were replaced, or if this scan has already read them for another process.
     fn read(
         &mut self,
         seen: &mut BTreeSet<(u64, u64)>,
@@ -315,7 +322,8 @@ impl MetricPublishingProcess {
         pass: u64,
     ) -> io::Result<Option<&mut ApplicationMetricFiles>> {
         self.needs_open = true;
-        // An in-memory copy of remote files is valid only for the scan in which it arrived.
+        // Metric files on a remote file system arrive as in-memory copies. A copy is valid only for the scan
+        // in which it arrived.
         let is_stale = |files: &ApplicationMetricFiles| files.is_copy && self.last_response_scan != pass;
         let Some(files) = self.files.take().filter(|files| !is_stale(files)) else {
             return Ok(None);
@@ -336,8 +344,8 @@ impl MetricPublishingProcess {
         Ok(Some(self.files.insert(files)))
     }
 
-    /// Adopts the files that the helper process opened. Returns the helper's error, or an error if the
-    /// `.meta` file is invalid.
+    /// Starts using the metric files that the agent's helper process has opened. Fails if the helper could
+    /// not open the files or if the `.meta` file is invalid.
     fn handle_response(
         &mut self,
         opened: io::Result<OpenedMetricFiles>,
@@ -375,7 +383,8 @@ impl MetricPublishingProcess {
         Ok(())
     }
 
-    /// Returns a log message for `problem`, unless the same problem was reported last time.
+    /// Returns a log message for a `problem` with the process's metric files, unless it is the same as the
+    /// previously reported problem.
     fn report_problem(&mut self, process: &ProcessSnapshot, problem: Option<String>) -> Option<String> {
         let new_problem = if problem != self.last_problem {
             problem.clone()

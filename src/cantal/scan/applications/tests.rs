@@ -27,8 +27,8 @@ fn application(prefix: &Path) -> MetricPublishingProcess {
     }
 }
 
-/// Reads the values, opening the files if necessary. Returns `true` if there are values that were not already
-/// read for another process.
+/// Reads the application's metric values, opening its metric files if necessary. Returns `true` if there are
+/// values that were not already read for another process.
 fn read(
     application: &mut MetricPublishingProcess,
     seen: &mut BTreeSet<(u64, u64)>,
@@ -43,7 +43,8 @@ fn read(
     Ok(application.read(seen, buffer, 1)?.is_some())
 }
 
-/// Runs one scan. Returns `true` if the values were complete.
+/// Reads and records the application's metrics once. Returns `true` if the `.values` file contained all
+/// values.
 fn scan_once(application: &mut MetricPublishingProcess, history: &mut MetricHistory) -> io::Result<bool> {
     let mut buffer = Vec::new();
     history.begin_scan(MonotonicTime::from_millis(1));
@@ -324,7 +325,8 @@ fn keeps_worker_counts_from_before_first_scan_and_after_last_scan() {
         let dir = TestTempDir::new();
         let prefix = dir.0.join("app");
         write_pair(&prefix, 5);
-        // The counters in old files must not be assumed to have started at zero in the previous scan.
+        // These metric files were created long ago, so the agent must not assume that their counters were
+        // zero in the previous scan.
         let meta = File::options()
             .write(true)
             .open(with_suffix(&prefix, ".meta"))

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use super::response::ScanHelperResponse;
 use crate::sys::monotonic;
 
-/// Identifies the attribute files that are read in one request: the directory of the device, and a batch
-/// index for devices whose files need more than one request.
+/// Identifies a batch of sysfs attribute files that the helper process reads in one request. Holds the
+/// device's directory and the index of the batch, because a device with many files needs several requests.
 pub type SysfsDeviceId = (PathBuf, usize);
 
 /// A request to the helper process to read the attribute files of one device.

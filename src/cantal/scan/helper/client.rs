@@ -14,16 +14,18 @@ use crate::sys::process::{wait, ChildProcess, ChildWaitOptions};
 
 /// A helper process that takes longer than this for one request is killed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of outstanding requests. This many fit into the socket buffer.
+/// Maximum number of requests that have been sent to the helper process and have no response yet. This many
+/// requests fit into the socket buffer.
 const MAX_IN_FLIGHT_REQUESTS: usize = 16;
-/// Two limits on the number of killed helper processes that are still blocked in a file system or driver,
-/// possibly forever. At the first limit, requests that timed out are no longer retried. At the second limit,
-/// no requests are sent at all.
+/// A helper process that is blocked in a file system or driver may not exit when it is killed. These are two
+/// limits on the number of such stuck processes. At the first limit, requests that timed out are no longer
+/// retried. At the second limit, no requests are sent at all.
 const STUCK_HELPER_LIMITS: (usize, usize) = (4, 100);
 /// Initial and maximum backoff, in scans, for a request that timed out. The backoff doubles after each
 /// failure.
 const RETRY_BACKOFF_SCANS: (u64, u64) = (30, 480);
-/// The agent's client for the scan helper process. It queues requests and replaces the process when it hangs.
+/// The agent's client for the helper process that performs blocking reads. The client queues requests, and
+/// replaces the helper process if it hangs.
 #[derive(Debug, Default)]
 pub struct ScanHelperClient {
     running: Option<ScanHelperProcess>,
@@ -38,7 +40,8 @@ pub struct ScanHelperClient {
 struct ScanHelperProcess {
     child: ChildProcess,
     socket: FdPassingSocket,
-    /// Outstanding requests in response order, each with a flag for whether it is likely to hang.
+    /// Requests that were sent to the helper process and have no response yet, in the order in which
+    /// responses will arrive. The flag is true if the request is likely to hang.
     in_flight: VecDeque<(ScanHelperRequest, bool)>,
     /// Time of the last response, or of the first request after an idle period.
     last_progress: Instant,
@@ -50,8 +53,8 @@ pub fn next_backoff(previous: u64) -> u64 {
 }
 
 impl ScanHelperClient {
-    /// Queues a request. Each request gets exactly one response, in this scan or a later one. Set `may_hang`
-    /// if the request timed out last time.
+    /// Queues a request to the helper process. Each request gets exactly one response, during the current
+    /// metric scan or a later one. Set `may_hang` if the same request timed out last time.
     pub fn enqueue(&mut self, request: ScanHelperRequest, may_hang: bool) {
         if may_hang {
             self.suspect_queue.push_back(request);
@@ -150,8 +153,9 @@ impl ScanHelperClient {
 
     /// Kills the helper process after `hung_request` has timed out, and requeues the outstanding requests.
     ///
-    /// If `hung_request` was for metric files, all other metric file requests may use the same disk and are
-    /// marked as likely to hang. Requests for the same directory are sent last.
+    /// If `hung_request` was for an application's metric files, all other requests for metric files are
+    /// marked as likely to hang, because they may use the same disk. Requests for files in the same directory
+    /// as `hung_request` are sent last.
     fn abandon_process(&mut self, hung_request: &ScanHelperRequest) {
         let waiting = self.queue.drain(..).map(|request| (request, false));
         let waiting: Vec<_> = waiting.collect();
@@ -208,7 +212,8 @@ fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
     })
 }
 
-/// Forks the helper instead of executing it, because executing the test binary would run the tests.
+/// Starts the helper process with a plain fork, for tests. Executing `/proc/self/exe` would run the test
+/// suite again.
 #[cfg(test)]
 fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
     use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};

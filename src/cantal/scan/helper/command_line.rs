@@ -1,7 +1,8 @@
 //! Reads the command line of a process and the environment variables that locate its metric files.
 //!
-//! Both are stored in the memory of the process. A read blocks while the process holds its memory map lock,
-//! possibly forever if it is waiting for a dead disk, so the helper process performs the read.
+//! The command line and environment are stored in the memory of the monitored process. Reading them blocks
+//! while that process holds its memory map lock, possibly forever if it is waiting for a failed disk. The
+//! agent's helper process therefore performs the read.
 
 use std::io;
 
@@ -46,8 +47,8 @@ impl ReadProcessCmdlineRequest {
         let environment = proc.read(pid, "environ").unwrap_or_default();
         let get = |name| truncate(find_env_var(environment, name).unwrap_or_default());
         let (mut path, name) = (get("CANTAL_PATH"), get("CANTAL_APPNAME"));
-        // Servers that set their process title overwrite their environment. Fall back to the memory-mapped
-        // metric files.
+        // Servers that set their process title overwrite their environment, so `CANTAL_PATH` is lost. In that
+        // case, find the metric files among the process's memory mappings.
         if path.is_empty() && is_overwritten(environment) {
             let maps = proc.read_all(&format!("{pid}/maps")).unwrap_or_default();
             path = truncate(reader::mapped_prefixes(maps).next().unwrap_or_default());

@@ -1,5 +1,5 @@
-//! Opens application metric files in the helper process, because an unresponsive file system blocks the
-//! caller indefinitely.
+//! Opens application metric files. This code runs in the agent's helper process, because an unresponsive file
+//! system blocks the caller indefinitely.
 //!
 //! The helper passes the open descriptors to the agent, which from then on reads local files directly. For
 //! all other files (network file systems, FUSE, or overlays that may contain either), the helper sends
@@ -25,7 +25,8 @@ use crate::sys::{at, handover};
 
 /// Maximum size of the values that are read from one `.values` file.
 pub const MAX_VALUES_BYTES: usize = 1 << 20;
-/// Maximum length of `CANTAL_PATH`. A request must fit into one message.
+/// Maximum length of `CANTAL_PATH`. The path is sent to the helper process, and the request must fit into one
+/// socket message.
 pub const MAX_PATH_BYTES: usize = 4000;
 /// The statfs(2) magic numbers of local disk and memory file systems: btrfs, ext, f2fs, xfs, tmpfs, ramfs,
 /// zfs, bcachefs, ubifs, jffs2, jfs, nilfs.
@@ -44,7 +45,7 @@ const LOCAL_FILESYSTEM_TYPES: [u32; 12] = [
     0x3434,
 ];
 
-/// A request to the helper process to open the metric files of a process.
+/// A request from the agent to its helper process to open the metric files of a monitored process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenMetricFilesRequest {
     pub pid: u32,
@@ -62,7 +63,8 @@ pub struct OpenedMetricFiles {
     pub values: OwnedFd,
     /// Device and inode number of the `.values` file.
     pub identity: (u64, u64),
-    /// Whether both descriptors refer to in-memory copies.
+    /// Whether the descriptors refer to in-memory copies of the `.meta` and `.values` files instead of the
+    /// originals.
     pub is_copy: bool,
 }
 
@@ -143,7 +145,8 @@ fn open_both(root: &ConfinedRootDir, prefix: &Path, uid: u32) -> io::Result<Open
         copy_to_memory(&meta, MAX_METADATA_BYTES + 1)?,
         copy_to_memory(&values, MAX_VALUES_BYTES)?,
     ];
-    // Check after copying, so that values are never decoded with the layout from a different `.meta` file.
+    // Check that the `.meta` file is unchanged only after copying the files, so that values are never decoded
+    // with the layout from a different `.meta` file.
     let after = at::fstat(meta.as_fd())?;
     if after.nlink == 0 || (after.size, after.mtime) != (meta_stat.size, meta_stat.mtime) {
         return Err(io::ErrorKind::NotFound.into());

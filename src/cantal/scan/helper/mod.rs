@@ -6,8 +6,8 @@
 //! * disks that depend on other hosts
 //! * `/proc` files that a FUSE server provides
 //!
-//! The agent sends requests in sequence and never waits long. If the helper process does not respond, it is
-//! killed, and a new one handles the remaining requests.
+//! The agent sends its requests to the helper process in sequence, and waits only briefly for responses. If
+//! the helper process stops responding, the agent kills it and starts a new one for the remaining requests.
 //!
 //! Both sides of every request are in this module, so it does not depend on the collectors that use it.
 

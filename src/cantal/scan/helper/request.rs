@@ -7,14 +7,14 @@ use super::attributes::ReadSysfsAttributesRequest;
 use super::command_line::ReadProcessCmdlineRequest;
 use super::metric_files::OpenMetricFilesRequest;
 
-/// A request from the agent to the scan helper process.
+/// A request from the agent to its helper process, which performs reads that may block.
 #[derive(Debug)]
 pub enum ScanHelperRequest {
     /// Open the metric files of an application.
     MetricFiles(OpenMetricFilesRequest),
     /// Read the command line and environment of a process.
     CommandLine(ReadProcessCmdlineRequest),
-    /// Read the attribute files of a device.
+    /// Read the sysfs attribute files of a device.
     DeviceAttributes(ReadSysfsAttributesRequest),
     /// Get the usage of the file system at this mount point.
     FilesystemUsage(PathBuf),

@@ -8,7 +8,8 @@ use crate::sys::handover;
 /// Maximum size of the payload of a response.
 const MAX_RESPONSE_BYTES: u64 = 1 << 24;
 
-/// A response from the scan helper process: a payload and any file descriptors.
+/// A response from the helper process that performs blocking reads for the agent. It consists of a payload
+/// and any file descriptors.
 #[derive(Debug, Default)]
 pub struct ScanHelperResponse {
     pub text: Vec<u8>,

@@ -23,8 +23,8 @@ pub const HELPER_SOCKET_FD: i32 = 3;
 /// Entry point of the helper process. Returns its exit code.
 pub fn main() -> i32 {
     let _ = nix::sys::prctl::set_name(c"cantal_files");
-    // Release the pages of the startup code, which are most of this process's memory. A failure only leaves
-    // the process larger.
+    // Release the memory pages of the startup code, which make up most of this process's memory. A failure is
+    // harmless: the process just keeps using more memory.
     let _ = memory::release_unused();
     match descriptors::take_inherited(HELPER_SOCKET_FD) {
         Some(fd) => drop(serve(&FdPassingSocket::from(fd))),
@@ -35,8 +35,9 @@ pub fn main() -> i32 {
     0
 }
 
-/// Serves requests until the agent closes the socket. The first byte of a response gives its type: `=` for an
-/// inline payload, `>` for a payload in a passed file, `?` for "not found", and `!` for an error message.
+/// Runs the helper process's request loop until the agent closes the socket. The first byte of each response
+/// gives its type: `=` if the payload follows in the message, `>` if the payload is in a file whose
+/// descriptor is attached, `?` for "not found", and `!` for an error message.
 pub fn serve(socket: &FdPassingSocket) -> io::Result<()> {
     let mut proc = ProcfsReader::open(Path::new("/proc"))?;
     while let Some((text, _)) = socket.receive()? {
@@ -64,8 +65,8 @@ pub fn serve(socket: &FdPassingSocket) -> io::Result<()> {
     Ok(())
 }
 
-/// Handles a usage request in the helper process. The response is JSON, or `null` if the file system returns
-/// an error.
+/// Queries the disk usage of the file system at `mount_point`. Runs in the agent's helper process. The
+/// response is the usage as JSON, or `null` if the file system returns an error.
 fn handle_usage_request(mount_point: &[u8]) -> io::Result<ScanHelperResponse> {
     Ok(ScanHelperResponse {
         text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(mount_point))).ok())?,
@@ -73,8 +74,8 @@ fn handle_usage_request(mount_point: &[u8]) -> io::Result<ScanHelperResponse> {
     })
 }
 
-/// Reads the NUL-separated `paths` in the helper process. An unreadable file yields empty contents. Fails if
-/// no file can be read, for example after the FUSE server has exited.
+/// Reads the files in `paths`, a NUL-separated list. Runs in the agent's helper process. An unreadable file
+/// yields empty contents. Fails if no file can be read, for example after the FUSE server has exited.
 fn handle_read_request(paths: &[u8]) -> io::Result<ScanHelperResponse> {
     let (mut response, mut buffer, mut failure) = (ScanHelperResponse::default(), Vec::new(), None);
     for path in paths.split(|b| *b == 0) {

@@ -1,7 +1,7 @@
 //! Lists the TCP connections of this node for `/all_sockets`. They are read on request.
 //!
-//! A socket is passive if a process listens on its local port. Otherwise it is active, which means that this
-//! node opened the connection.
+//! A socket is called *passive* (inbound) if a process listens on its local port. Otherwise the socket is
+//! called *active* (outbound), which means that this node opened the connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,8 +12,8 @@ use super::sockets::{each_line, parse_hex, tcp_state_name};
 use crate::cantal::scan::parse::words;
 use crate::sys::proc::{parse_number, ProcfsReader};
 
-/// Maximum number of sockets in one list of the response. A longer list is serialized as `null`, but the
-/// statistics of its sockets remain correct.
+/// Maximum number of sockets in one list of the `/all_sockets` response. A longer list is serialized as
+/// `null`, but the aggregate statistics still include all of its sockets.
 const MAX_LISTED_SOCKETS: usize = 1000;
 
 /// One TCP socket from `/proc/net/tcp` or `/proc/net/tcp6`.
@@ -57,8 +57,8 @@ struct OutboundPortSockets {
     connections: Option<Vec<ParsedTcpSocketLine>>,
 }
 
-/// Sockets grouped by UID and then by port: the local port for passive sockets, the remote port for active
-/// ones.
+/// Sockets grouped by UID and then by port. The port is the local port for inbound connections, and the
+/// remote port for outbound connections.
 type SocketsByUserAndPort<T> = BTreeMap<u32, BTreeMap<u16, T>>;
 
 /// All TCP sockets of this node, grouped by user and port.

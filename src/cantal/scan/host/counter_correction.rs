@@ -1,10 +1,12 @@
 //! Corrects kernel counters that can decrease or jump.
 //!
 //! The kernel only estimates some CPU times and occasionally revises them downwards (see `iowait` in
-//! proc(5)). Rate calculations treat a decrease as a counter reset and count the whole value as growth. This
-//! module therefore holds the highest value until the counter catches up.
+//! proc(5)). A rate calculation would treat the decrease as a counter reset and count the whole value as
+//! growth. This module therefore keeps reporting the highest value so far until the kernel's counter exceeds
+//! it again.
 //!
-//! Other counters jump briefly, or when a CPU goes offline, and would produce impossible rates.
+//! The module also removes sudden jumps, which would produce impossible rates. Some counters jump briefly and
+//! then return, and others jump when a CPU goes offline.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,46 +24,52 @@ enum KernelEstimatedCpuCounter {
     Steal,
 }
 
-/// Largest decrease that is treated as a correction. A larger decrease is a reset, for example after a VM
-/// migration, and waiting for the counter to catch up would take days.
+/// Largest decrease of a CPU time counter that is treated as the kernel revising its estimate. A larger
+/// decrease, for example after a VM migration, is treated as a counter reset. Otherwise the corrected counter
+/// would stay frozen for days, until the raw counter reached its old value.
 const MAX_CORRECTION_TICKS: u64 = 300;
 
-/// Number of scans after which an interface's all-zero counters are accepted as real.
+/// A network driver may briefly report zero for all counters of an interface. After this many metric scans,
+/// the zeros are accepted as a real counter reset.
 const ZERO_COUNTER_GRACE_SCANS: u64 = 30;
 
 /// Removes spurious decreases and jumps from the kernel's CPU time and network interface counters.
 #[derive(Debug, Default)]
 pub struct KernelCounterCorrector {
     /// The highest CPU time seen so far, by CPU mode and CPU number (`None` for the total of all CPUs).
-    /// Values that were read only for a Prometheus scrape count too.
+    /// Includes values that were read for a Prometheus scrape and not recorded in the history.
     highest: RefCell<BTreeMap<(KernelEstimatedCpuCounter, Option<u32>), u64>>,
     totals: BTreeMap<KernelEstimatedCpuCounter, CpuTimeJumpFilter>,
-    /// Whether the interface that is currently being parsed has temporarily lost its counters.
+    /// Whether the driver temporarily reports zero for all counters of the network interface that is
+    /// currently being parsed.
     interface_is_zeroed: bool,
 }
 
 /// Tracks one CPU time counter that is summed over all CPUs, and removes jumps from it. When a CPU goes
-/// offline, the kernel takes its time from a different counter, so the raw total can jump by hours.
+/// offline, the kernel switches to a different source for that CPU's time, so the raw total can jump by
+/// hours.
 #[derive(Debug, Default)]
 struct CpuTimeJumpFilter {
     /// The last raw value, and the time at which it was read.
     last: Option<(u64, MonotonicTime)>,
-    /// Wrapping offset that cancels all jumps so far.
+    /// The offset that is applied to the raw counter, with wrapping arithmetic, to cancel all of its jumps so
+    /// far.
     offset: u64,
     highest: u64,
     /// The last plausible increase of the counter. When the raw counter jumps, this increase is used instead.
     /// Using zero would record no idle time and make the node appear busy.
     last_increase: u64,
-    /// Whether the last increase was plausible for the number of CPUs. If no increase is ever plausible, the
-    /// total includes more CPUs than the kernel lists, and the increases are not treated as jumps.
+    /// Whether the counter's last increase was small enough to be possible with the number of CPUs. If every
+    /// increase is too large, the kernel's total must include more CPUs than the kernel lists. The increases
+    /// are then accepted and not treated as jumps.
     was_plausible: bool,
 }
 
 impl CpuTimeJumpFilter {
     fn update(&mut self, new: u64, now: MonotonicTime, cpu_count: u64) -> u64 {
         if let Some((old, then)) = self.last.replace((new, now)) {
-            // An increase is plausible if, per CPU, it is at most twice the elapsed ticks plus
-            // `MAX_CORRECTION_TICKS`.
+            // An increase of the CPU time counter is plausible if it does not exceed this limit for each CPU:
+            // twice the elapsed clock ticks, plus `MAX_CORRECTION_TICKS`.
             let max_change = (millis(now.duration_since(then)) / 5 + MAX_CORRECTION_TICKS) * cpu_count;
             let is_plausible = new.saturating_sub(old) <= max_change;
             if old.saturating_sub(new) > MAX_CORRECTION_TICKS || (self.was_plausible && !is_plausible) {
@@ -118,8 +126,8 @@ impl KernelCounterCorrector {
         MetricValue::Counter(sum.update(new, MonotonicTime::now(), cpu_count as u64))
     }
 
-    /// Returns the value to record or export. A slightly decreased CPU time is replaced by its previous
-    /// maximum.
+    /// Returns the corrected form of a raw kernel counter, for recording or export. If a CPU time counter has
+    /// decreased slightly, returns its previous maximum instead.
     pub fn correct(&self, pairs: &[(&str, &str)], value: MetricValue) -> MetricValue {
         let (MetricValue::Counter(new), Some(name)) = (&value, estimated_counter(pairs)) else {
             return value;

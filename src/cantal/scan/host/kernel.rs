@@ -92,7 +92,8 @@ pub fn parse_vmstat(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     }
 }
 
-/// Parses `/proc/net/snmp6`, with lines such as `Ip6InReceives 123`. The protocol name ends at the `6`.
+/// Parses `/proc/net/snmp6`, with lines such as `Ip6InReceives 123`. The first word is a protocol name that
+/// ends with `6` (`Ip6`), followed by the counter name (`InReceives`).
 pub fn parse_snmp6(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
     let mut name = String::new();
     for line in lines(content) {
@@ -203,7 +204,8 @@ const SOFTNET_COLUMNS: [(usize, &str); 5] = [
     (9, "packets.steered"),
     (10, "packets.limited"),
 ];
-/// Index of the column with the CPU number. If a kernel lacks this column, the line index is the CPU number.
+/// Index of the `/proc/net/softnet_stat` column that holds the CPU number. If a kernel lacks this column, the
+/// line index is the CPU number.
 const SOFTNET_CPU_COLUMN: usize = 12;
 /// Number of columns in `/proc/net/softnet_stat` on the oldest kernels.
 const SOFTNET_MIN_COLUMNS: usize = 9;

@@ -1,5 +1,5 @@
-//! Computes the memory that is available to applications. `MemAvailable` gives the right value on most hosts,
-//! but not on all.
+//! Computes the amount of memory that is available to applications. `MemAvailable` in `/proc/meminfo` gives
+//! the right value on most hosts, but needs corrections with ZFS, lxcfs and old kernels.
 
 use std::path::Path;
 
@@ -40,13 +40,14 @@ pub fn parse_zfs_arcstats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
 #[derive(Debug)]
 pub enum MeminfoHostOrContainer {
     Host,
-    /// lxcfs has replaced the file with the values of a container. Holds the container's `memory.stat`, if it
-    /// is visible.
+    /// lxcfs (a FUSE file system for containers) has replaced `/proc/meminfo` with the values of a container.
+    /// Holds the `memory.stat` file of the container's cgroup, if it is accessible.
     Container(Option<OpenProcFile>),
 }
 
 impl MeminfoHostOrContainer {
-    /// Detects the scope from `mountinfo`. `root` is `/` except in tests.
+    /// Detects from `mountinfo` whether `/proc/meminfo` describes the host or a container. `root` is `/`
+    /// except in tests.
     pub fn new(root: &Path, mountinfo: &[u8]) -> MeminfoHostOrContainer {
         if !lines(mountinfo).any(|line| words(line).nth(4) == Some(b"/proc/meminfo")) {
             return MeminfoHostOrContainer::Host;
@@ -63,7 +64,8 @@ impl MeminfoHostOrContainer {
     pub fn record_available(&self, history: &mut MetricHistory, buffer: &mut Vec<u8>) {
         let size = |metric| history.latest(metric).unwrap_or(0);
         let extra_reclaimable = match self {
-            // The kernel counts the whole ZFS ARC as used, although it can shrink to `c_min`.
+            // The kernel counts the whole ZFS cache (ARC) as used memory, although the cache can shrink to
+            // its minimum size `c_min`.
             MeminfoHostOrContainer::Host => size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min")),
             // Until 2025, lxcfs counted the dentry cache as used and reported no slab memory.
             MeminfoHostOrContainer::Container(Some(stat)) if size("memory.Slab") == 0 => {
@@ -72,7 +74,8 @@ impl MeminfoHostOrContainer {
                     .and_then(parse_number)
                     .unwrap_or(0)
             }
-            // Inside a container, the ZFS ARC belongs to the host.
+            // Inside a container, do not count the ZFS cache (ARC) as available memory, because it belongs to
+            // the host.
             MeminfoHostOrContainer::Container(_) => 0,
         };
         if let Some(bytes) = available(|metric| history.latest(metric), extra_reclaimable) {
@@ -86,7 +89,8 @@ impl MeminfoHostOrContainer {
 fn available(get: impl Fn(&str) -> Option<u64>, extra_reclaimable: u64) -> Option<u64> {
     let (total, free) = (get("memory.MemTotal")?, get("memory.MemFree")?);
     let size = |metric| get(metric).unwrap_or(0);
-    // Kernels before 3.14 lack `MemAvailable`, and lxcfs 2 only repeats `MemFree`.
+    // Kernels before 3.14 lack `MemAvailable`, and lxcfs 2 sets it to the same value as `MemFree`. Use an
+    // estimate in both cases.
     let reported = get("memory.MemAvailable").filter(|reported| *reported != free);
     let estimate = || {
         let files = size("memory.Cached").saturating_sub(size("memory.Shmem"));

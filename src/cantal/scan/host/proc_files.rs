@@ -1,8 +1,9 @@
 //! Reads the system-wide files in `/proc`.
 //!
-//! Files provided by the kernel stay open. In a container, a FUSE server such as lxcfs may replace some of
-//! them, and reading those can hang. A helper process reads all of them in one request. It is separate from
-//! the helper that reads sensors, so that slow sensors do not delay it.
+//! Files that the kernel provides stay open. In a container, a FUSE server such as lxcfs may replace some of
+//! the files, and reading those can hang. A helper process therefore reads all FUSE-provided files, in one
+//! request. Hardware sensors are read by a different helper process, so that slow sensors do not delay these
+//! files.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,7 +14,7 @@ use super::system::{ProcFileParser, PROC_FILE_PARSERS};
 use crate::cantal::scan::helper::{ScanHelperClient, ScanHelperRequest};
 use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
 
-/// Number of scans between searches for files that did not exist before.
+/// Number of metric scans between attempts to open the `/proc` files that were missing before.
 pub const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Time to wait for the helper process. A later response is used by the next scan.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(300);
@@ -38,7 +39,7 @@ struct FuseProcFiles {
     helper: ScanHelperClient,
     /// The latest contents of the files, each terminated by a NUL.
     contents: Vec<u8>,
-    /// Whether the next scan should record `contents`.
+    /// Whether `contents` holds fresh file contents that the next metric scan should record.
     has_new_contents: bool,
     request_pending: bool,
     /// The error of the last request, if it failed.
@@ -54,8 +55,8 @@ impl ProcFileReader {
         }
     }
 
-    /// Calls `visit` with the contents of each file. Returns a log message if the FUSE files have just become
-    /// unreadable.
+    /// Calls `visit` with the contents of each system-wide `/proc` file. Returns a log message if the files
+    /// that a FUSE server (such as lxcfs) provides have just become unreadable.
     pub fn scan(
         &mut self,
         proc: &mut ProcfsReader,
@@ -81,8 +82,8 @@ impl ProcFileReader {
         }
         self.kernel_files.retain(|(file, source)| {
             let text = file.read_all(buffer);
-            // Drop an unreadable file so that the next discovery reopens it. The kernel module that provides
-            // the file may have been reloaded.
+            // Close an unreadable file, so that the next search for missing files opens it again. The kernel
+            // module that provides the file may have been reloaded.
             text.map(|text| visit(source, text)).is_ok() || scan_number % DISCOVERY_INTERVAL_SCANS != 0
         });
         let error = fuse_files.last_error.as_ref().filter(|_| !was_failing)?;
@@ -93,13 +94,15 @@ impl ProcFileReader {
         ))
     }
 
-    /// Calls `visit` with the current contents of each file. If the FUSE server is slow, the latest cached
-    /// contents are used, so that no counter decreases.
+    /// Calls `visit` with the current contents of each system-wide `/proc` file. If a FUSE server provides
+    /// some of the files and is slow to respond, their most recently read contents are used, so that no
+    /// counter decreases.
     pub fn read_live(&self, mut visit: impl FnMut(&ProcFileParser, &[u8])) {
         let mut fuse_files = self.fuse_files.borrow_mut();
         if !fuse_files.request_pending && fuse_files.last_error.is_none() {
             fuse_files.read(&self.root, HELPER_TIMEOUT);
-            // The next scan must not record these contents, because they will be stale by then.
+            // These contents were read between two metric scans. The next scan must not record them, because
+            // they will be stale by then.
             fuse_files.has_new_contents = false;
         }
         fuse_files.for_each_file(&mut visit);
@@ -111,7 +114,7 @@ impl ProcFileReader {
         }
     }
 
-    /// Returns the open file `name`, if the kernel itself provides it.
+    /// Returns the open `/proc` file `name`, if the kernel provides it and not a FUSE server.
     pub fn kernel_file(&self, name: &str) -> Option<&OpenProcFile> {
         let found = self
             .kernel_files

@@ -4,7 +4,8 @@ use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, parse_numbers};
 
-/// Array states: the keyword in `/proc/mdstat`, and the label value that node_exporter uses.
+/// The states of a RAID array. Each pair holds the keyword in `/proc/mdstat` and the label value that
+/// Prometheus' node_exporter uses for it.
 const ARRAY_STATES: [(&[u8], &str); 5] = [
     (b"active", "active"),
     (b"inactive", "inactive"),
@@ -51,8 +52,8 @@ struct RaidArrayStatus<'a> {
 }
 
 impl<'a> RaidArrayStatus<'a> {
-    /// Parses the first line of an array. `parts` are the RAID level and the disks, such as `sda1[0]` or
-    /// `sdb1[1](F)`.
+    /// Parses the first line of an array's entry in `/proc/mdstat`. `parts` are the words that give the RAID
+    /// level and the disks, such as `sda1[0]` or `sdb1[1](F)`.
     fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> RaidArrayStatus<'a> {
         let mut array = RaidArrayStatus {
             state,
@@ -61,16 +62,17 @@ impl<'a> RaidArrayStatus<'a> {
         let mut reported = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
             match disk {
-                // A word such as `[2/1]` holds the disk counts, which normally appear on the second line. If
-                // the array has no disks, the second line is appended to the first.
+                // A word such as `[2/1]` holds the required and active disk counts. It normally appears on
+                // the second line of an array's entry in `/proc/mdstat`. If the array has no disks, the
+                // kernel appends the second line to the first.
                 [b'[', ..] => reported = reported.or(parse_pair(disk, b'[', b']')),
                 _ if disk.ends_with(b"(F)") => array.failed += 1,
                 _ if disk.ends_with(b"(S)") => array.spare += 1,
                 _ => array.active += 1,
             }
         }
-        // RAID levels with redundancy report exact counts on the next line. Levels without redundancy are
-        // `broken` when a disk is missing.
+        // For RAID levels with redundancy, `/proc/mdstat` gives exact disk counts on the array's second line.
+        // For levels without redundancy, the only sign of a missing disk is the state `broken`.
         (array.required, array.active) = reported.unwrap_or(match state {
             b"active" => (array.active, array.active),
             b"broken" => (array.active + array.failed, 0),

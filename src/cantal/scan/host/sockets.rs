@@ -39,7 +39,8 @@ const TCP_STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-/// Socket counts and queue sizes, indexed by series labels. Unused labels have an empty name.
+/// Socket counts and queue sizes, indexed by the labels of their time series. A series with fewer than three
+/// labels fills the rest of the array with empty names.
 type SocketCounts = BTreeMap<[(&'static str, &'static str); 3], i64>;
 
 /// Collects socket statistics and caches them between the infrequent reads.
@@ -63,7 +64,8 @@ impl SocketStatsCollector {
                 ("net/udp6", |line, counts| count_udp_socket(line, "v6", counts)),
             ] {
                 if let Ok(file) = proc.open_file(name) {
-                    // Report empty queues when there are no UDP sockets.
+                    // Report a queue size of zero if there are no UDP sockets, so that the series does not
+                    // disappear.
                     let zero_queues = |ip| ["tx", "rx"].map(|queue| (udp_queue_labels(ip, queue), 0));
                     match name {
                         "net/udp" => self.counts.extend(zero_queues("v4")),
@@ -132,7 +134,8 @@ fn udp_queue_labels(ip: &'static str, queue: &'static str) -> [(&'static str, &'
     [("ip", ip), ("metric", "udp.waiting"), ("queue", queue)]
 }
 
-/// Returns the sizes of the send and receive queues in bytes, from the column after the state.
+/// Returns the sizes of a socket's send and receive queues in bytes. `line` is a line of `/proc/net/tcp` or
+/// `/proc/net/udp`, where the sizes follow the state column.
 fn queued_bytes(line: &[u8]) -> impl Iterator<Item = u64> + '_ {
     let both = words(line)
         .nth(4)

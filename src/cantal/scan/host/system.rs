@@ -75,7 +75,8 @@ const DISKSTATS_COLUMNS: [(&str, u64, bool); 17] = [
     ("disk.flush.time", 1, true),
 ];
 
-/// The columns that partitions had before Linux 2.6.25, as indexes into `DISKSTATS_COLUMNS`.
+/// Before Linux 2.6.25, `/proc/diskstats` had only these four columns for a partition. The values are indexes
+/// into `DISKSTATS_COLUMNS`.
 const OLD_PARTITION_COLUMNS: [usize; 4] = [0, 2, 4, 6];
 
 fn float(word: &[u8]) -> Option<MetricValue> {
@@ -152,8 +153,8 @@ fn parse_meminfo(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
         };
         let value = match (words.next(), words.next()) {
             (None, _) => value,
-            // Skip values of 2⁵³ kB and more. lxcfs can report such values when a negative difference wraps
-            // around.
+            // Skip values of 2⁵³ kB and more. lxcfs can report such values when an unsigned subtraction
+            // underflows.
             (Some(b"kB"), None) if value < 1 << 53 => value * 1024,
             _ => continue,
         };
@@ -271,8 +272,8 @@ fn parse_diskstats(content: &[u8], emit: &mut EmitMetricCallback<'_>) {
 mod tests {
     use super::*;
 
-    /// Parses `content` as the file `name`. Each value is returned with its label values joined by spaces,
-    /// such as `sda disk.read.ops`.
+    /// Parses `content` as the `/proc` file `name`. Returns each metric value with a string that joins the
+    /// metric's label values with spaces, such as `sda disk.read.ops`.
     fn read(name: &str, content: &[u8]) -> Vec<(String, MetricValue)> {
         let (_, parse) = PROC_FILE_PARSERS.iter().find(|(key, _)| *key == name).unwrap();
         let mut found = Vec::new();

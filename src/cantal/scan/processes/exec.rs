@@ -1,19 +1,20 @@
 //! Detects processes that are inside execve(2), so that a scan does not block on them.
 //!
-//! During execve(2), the kernel closes files, which can hang forever on a dead network file system.
-//! Meanwhile, all but the newest kernels hold a lock that blocks readers of `/proc/PID/io`, and on some
-//! kernels of `stat` too. `statm` and `status` do not need that lock.
+//! During execve(2), the kernel closes the process's close-on-exec files, which can hang forever on a dead
+//! network file system. All but the newest kernels hold a lock during that time. The lock blocks readers of
+//! `/proc/PID/io` and, on some kernels, readers of `/proc/PID/stat`. Reading `statm` and `status` does not
+//! need the lock.
 
 use crate::sys::proc::{find_field, parse_numbers, OpenProcFile, ProcfsReader};
 
-/// Detects whether a process is inside execve(2) by reading its `statm` file. The file stays open while the
-/// process is active.
+/// Detects whether a process is inside execve(2) by reading its `/proc/PID/statm` file. The file is kept open
+/// as long as the process is not sleeping.
 #[derive(Debug, Default)]
 pub struct ProcessExecDetector(Option<OpenProcFile>);
 
 impl ProcessExecDetector {
-    /// Returns `true` if the process is currently inside execve(2). The file is kept open only if `may_keep`
-    /// is `true`.
+    /// Returns `true` if the process is currently inside execve(2). Its `/proc/PID/statm` file is kept open
+    /// for the next call only if `may_keep` is `true`.
     pub fn is_in_exec(
         &mut self,
         proc: &ProcfsReader,
@@ -31,8 +32,9 @@ impl ProcessExecDetector {
     }
 }
 
-/// Returns `true` if the address space consists only of a stack. execve(2) first sets up a stack with the
-/// arguments, and maps the program only after releasing the lock.
+/// Returns `true` if `statm` shows an address space that consists only of a stack, which means that the
+/// process is inside execve(2). The kernel first sets up a stack with the arguments. It maps the program only
+/// after releasing the lock that blocks reads of `/proc/PID/io`.
 fn has_only_stack(statm: &[u8]) -> bool {
     let mut pages = parse_numbers(statm);
     match (pages.next(), pages.nth(2), pages.nth(1)) {

@@ -1,9 +1,10 @@
 //! Accounts for the CPU time of short-lived processes, such as compilers and scripts, that exit before a scan
 //! can measure it.
 //!
-//! When a process exits, the kernel adds its CPU time to the child time of its parent. The scans have already
-//! measured part of that time. The rest of the increase is the time that the scans missed. The reported
-//! process names belong to exited processes that at least one scan saw running.
+//! When a process exits, the kernel adds its CPU time to its parent's counter for the CPU time of children.
+//! Metric scans may have measured part of that time while the process was running. The rest of the counter's
+//! increase is the CPU time that the scans missed. Names can be reported only for exited processes that at
+//! least one scan saw running.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -22,14 +23,15 @@ const MAX_REPORTED_NAMES: usize = 3;
 pub struct ExitedProcessCpuUsage<'a> {
     /// CPU usage in percent of one CPU.
     pub percent: u64,
-    /// Process names, most frequent first.
+    /// Names of recently exited processes, most frequent first.
     pub names: Vec<&'a str>,
 }
 
 /// Accumulates the CPU time of processes that exited before a scan could measure it.
 #[derive(Debug, Default)]
 pub struct ExitedProcessCpuAccumulator {
-    /// Unmeasured CPU time of the current scan so far, in clock ticks.
+    /// CPU time of exited processes that no scan has measured, accumulated during the current scan, in clock
+    /// ticks.
     ticks: i64,
     /// A negative amount of unmeasured CPU time that is carried over from the previous scan. It arises when a
     /// child exits after the scan has read the parent but before the scan reads the child. The parent's child
@@ -47,14 +49,14 @@ pub fn children_cpu_ticks(process: &ProcessSnapshot) -> i64 {
 }
 
 impl ExitedProcessCpuAccumulator {
-    /// Adds the increase in the child CPU time of `process` since its previous read. `before` is the value of
-    /// `children_cpu_ticks` at that read.
+    /// Adds the CPU time of the children that `process` has reaped since it was last read. `before` is the
+    /// value of `children_cpu_ticks` at that read.
     pub fn process_updated(&mut self, process: &ProcessSnapshot, before: i64) {
         self.ticks += children_cpu_ticks(process) - before;
     }
 
-    /// Adds the child CPU time of a process that was read for the first time. A process that started before
-    /// the last scan is ignored, because it is unknown when its children ran.
+    /// Adds the CPU time of the reaped children of a process that was read for the first time. A process that
+    /// started before the previous scan is ignored, because it is unknown when its children ran.
     pub fn process_added(&mut self, process: &ProcessSnapshot) {
         if self.last_scan_time.is_some_and(|at| process.start_time >= at) {
             self.process_updated(process, 0);
@@ -73,8 +75,9 @@ impl ExitedProcessCpuAccumulator {
     /// Computes the usage at the end of a scan.
     pub fn finish_scan(&mut self, uptime_ms: u64, ticks_per_second: u64) {
         let ticks = std::mem::take(&mut self.ticks);
-        // Carry a negative balance over to the next scan only. It may never be settled, because the CPU time
-        // of a child that is never reaped does not reach the parent.
+        // The unmeasured CPU time is negative if a child has exited but its time has not been added to its
+        // parent yet. Carry that amount over to the next scan only, and then drop it. If the child is never
+        // reaped, its time never reaches the parent.
         let missed = ticks + std::mem::replace(&mut self.carried_ticks, ticks.min(0));
         let elapsed = uptime_ms.saturating_sub(self.last_scan_time.replace(uptime_ms).unwrap_or(0));
         let millis = u64::try_from(missed).unwrap_or(0).saturating_mul(1000) / ticks_per_second.max(1);
@@ -84,7 +87,8 @@ impl ExitedProcessCpuAccumulator {
         }
     }
 
-    /// Returns the usage of exited processes, or `None` if it is below one percent.
+    /// Returns the CPU usage of the processes that exited between the last two scans, or `None` if it is
+    /// below one percent.
     pub fn usage(&self) -> Option<ExitedProcessCpuUsage<'_>> {
         let mut names: Vec<&str> = self.recent_names.iter().map(String::as_str).collect();
         let count = |name: &str| self.recent_names.iter().filter(|other| *other == name).count();
@@ -123,7 +127,7 @@ mod tests {
         missed.finish_scan(12_000, 100);
         let names = vec!["cc1", "as"];
         assert_eq!(missed.usage(), Some(ExitedProcessCpuUsage { percent: 90, names }));
-        // A long-running process exits, and its time appears in its parent only in the next scan.
+        // A long-running process exits. Its CPU time is added to its parent's counters only in the next scan.
         missed.process_exited(&process("ld", 9000, 0));
         missed.finish_scan(14_000, 100);
         assert_eq!(missed.usage(), None);

@@ -1,13 +1,15 @@
-//! Tracks all processes. Values that change on every scan are read through descriptors that stay open, with
-//! one system call per file. Values that rarely change are reread after an execve(2), while a process is new,
-//! and on every 16th scan.
+//! Monitors all processes on the host. Values that change often are read on every metric scan, through
+//! descriptors that stay open, with one system call per file. Values that rarely change are reread after an
+//! execve(2), while a process is new, and on every 16th scan.
 //!
-//! Most processes sleep. `schedstat` is the cheapest file for the kernel to produce, and shows whether the
-//! main thread was scheduled. If a single-threaded process was not scheduled, nothing has changed except for
-//! memory that the kernel reclaimed. Sleeping processes are therefore read only on every fifth scan.
+//! Most processes sleep. `/proc/PID/schedstat` is the cheapest file for the kernel to produce, and it shows
+//! whether the main thread has run. If a single-threaded process has not run, none of its values have
+//! changed, except for memory that the kernel reclaimed. The other files of a sleeping process are therefore
+//! read only on every fifth scan.
 //!
-//! No file that this module reads needs the memory map lock of a process. The `command_line` module handles
-//! the reads that do. The `exec` module avoids a second lock, which the kernel holds during execve(2).
+//! Two kernel locks could block a read. The first is the memory map lock of a process. No file that this
+//! module reads needs that lock, and the `command_line` module handles the files that do. The second lock is
+//! held during execve(2). The `exec` module detects processes in that state, so that they can be skipped.
 
 mod exec;
 mod exited;
@@ -33,14 +35,15 @@ use crate::metrics::values::MetricValue;
 use crate::sys::monotonic;
 use crate::sys::proc::ProcfsReader;
 
-/// Number of initial scans in which all details of a new process are read.
+/// Number of metric scans for which a process counts as new. In each of these scans, even its rarely changing
+/// details (UID, cgroup and so on) are read.
 const NEW_PROCESS_SCANS: u64 = 3;
 /// Number of scans between two reads of the rarely changing details of a process.
 const DETAIL_INTERVAL_SCANS: u64 = 16;
 /// Number of scans between two reads of a sleeping process.
 const SLEEPING_INTERVAL_SCANS: u64 = 5;
-/// Number of scans that a process must survive before it gets its own series. Short-lived processes only
-/// appear in the metrics of their cgroup.
+/// Number of metric scans that a process must survive before it gets its own time series. Short-lived
+/// processes appear only in the metrics of their cgroup.
 const MIN_SCANS_FOR_SERIES: u64 = 5;
 
 /// Returns `true` if `mountinfo` shows that `/proc` is mounted with `hidepid`, which hides the processes of
@@ -62,14 +65,15 @@ pub fn has_hidepid(mountinfo: &[u8]) -> bool {
 pub struct ProcessMetricCollector {
     units: ProcStatUnitConstants,
     max_processes: usize,
-    /// Whether `/proc` uses `hidepid`. Command lines are not stored then, because the agent's API would
-    /// reveal them to all users.
+    /// Whether `/proc` is mounted with `hidepid`, which hides other users' processes. If so, command lines
+    /// are not stored, because the agent's API would reveal them to all users.
     hidepid_enabled: bool,
-    /// Number of processes that exceeded `max_processes` in the last scan.
+    /// Number of processes that the last scan did not monitor, because the `max_processes` limit was reached.
     pub untracked_count: usize,
     pub tracked: BTreeMap<u32, ProcessStatsReader>,
-    /// The state letters of new processes that are inside execve(2). These processes are counted, but their
-    /// other files are not read.
+    /// The state letter (`R`, `D` and so on) of each new process that is inside execve(2). These processes
+    /// are included in the process counts, but their other `/proc` files are not read, because that could
+    /// block.
     states_in_exec: Vec<char>,
     pub exited_usage: ExitedProcessCpuAccumulator,
     buffer: Vec<u8>,
@@ -121,8 +125,8 @@ impl ProcessMetricCollector {
         let pids = proc.pids()?;
         let units = self.units;
         let buffer = &mut self.buffer;
-        // The process limit assumes three file descriptors per process. Keep a fourth descriptor open per
-        // process only if there are enough to spare.
+        // The limit on monitored processes budgets three file descriptors per process. Keep a fourth file
+        // open for each process only if enough descriptors are left over.
         let has_spare_fds = 4 * pids.len() <= 3 * self.max_processes;
         // Check every tracked process, even those missing from `pids`, because listing `/proc` is not atomic.
         let (mut exited, missed) = (BTreeMap::new(), &mut self.exited_usage);
@@ -143,9 +147,9 @@ impl ProcessMetricCollector {
             is_alive
         });
         for &(parent, bytes) in exited.values() {
-            // The kernel adds the I/O of an exited process to its parent, so charge it to the nearest
-            // surviving ancestor. For example, if a cron job and its shell exit together, cron inherits the
-            // I/O of both.
+            // The kernel adds the I/O counters of an exited process to those of its parent. Record that I/O
+            // on the nearest surviving ancestor, so that it can be subtracted there. For example, if a cron
+            // job and its shell exit together, cron inherits the I/O of both.
             let ancestors = std::iter::successors(Some(parent), |pid| Some(exited.get(pid)?.0));
             let parent = ancestors.take(exited.len() + 1).last().unwrap_or(parent);
             let sums = self
@@ -192,8 +196,8 @@ impl ProcessMetricCollector {
         }
     }
 
-    /// Requests the command line and environment from the helper process for all processes whose details were
-    /// just refreshed.
+    /// Asks the agent's helper process to read the command line and environment of each process whose rarely
+    /// changing details were refreshed in this scan.
     pub fn send_requests(&mut self, helper: &mut ScanHelperClient) {
         for tracked in self.tracked.values_mut().filter(|entry| !entry.is_kernel_thread) {
             let (backoff, retry_scan) = tracked.backoff;
@@ -217,8 +221,8 @@ impl ProcessMetricCollector {
         }
     }
 
-    /// Stores the command line returned by the helper process, or backs off after an error. Returns `None` if
-    /// the process has exited.
+    /// Stores the command line that the helper process read for a monitored process. After an error, delays
+    /// the next request instead. Returns the updated process, or `None` if that process has exited.
     pub fn handle_response(
         &mut self,
         request: ReadProcessCmdlineRequest,
@@ -237,7 +241,8 @@ impl ProcessMetricCollector {
         Some(&tracked.process)
     }
 
-    /// Records the process counts by state, and the series of all long-lived processes.
+    /// Records the number of processes in each state, and the per-process metrics of all long-lived
+    /// processes.
     pub fn record(&mut self, history: &mut MetricHistory) {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
         // Avoid `/proc/uptime`. Under lxcfs it shows the age of the container, but process start times are

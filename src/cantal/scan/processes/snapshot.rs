@@ -30,8 +30,8 @@ pub struct ProcessSnapshot {
     /// Bytes written to storage.
     pub write_bytes: Option<u64>,
     pub cgroup: Option<String>,
-    /// Average CPU usage since the process started, in percent. Only set while the process is too new to have
-    /// its own series.
+    /// Average CPU usage since the process started, in percent. Set only while the process is too new to have
+    /// its own time series, from which a CPU rate could be computed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub young_percent: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! The per-process state of the collector: open `/proc/PID` files and the values read from them.
+//! The state that the agent keeps for each monitored process: open `/proc/PID` files and the values read from
+//! them.
 
 use super::exec::ProcessExecDetector;
 use super::snapshot::ProcessSnapshot;
@@ -10,8 +11,9 @@ use crate::sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcPidStatFields, ProcfsReader,
 };
 
-/// Limits how often a busy process is checked for being asleep. After the process was active in `.0`
-/// consecutive checks, it is assumed to stay active, and the checks resume only every `.1` scans.
+/// Limits how often a busy process is checked for being asleep. The first value is the number of consecutive
+/// checks that must find the process active. The process is then assumed to stay active. The second value is
+/// the period, in metric scans, with which the checks are repeated.
 const ACTIVE_CHECK_SCANS: (u64, u64) = (3, 32);
 
 /// A process that the agent monitors, with its open `/proc/PID` files and its polling state.
@@ -28,25 +30,29 @@ pub struct ProcessStatsReader {
     pub(super) is_in_exec: bool,
     stat: OpenProcFile,
     io: Option<OpenProcFile>,
-    /// Bytes read and written as the kernel reports them, including the I/O of reaped children.
+    /// Bytes read and bytes written, as the kernel reports them for this process. They include the I/O of its
+    /// reaped children.
     pub(super) io_with_children: [u64; 2],
-    /// The part of `io_with_children` that was already reported for the children themselves.
+    /// The part of `io_with_children` (bytes read and written) that belongs to exited child processes and was
+    /// already reported in their own metrics.
     pub(super) children_io: [u64; 2],
     pub(super) is_kernel_thread: bool,
-    /// Address of the argument area. A change indicates an execve(2).
+    /// Address of the command-line arguments in the process's memory. A change of this address indicates an
+    /// execve(2).
     arguments_address: u64,
     /// Number of scans in which the process was seen.
     pub scan_count: u64,
     /// Whether reading the process was skipped in this scan, usually because it is sleeping.
     pub(super) is_unchanged: bool,
-    /// Whether the rarely changing details are reread in this scan.
+    /// Whether the current scan rereads the rarely changing details of the process (UID, GID, swap, cgroup).
     pub(super) refresh_details: bool,
     /// Whether the process has run since its command line was last requested. If so, the command line may
     /// have changed.
     pub(super) has_run: bool,
-    /// Whether a request to the helper process is outstanding.
+    /// Whether the agent is waiting for its helper process to read this process's command line.
     pub(super) request_pending: bool,
-    /// After a failed helper request: the backoff in scans, and the value of `scan_count` at which to retry.
+    /// Retry state after the helper process failed to read this process's command line. Holds the backoff in
+    /// scans, and the value of `scan_count` at which to retry.
     pub(super) backoff: (u64, u64),
     slots: [CachedSeriesIndex; 8],
 }
@@ -81,7 +87,8 @@ impl ProcessStatsReader {
 
     /// Returns `true` if the process has not been scheduled since the last check.
     pub(super) fn has_slept(&mut self, buffer: &mut Vec<u8>) -> bool {
-        // `schedstat` covers only the main thread.
+        // `/proc/PID/schedstat` covers only the main thread, so it cannot show that a multi-threaded process
+        // has slept.
         let may_sleep =
             self.process.num_threads <= 1 && self.active_scans % ACTIVE_CHECK_SCANS.1 < ACTIVE_CHECK_SCANS.0;
         self.active_scans += 1;
@@ -102,8 +109,8 @@ impl ProcessStatsReader {
         has_slept
     }
 
-    /// Updates `is_in_exec`. The check is skipped for a process that has slept, because its state cannot have
-    /// changed.
+    /// Checks whether the process is inside execve(2), and stores the result in `is_in_exec`. The check is
+    /// skipped if the process has not run since the last scan, because the result cannot have changed.
     pub(super) fn update_exec_state(
         &mut self,
         proc: &ProcfsReader,
@@ -157,8 +164,8 @@ impl ProcessStatsReader {
     /// Subtracts the I/O of exited children from this process's I/O counters. The kernel adds that I/O to the
     /// parent, which would make shells and supervisors look like heavy writers.
     ///
-    /// A parent that does not reap its children inherits none of their I/O, so the subtraction is limited to
-    /// the observed increase of the parent's counters.
+    /// If the process has not reaped an exited child, its counters do not include that child's I/O. The
+    /// subtracted amount is therefore limited to the observed increase of this process's counters.
     pub(super) fn subtract_children_io(&mut self) {
         let reported = [&mut self.process.read_bytes, &mut self.process.write_bytes];
         for ((reported, total), children_io) in reported

@@ -51,8 +51,8 @@ const CGROUP_FIELDS: [(&str, &str, &str); 20] = [
     ("cpuacct.usage", "value", "cpu.usage"),
 ];
 
-/// Returns the sum and the count of all per-CPU or per-interrupt values of `metric`. The table of expected
-/// values lists such metrics in this form.
+/// Returns the sum and the number of all per-CPU or per-interrupt values of `metric`. For such metrics, the
+/// test corpus lists only the expected sum and number of values.
 fn sum(parse: fn(&[u8], &mut EmitMetricCallback<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
@@ -78,14 +78,15 @@ fn parse_process_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
         "Uid (real)" => parse_numbers(line(text, "Uid")?).next()?.to_string(),
         "VmSwap" => size_field_bytes(text, "VmSwap").map_or("absent".into(), |n| format!("{} kB", n / 1024)),
         "read_bytes" | "write_bytes" => parse_numbers(line(text, field)?).next()?.to_string(),
-        // Where the table expects `none`, cantal may still find the cgroup of a container manager that does
-        // not use systemd.
+        // For some files, the test corpus expects no cgroup name (`none`). cantal may still find a name
+        // there, for a cgroup created by a container manager that does not use systemd.
         name if name.starts_with("group name") => cgroups::cgroup_name(text).unwrap_or("none".into()),
         _ => return None,
     })
 }
 
-/// Returns the value that a system-wide parser extracts for `field`.
+/// Runs the parser of a system-wide `/proc` file on `text`, and returns the value that it extracts for
+/// `field`.
 fn parse_source_field((name, parse): ProcFileParser, field: &str, text: &[u8]) -> Option<String> {
     let target = match (name, field.split_once(' ')) {
         ("diskstats", Some((metric, device))) if metric.starts_with("disk.") => (metric.into(), device),
@@ -164,7 +165,7 @@ fn parse_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
     {
         let found = cgroups::extract_metric(&format!("cgroup.{metric}"), name, field, text);
         return Some(match (name, found) {
-            // The table lists nanoseconds, but cantal records microseconds.
+            // The test corpus lists the expected value in nanoseconds, but cantal records microseconds.
             ("cpuacct.usage", _) => return None,
             (_, found) => found.map_or("absent".into(), |n| n.to_string()),
         });

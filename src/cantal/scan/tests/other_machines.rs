@@ -84,7 +84,7 @@ fn each_of_256_cpus_has_its_own_metrics() {
         each(&|n| format!("==> sys/devices/system/cpu/cpu{n}/cpufreq/scaling_cur_freq <==\n{n}\n")),
     ];
     let mut machine = SimulatedHost::new(&files.concat());
-    // On a busy host, the helper process may need more than one scan.
+    // On a busy host, the agent's helper process may need more than one scan to read all CPU frequency files.
     let is_complete = |text: &String| text.matches("\nnode_cpu_scaling_frequency_hertz").count() == 256;
     let output = (0..200)
         .map(|_| machine.scan_and_render())
@@ -154,8 +154,9 @@ fn boot_time_follows_clock_changes_but_ignores_jitter() {
     }
 }
 
-/// Covers two lxcfs quirks. In lxc/lxcfs#28, `/proc/stat` ends before `btime`. In lxc/lxcfs#444,
-/// `/proc/uptime` refers to the container, while process start times refer to the boot of the host.
+/// Covers two quirks of lxcfs, which emulates `/proc` files in containers. In lxc/lxcfs#28, `/proc/stat` is
+/// cut off before the `btime` line. In lxc/lxcfs#444, `/proc/uptime` counts from the start of the container,
+/// while process start times count from the boot of the host.
 #[test]
 fn process_age_is_correct_in_a_container() {
     let mut machine = SimulatedHost::new(

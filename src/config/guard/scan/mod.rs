@@ -1,5 +1,5 @@
-//! A YAML scanner that mirrors quire's tokenizer, rejects input that would crash quire, and records edits for
-//! syntax that quire does not support.
+//! A YAML scanner that runs before the parser of the `quire` crate and mirrors its tokenizer. The scanner
+//! rejects input that would crash quire, and records edits for syntax that quire does not support.
 //!
 //! The token rules, including their quirks, are those of `tokenizer.rs` in quire 0.4, because both scanners
 //! must see the same brackets and indentation levels. Where this scanner accepts more than quire, the text is
@@ -14,11 +14,11 @@ use super::token::{YamlToken, YamlTokenKind};
 use super::YamlPrecheckError;
 use crate::config::problem::ConfigErrorStage;
 
-/// The tokens of a YAML text and the edits that make it parsable by quire.
+/// The tokens of a YAML text, and the edits that the text needs before the `quire` parser can read it.
 #[derive(Debug, Default)]
 pub struct YamlTokensAndEdits {
     pub tokens: Vec<YamlToken>,
-    /// The edits to apply before quire parses the text, in source order.
+    /// The edits to apply to the text before the YAML parser reads it, in source order.
     pub edits: Vec<YamlTextEdit>,
 }
 
@@ -29,7 +29,7 @@ struct OpenFlowBracket {
     position: YamlScanPosition,
 }
 
-/// A tokenizer that checks YAML text before quire parses it.
+/// A tokenizer that checks YAML text before it is passed to the `quire` parser.
 struct YamlScanner<'a> {
     reader: YamlCharReader<'a>,
     indent_levels: Vec<usize>,
@@ -204,7 +204,8 @@ impl<'a> YamlScanner<'a> {
             self.record_token(YamlTokenKind::Other, start);
             return Ok(());
         }
-        // quire would consume the next character without checking whether it ends the scalar.
+        // The `quire` parser would consume the next character without checking whether it ends the scalar, so
+        // replace the scalar before parsing.
         if self.reader.peek().is_some_and(may_end_plain_scalar) {
             return self.replace_plain(start);
         }
@@ -272,8 +273,8 @@ impl<'a> YamlScanner<'a> {
         Ok(())
     }
 
-    /// Scans a tag. A tag ends at whitespace. Inside brackets it also ends at a comma or bracket, unlike in
-    /// quire.
+    /// Scans a YAML tag. A tag ends at whitespace. Inside `[…]` or `{…}`, a tag also ends at a comma or
+    /// bracket, although the `quire` parser does not implement that rule.
     fn tag(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
         self.reader.bump();
         while let Some(c) = self.reader.peek() {
@@ -374,8 +375,8 @@ impl<'a> YamlScanner<'a> {
         self.push(YamlTokenKind::Other, start)
     }
 
-    /// Inserts a null after a tag or colon that has no value inside brackets. YAML allows the omission, but
-    /// quire does not.
+    /// Inserts an explicit null after a tag or colon that has no value inside `[…]` or `{…}`. YAML allows
+    /// omitting the value there, but the `quire` parser does not.
     fn fill_null(&mut self) {
         let last = self
             .tokens

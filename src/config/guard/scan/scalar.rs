@@ -1,4 +1,4 @@
-//! Scans YAML scalars, and decodes the ones that quire would parse incorrectly.
+//! Scans YAML scalars, and decodes the scalars that the `quire` parser would parse incorrectly.
 
 use super::{
     error_at, is_flow_indicator, tokenizer_error, YamlScanResult, YamlScanner, UNQUOTED_TAB_MESSAGE,
@@ -12,7 +12,8 @@ use crate::config::guard::rewrite::YamlTextEdit;
 use crate::config::guard::token::YamlTokenKind;
 use crate::config::problem::ConfigErrorStage;
 
-/// Returns whether a multi-line scalar contains tabs. quire does not strip tabs when it folds lines.
+/// Returns whether a multi-line scalar contains tabs. Such a scalar needs special handling, because the
+/// `quire` parser does not strip tabs when it folds lines.
 fn has_folded_tabs(inner: &str) -> bool {
     inner.contains('\n') && inner.contains('\t')
 }
@@ -24,7 +25,8 @@ impl<'a> YamlScanner<'a> {
         self.edits.push(YamlTextEdit::Scalar { start, end, value });
     }
 
-    /// Scans a plain scalar that quire would parse incorrectly, and records an edit to replace it.
+    /// Scans a plain (unquoted) scalar that the `quire` parser would parse incorrectly, and records an edit
+    /// that replaces the scalar before parsing.
     pub(super) fn replace_plain(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
         let end = self.plain_end()?;
         let value = quoted::plain(self.reader.text.get(start.offset..end.offset).unwrap_or(""));
@@ -35,9 +37,9 @@ impl<'a> YamlScanner<'a> {
 
     /// Scans a token that starts with a dot on an unindented line. `...` ends the document.
     ///
-    /// Any other such token is a plain scalar. quire consumes the two characters after the dot without
-    /// checking them. If either character could end the scalar, the scalar must be replaced before quire
-    /// parses it.
+    /// Any other token that starts with a dot is a plain scalar. The `quire` parser consumes the two
+    /// characters after the dot without checking them. If either character could end the scalar, the scalar
+    /// must be replaced before parsing.
     pub(super) fn dot(&mut self, start: YamlScanPosition) -> YamlScanResult<()> {
         let rest = self.reader.rest();
         if rest.starts_with("...") && (rest.len() == 3 || super::is_blank(rest.chars().nth(3))) {
@@ -126,7 +128,8 @@ impl<'a> YamlScanner<'a> {
             }
         }
         let inner = self.inner(start);
-        // quire mistakes a closing quote after an escaped backslash for an escaped quote.
+        // If a string ends with an escaped backslash, the `quire` parser mistakes the closing quote for an
+        // escaped quote.
         let ends_with_backslash =
             inner.ends_with('\\') && last_escape == Some(self.reader.position.offset - 1);
         if numeric || ends_with_backslash || has_folded_tabs(inner) {
@@ -204,8 +207,9 @@ impl<'a> YamlScanner<'a> {
         })?;
         let value = scalar.value(folded, header.chomp);
         let end = self.reader.position.offset + (first.len() + 1).min(rest.len()) + scalar.length;
-        // If the input ends in spaces without a newline, quire counts one extra line. Keep this quirk,
-        // because the version hashes of existing containers depend on it.
+        // If the input ends in spaces without a newline, the `quire` parser counts one extra line in the
+        // block scalar. Reproduce this quirk, because vagga identifies already built containers by a hash of
+        // their configuration.
         let ends_in_spaces =
             scalar.next_indent.is_none() && scalar.lines.last().is_some_and(|line| line.ends_with(' '));
         let min_indent = self.indent_levels.last().copied().unwrap_or(0) + usize::from(!start.line_start);

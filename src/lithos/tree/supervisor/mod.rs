@@ -1,5 +1,6 @@
-//! The supervisor's event loop. It waits for signals, `lithos_knot` messages, process exits and timers,
-//! passes them to the lifecycle state machine, and executes the resulting actions.
+//! The event loop of the container supervisor. It waits for signals, messages from `lithos_knot` (the
+//! container launcher), process exits and timers. It passes these events to the container lifecycle state
+//! machine and executes the resulting actions.
 //!
 //! Only a completed shutdown may terminate the process.
 
@@ -45,13 +46,13 @@ use crate::sys::{crash, memory};
 pub struct NodeContainerSupervisor {
     /// The state machine that decides which containers to start and stop.
     lifecycle: ContainerSupervisionStateMachine,
-    /// The container manager that executes the state machine's actions.
+    /// Starts and stops containers as requested by the lifecycle state machine.
     containers: ContainerManager,
     /// The background loader for the configuration.
     config_loader: BackgroundConfigLoader,
     /// The latest run of each job.
     jobs: JobRunStore,
-    /// The rotation and reopening of log files.
+    /// Schedules the rotation and reopening of log files.
     logs: LogMaintenanceScheduler,
     /// The writer of the metrics files.
     publisher: SupervisorMetricsPublisher,
@@ -64,8 +65,8 @@ pub struct NodeContainerSupervisor {
     journal: DaemonLogger,
     /// The source of incoming signals.
     signals: SignalReceiver,
-    /// Whether the supervisor still has to return unused memory to the system after the last reload. It does
-    /// so once the containers that the reload started are ready.
+    /// Whether memory used by the last configuration reload has yet to be returned to the operating system.
+    /// The memory is released once all containers started by that reload are ready.
     memory_release_pending: bool,
     /// Whether the shutdown is complete.
     finished: bool,
@@ -136,7 +137,8 @@ impl NodeContainerSupervisor {
         self.publish_metrics();
     }
 
-    /// Copies the reason for each failed start to the container's output log, where users and verwalter look for it.
+    /// Appends the reason for each failed container start to that container's output log. Users and verwalter
+    /// (the cluster scheduler) look for the reason there.
     fn log_start_failures(&mut self) {
         for (name, reason) in self.containers.take_start_failures() {
             let Some(log) = self
@@ -153,7 +155,8 @@ impl NodeContainerSupervisor {
             };
             let marker = form.marker(&form.timestamp(), &text);
             let path = self.master_file.master.stdio_log_dir.join(&log.name);
-            // Ignore write errors, because the supervisor's own log already contains the reason.
+            // Ignore write errors, because the supervisor's own log already records why the container failed
+            // to start.
             let _ = reopen::open_for_append(&path).and_then(|mut file| file.write_all(&marker));
         }
     }
@@ -169,8 +172,8 @@ impl NodeContainerSupervisor {
             names.push(name);
             poll_events.push(poll_event);
         }
-        // This descriptor needs no wakeup event of its own. It only interrupts the wait, and the logs are
-        // checked after every loop iteration.
+        // The log maintenance descriptor is polled only to interrupt the wait. It needs no
+        // `SupervisorWakeupReason`, because log maintenance runs after every loop iteration anyway.
         fds.extend(self.logs.fd());
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
@@ -197,7 +200,8 @@ impl NodeContainerSupervisor {
                 )
             })
             .collect();
-        // Handle messages before exits and signals, so that a container's last messages are not lost.
+        // Handle messages from containers before process exits and signals, so that the last messages of an
+        // exited container are not lost.
         wakeups.sort_by_key(|(poll_event, _)| *poll_event);
         let mut wakeups: Vec<SupervisorWakeupReason> = wakeups.into_iter().map(|(_, ready)| ready).collect();
         if first_container_fd == 2 && ready.get(1) == Some(&true) {
@@ -217,8 +221,8 @@ impl NodeContainerSupervisor {
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {
             let left = at.duration_since(MonotonicTime::now());
-            // The state machine counts whole milliseconds. Add one so that the loop never wakes just before
-            // the deadline.
+            // The lifecycle state machine counts whole milliseconds. Wait one extra millisecond so that the
+            // event loop never wakes up just before the deadline.
             Instant::now().checked_add(left + Duration::from_millis(1))
         });
         let at_once = self.has_unreaped_children.then(Instant::now);
@@ -262,7 +266,8 @@ impl NodeContainerSupervisor {
             if self.handle_container_exit(pid, status) || self.handle_helper_exit(pid) {
                 continue;
             }
-            // A container can exit before the message with its init PID has been read.
+            // Read the pending messages of starting containers. A container can exit before the supervisor
+            // has read the message that reports the PID of its init process.
             for name in self.containers.starting() {
                 self.handle_messages(&name);
             }
@@ -283,7 +288,8 @@ impl NodeContainerSupervisor {
         is_known
     }
 
-    /// Handles the exit of the child process `pid`. Returns `false` if it is not a helper process.
+    /// Handles the exit of the child process `pid`. Returns `false` if it is not one of the supervisor's
+    /// helper processes, such as the configuration loader or the log rotation process.
     fn handle_helper_exit(&mut self, pid: i32) -> bool {
         self.config_loader.is_helper(pid)
             || self.containers.handle_remover_exit(pid)
@@ -312,7 +318,8 @@ impl NodeContainerSupervisor {
         }
     }
 
-    /// Writes the on-disk record of a container that has started.
+    /// Writes the record file of a container that has started. The file lets a restarted supervisor find and
+    /// adopt the container.
     fn write_record(&self, name: &str, pid: i32) {
         if let Some(state) = self.lifecycle.live_container(name) {
             self.containers.write_record(name, pid, state, &self.journal);
@@ -396,8 +403,8 @@ impl NodeContainerSupervisor {
                      permissions in runtime-dir"
             ));
         }
-        // Publish the metrics before the reload report. `lithos_switch --wait` reads the instance states from
-        // the metrics as soon as it sees the report.
+        // Publish the metrics before writing the report of the configuration reload. `lithos_switch --wait`
+        // reads the instance states from the metrics as soon as it sees the report.
         self.publish_metrics();
         self.write_reload_report(&report::from_read_results(&read.readings, begun));
         self.execute_actions(actions);
@@ -418,7 +425,8 @@ impl NodeContainerSupervisor {
         }
     }
 
-    /// Writes the reload report that `lithos_switch` and `lithos_tree --reload` wait for.
+    /// Writes the report with the outcome of a configuration reload. `lithos_switch` and `lithos_tree
+    /// --reload` wait for this report.
     fn write_reload_report(&self, write_reload_report: &ConfigReloadReport) {
         if let Err(e) = report::write(&self.master_file.master.runtime_dir, write_reload_report) {
             self.journal.warn(&format!(
@@ -431,10 +439,11 @@ impl NodeContainerSupervisor {
     /// Reloads or upgrades the supervisor by re-executing its program with the same PID. The new program
     /// inherits the containers, sockets, PID file lock and state.
     ///
-    /// This function returns only on failure. If the master file is unusable, nothing changes. If `exec`
-    /// fails, the current program reloads the configuration itself.
+    /// This function returns only on failure. If the master configuration file is unusable, nothing changes.
+    /// If `exec` fails, the current program reloads the configuration itself.
     fn reload(&mut self) {
-        // Check the new program's prerequisites now, while the reload can still be aborted.
+        // Read the master configuration file and create its directories before re-executing the supervisor,
+        // while the reload can still be aborted.
         let usable = |(master, text)| options::make_directories(&master).map(|_| text);
         match options::read_master(&self.master_file.path).and_then(usable) {
             Ok(text) => self.master_file.text = text,
@@ -469,7 +478,8 @@ impl NodeContainerSupervisor {
         reason
     }
 
-    /// Sets whether the supervisor's descriptors survive `exec`, and returns the state for the new program.
+    /// Sets whether the supervisor's file descriptors stay open across `exec`. Returns the state to pass to
+    /// the re-executed supervisor.
     fn prepare_handover(&self, inheritable: bool) -> Option<SupervisorReexecSnapshot> {
         let (lives, sockets) = self.containers.prepare_handover(inheritable);
         Some(SupervisorReexecSnapshot {
@@ -521,7 +531,8 @@ impl NodeContainerSupervisor {
     }
 }
 
-/// Returns the master file and the active entries as inputs for loading the configuration.
+/// Returns the inputs for a configuration reload: the master configuration file and the last valid
+/// configuration of each service.
 fn config_load_inputs<'a>(
     loaded: &'a LoadedMasterConfigFile,
     lifecycle: &'a ContainerSupervisionStateMachine,

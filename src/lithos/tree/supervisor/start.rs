@@ -47,7 +47,7 @@ const HANDLED_SIGNALS: [i32; 8] = [
 
 /// The maximum time that removing one container's state directory may block the event loop.
 const STATE_REMOVAL_TIME_LIMIT: Duration = Duration::from_millis(20);
-/// The environment variable that indicates that the previous program crashed.
+/// The environment variable that tells the supervisor that it has re-executed itself after a crash.
 pub const AFTER_FAULT_ENV_VAR: &str = "LITHOS_AFTER_FAULT";
 
 /// The exit code and message of an error that prevents the supervisor from starting.
@@ -61,8 +61,8 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         Err(e) => (None, Some(e)),
     };
     if state.is_none() {
-        // Close inherited descriptors, which the supervisor would otherwise keep open indefinitely. It has
-        // not opened any of its own yet.
+        // Close inherited file descriptors, which the supervisor would otherwise keep open indefinitely. The
+        // supervisor has not opened any of its own yet.
         close_from(3).map_err(|e| {
             fatal(format!(
                 "cannot close inherited file descriptors: {e}; the supervisor cannot start; this is \
@@ -92,8 +92,8 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
     })?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
     let missing = ensure_prerequisites(&loaded.master, state.is_some())?;
-    // Detect a reload by the environment variable and not by the state that the previous program passed on,
-    // because that state may be unreadable.
+    // A reload re-executes the supervisor and passes its state in a file descriptor. Detect a reload by the
+    // environment variable that names this descriptor, because the state itself may be unreadable.
     let is_first = std::env::var_os(handover::STATE_FD).is_none();
     let metrics = loaded.master.runtime_dir.join("metrics");
     let metrics = metric_files::resolve_base_path(&program, &metrics, is_first);
@@ -140,16 +140,19 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
     Ok(supervisor)
 }
 
-/// Implements `--check`. Sandboxes are not checked, because a broken sandbox must not keep the others from starting.
+/// Implements `lithos_tree --check`. The sandbox files (per-application settings) are not checked, because
+/// one invalid file must not prevent the other applications from starting.
 pub fn check(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), FatalStartupError> {
     let loaded = options::load(parsed, None).map_err(|text| (1, text))?;
     ensure_prerequisites(&loaded.master, false).map(drop)
 }
 
-/// Creates the required directories and checks that `devfs-dir` and `lithos_knot` exist.
+/// Creates the supervisor's directories and checks that the configured `devfs-dir` directory and the
+/// `lithos_knot` executable exist.
 ///
-/// If `reloaded` is set, problems are returned as log messages and are not fatal, because a reload cannot be
-/// undone. A missing directory or program may also reappear before it is needed.
+/// `reloaded` means that the supervisor has re-executed itself, which cannot be undone. In that case problems
+/// are not fatal and are returned as log messages. A missing directory or executable may also reappear before
+/// it is needed.
 fn ensure_prerequisites(
     master: &LithosMasterConfig,
     reloaded: bool,
@@ -276,9 +279,9 @@ fn set_up_cgroups(
 
 /// Raises the limit on open files.
 ///
-/// Each starting or adopted container needs several descriptors, and the total can exceed both the usual soft
-/// limit and the inherited hard limit. A container for which no descriptor is available would go
-/// unsupervised.
+/// The supervisor needs several file descriptors for each container that it starts or adopts. The total can
+/// exceed both the usual soft limit and the inherited hard limit. Without free descriptors, the supervisor
+/// could not monitor a container.
 fn raise_descriptor_limit() {
     use nix::sys::resource::{getrlimit, setrlimit, Resource};
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
@@ -291,8 +294,8 @@ fn raise_descriptor_limit() {
 }
 
 impl NodeContainerSupervisor {
-    /// Takes over the running containers and starts loading the configuration, which starts any missing
-    /// containers.
+    /// Takes over the running containers and starts loading the configuration. Configured containers that are
+    /// not running are started once the configuration is loaded.
     fn take_over(&mut self, state: Option<SupervisorReexecSnapshot>) {
         let reloaded = state.is_some();
         match state {
@@ -358,8 +361,8 @@ impl NodeContainerSupervisor {
         }
     }
 
-    /// Resumes with the last good configuration after a crash. The files are not read until the next reload,
-    /// because reading them may have caused the crash.
+    /// Resumes with the last valid configuration after the supervisor has crashed. The configuration files
+    /// are not read until the next reload, because reading them may have caused the crash.
     fn resume_after_crash(&mut self) {
         let reason =
             "lithos_tree crashed and restarted with its last good configuration; reload it to read the \

@@ -1,8 +1,9 @@
 //! Finds containers that are already running, so that a new `lithos_tree` can adopt them.
 //!
-//! Containers are identified by their records. A record is missing if the previous `lithos_tree` died between
-//! starting a container and writing the record. Such a container is identified by its command line. A process
-//! that cannot be adopted either way is a stray: it is reported and left running.
+//! `lithos_tree` writes a record file for each container that it starts, and containers are normally
+//! identified by these files. The file is missing if the previous `lithos_tree` died just after starting the
+//! container. Such a container is identified by its command line. A process that cannot be adopted either way
+//! is called a stray. It is reported and left running.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,11 +21,11 @@ use crate::sys::{pidfd, poll};
 
 /// Time to wait for containers that were still being set up when the previous `lithos_tree` died.
 ///
-/// A setup process that takes longer is killed, because it would create a duplicate instance if it resumed
-/// later.
+/// A process that takes longer to set up its container is killed. If it continued later, it would start a
+/// duplicate of the container.
 pub const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum time to wait for a killed setup process to exit.
+/// Maximum time to wait for a process to exit after it was killed for taking too long to set up a container.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of consecutive `/proc` scans that must return the same result before the result is trusted. A scan
@@ -32,7 +33,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 /// once for the container's init process.
 const REQUIRED_MATCHING_SCANS: u32 = 3;
 
-/// Maximum interval between two scans while a container is being set up.
+/// Maximum interval between two scans of `/proc` while a container is being set up.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running container that `lithos_tree` adopts at startup.
@@ -44,10 +45,10 @@ pub struct AdoptedContainer {
     pub pidfd: OwnedFd,
     /// Whether the container is a child of this process, which makes its exit status available.
     pub is_child: bool,
-    /// Whether the container has a record on disk.
+    /// Whether the container has a record file, which the supervisor writes after starting a container.
     pub has_record: bool,
-    /// The fingerprints of the configuration files from which the container was started, according to its
-    /// record.
+    /// The fingerprints of the configuration files from which the container was started, as stored in the
+    /// container's record file.
     pub origin: Option<ContainerConfigFingerprints>,
 }
 
@@ -56,12 +57,13 @@ pub struct AdoptedContainer {
 pub struct RunningContainerSearchResult {
     /// Running containers that can be adopted.
     pub adopted: Vec<AdoptedContainer>,
-    /// PID and name of each `lithos_knot` process that uses this master config but cannot be adopted.
+    /// The PID and container name of each `lithos_knot` process that uses this supervisor's master
+    /// configuration file but cannot be adopted.
     pub strays: Vec<(i32, String)>,
-    /// Name and JSON configuration of each container that is still being set up. Both are empty while the
-    /// process has no `lithos_knot` command line yet.
+    /// The name and JSON configuration of each container that is still being set up. Both strings are empty
+    /// if the setup process is so new that its command line does not contain them yet.
     pub in_setup: Vec<(String, String)>,
-    /// Names of the containers that have a record but are no longer running.
+    /// Names of the containers that are no longer running but whose record files still exist.
     pub stale: Vec<String>,
     /// Messages for the caller to log.
     pub log_messages: Vec<String>,
@@ -69,10 +71,11 @@ pub struct RunningContainerSearchResult {
     pub incomplete_reason: Option<String>,
 }
 
-/// Scans for running containers that belong to the master config `master`.
+/// Scans for running containers that were started with the master configuration file `master`.
 ///
-/// A `lithos_tree` that adopts the containers passes [`SETUP_TIMEOUT`] as `setup_timeout`. Read-only callers
-/// pass `None`, because a running `lithos_tree` may be setting up a container at any time.
+/// When `lithos_tree` starts and adopts the containers, it passes [`SETUP_TIMEOUT`] as `setup_timeout` to
+/// wait for unfinished container setups. Read-only callers pass `None` and do not wait, because a running
+/// `lithos_tree` may start another container at any time.
 pub fn scan_containers(
     records: &ContainerRecordStore,
     master: &Path,
@@ -103,8 +106,8 @@ pub fn scan_containers(
     result
 }
 
-/// Returns the readiness that a container has reported so far. A container is assumed to be ready if its
-/// `lithos_knot` version does not record readiness.
+/// Returns the readiness that the container `name` has reported so far in its status file. Older versions of
+/// `lithos_knot` do not write this file, so their containers are assumed to be ready.
 fn readiness(records: &ContainerRecordStore, name: &str) -> Option<bool> {
     records
         .knot_status(name)
@@ -123,7 +126,8 @@ fn open_recorded_process(record: &ContainerRecord, boot: &str) -> Option<OwnedFd
         return None;
     }
     let fd = pidfd::open(record.pid).ok()?;
-    // Check again, because the PID may have been reused just before the pidfd was opened.
+    // Verify the identity of the process again, because its PID may have been reused just before the pidfd
+    // was opened.
     is_same_process().then_some(fd)
 }
 
@@ -193,8 +197,8 @@ fn add_unrecorded(result: &mut RunningContainerSearchResult, processes: Vec<Lith
     }
 }
 
-/// Returns the `lithos_knot` processes after all container setups have finished. Setups that exceed
-/// `setup_timeout` are killed.
+/// Waits until no container is being set up, and then returns the running `lithos_knot` processes. A process
+/// that is still setting up a container after `setup_timeout` is killed.
 fn scan_after_setup(
     master: &Path,
     knot: &Path,
@@ -217,12 +221,14 @@ fn scan_after_setup(
              the file systems of its image and volumes respond"
         )
     }));
-    // Scan again, because a killed setup process may already have started its container.
+    // Scan `/proc` again, because a process that was killed during container setup may already have started
+    // its container.
     scan()
 }
 
-/// Kills a `lithos_knot` that is setting up a container for a `lithos_tree` that has exited. No service code
-/// runs in that process. Returns `false` if the process was not killed.
+/// Kills a `lithos_knot` process that is still setting up a container although the `lithos_tree` that started
+/// it has exited. This is safe because the process runs no application code. Returns `false` if the process
+/// was not killed.
 fn kill_stuck_setup(stuck: &LithosKnotProcess, scan: impl Fn() -> Vec<LithosKnotProcess>) -> bool {
     let Ok(fd) = pidfd::open(stuck.pid) else {
         return false;
@@ -230,16 +236,18 @@ fn kill_stuck_setup(stuck: &LithosKnotProcess, scan: impl Fn() -> Vec<LithosKnot
     // A manually started `lithos_knot` is not killed, because its caller is waiting for it.
     let started_by_tree = proc::env_var(stuck.pid, START_FD).is_some() && scan().contains(stuck);
     let killed = started_by_tree && pidfd::send_signal(fd.as_fd(), libc::SIGKILL).is_ok();
-    // A process that is blocked on disk I/O only exits when the I/O completes, but it runs no code until
-    // then.
+    // A killed process that is blocked on disk I/O exits only when the I/O completes, but it runs no more
+    // code in the meantime.
     killed && poll::wait(&[fd.as_fd()], Some(Instant::now() + KILL_TIMEOUT)).is_ok()
 }
 
-/// Scans until [`REQUIRED_MATCHING_SCANS`] consecutive scans match and no container is being set up.
+/// Calls `scan` until [`REQUIRED_MATCHING_SCANS`] consecutive calls return the same processes and no
+/// container is being set up.
 ///
-/// One scan is not enough: between listing `/proc` and reading its entries, a process can exit after forking
-/// a child that is not in the listing. `wait` blocks until the next scan is due, and returns `false` at the
-/// deadline.
+/// One scan of `/proc` can miss a container. After the directory is listed, a process can fork a child and
+/// exit, and the child is then not in the listing.
+///
+/// The `wait` callback blocks until the next scan is due, and returns `false` at the deadline.
 fn scan_until_stable(
     deadline: Instant,
     mut scan: impl FnMut() -> Vec<LithosKnotProcess>,
@@ -267,10 +275,11 @@ fn scan_until_stable(
     }
 }
 
-/// Waits briefly for a setup process to exit. Returns `false` once `deadline` has passed.
+/// Waits briefly for `knot`, a process that is setting up a container, to exit. Returns `false` once
+/// `deadline` has passed.
 ///
-/// An exited child is reaped later by the main loop. Until then it is a zombie without a command line, so
-/// scans ignore it.
+/// An exited child is reaped later by the supervisor's event loop. Until then it is a zombie without a
+/// command line, so scans of `/proc` ignore it.
 fn wait_for_setup(knot: &LithosKnotProcess, deadline: Instant) -> bool {
     let next_scan = deadline.min(Instant::now() + MAX_SCAN_INTERVAL);
     match pidfd::open(knot.pid) {
@@ -281,14 +290,15 @@ fn wait_for_setup(knot: &LithosKnotProcess, deadline: Instant) -> bool {
     Instant::now() < deadline
 }
 
-/// Returns all PIDs, or none if `/proc` cannot be read.
+/// Returns the PIDs of all processes in `/proc`, or an empty iterator if `/proc` cannot be read.
 fn all_pids() -> impl Iterator<Item = i32> {
     let pids = ProcfsReader::open(Path::new("/proc")).and_then(|mut proc| proc.pids());
     let pids = pids.unwrap_or_default().into_iter();
     pids.filter_map(|pid| pid.try_into().ok())
 }
 
-/// Returns the `lithos_knot` processes of daemons, excluding those started by `lithos_cmd`.
+/// Returns the `lithos_knot` processes of long-running services. Those of one-off commands started by
+/// `lithos_cmd` are excluded.
 fn daemon_knots(master: &Path, knot: &Path) -> Vec<LithosKnotProcess> {
     let all = all_pids().filter_map(|pid| identify_knot(pid, master, knot));
     all.filter(|process| command_pid(&process.name).is_none())
@@ -360,7 +370,7 @@ mod tests {
             scan_until_stable(later, || scans.next().unwrap(), |knot| knot.pid == 8),
             after
         );
-        // The scan stops at the deadline.
+        // If a container setup never finishes, the scan gives up at the deadline.
         let stuck = vec![knot(8, LithosKnotProcessRole::Setup)];
         assert_eq!(scan_until_stable(later, || stuck.clone(), |_| false), stuck);
         let mut number = 0;

@@ -1,5 +1,6 @@
-//! The state that `lithos_tree` passes to its replacement across an exec. If the new version cannot parse the
-//! state, it falls back to the container records.
+//! The state that `lithos_tree` passes to the new program when it re-executes itself for a reload or upgrade.
+//! If the new program cannot parse the state, it finds the running containers through their record files
+//! instead.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +12,8 @@ use crate::daemon::handover;
 use crate::lithos::tree::containers::sockets::ListenSocketKey;
 use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 
-/// Environment variable that holds the file descriptor number of the memfd with the handover state.
+/// Environment variable that holds the file descriptor number of a memfd. The memfd contains the state that
+/// `lithos_tree` preserves when it re-executes itself.
 pub const STATE_FD: &str = "LITHOS_STATE_FD";
 
 /// The state of `lithos_tree` that is preserved across an exec.
@@ -19,9 +21,9 @@ pub const STATE_FD: &str = "LITHOS_STATE_FD";
 pub struct SupervisorReexecSnapshot {
     /// PID of the process that wrote this state.
     pub pid: u32,
-    /// Absolute path of the master config.
+    /// Absolute path of the master configuration file.
     pub master: PathBuf,
-    /// The last version of the master config that was loaded successfully.
+    /// The contents of the master configuration file when it was last loaded successfully.
     pub master_text: String,
     /// Desired and actual state of all instances. The JSON key is `machine` for compatibility with released
     /// versions.
@@ -34,17 +36,17 @@ pub struct SupervisorReexecSnapshot {
     pub sockets: Vec<(ListenSocketKey, i32)>,
     /// File descriptor of the locked PID file.
     pub pid_file: i32,
-    /// File descriptor that reports writes to the log files.
+    /// File descriptor that becomes readable when a log file is written to.
     #[serde(default)]
     pub log_watch: Option<i32>,
-    /// Standby containers, which waited to replace a running container of the same name. Only older
-    /// `lithos_tree` versions write this field.
+    /// Replacement containers that were prepared in advance and are waiting for the running container of the
+    /// same name to exit. Only older `lithos_tree` versions write this field.
     #[serde(default, skip_serializing)]
     pub standbys: BTreeMap<String, LegacyStandbyContainer>,
 }
 
-/// The processes and file descriptors of one container in the handover state. The container may still be in
-/// setup.
+/// The PIDs and file descriptors of one container, which `lithos_tree` preserves when it re-executes itself.
+/// The container may still be starting.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerReexecSnapshot {
@@ -60,13 +62,14 @@ pub struct ContainerReexecSnapshot {
     /// File descriptor number of the socket on which `lithos_knot` reports the progress of the container's
     /// start.
     pub channel: Option<i32>,
-    /// Whether the container has yet to report its readiness in its record.
+    /// Whether the supervisor is still waiting for the container to report in its status file that it is
+    /// ready.
     #[serde(rename = "awaited")]
     pub awaiting_readiness: bool,
 }
 
-/// Reads the handover state from the file descriptor in [`STATE_FD`]. Returns `None` if there is no state or
-/// it belongs to another process.
+/// Reads the state that `lithos_tree` saved before re-executing itself. The environment variable [`STATE_FD`]
+/// names the file descriptor to read. Returns `None` if there is no state or another process wrote it.
 ///
 /// Returns an error message if the state cannot be read.
 pub fn receive() -> Result<Option<SupervisorReexecSnapshot>, String> {

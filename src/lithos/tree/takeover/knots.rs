@@ -5,7 +5,7 @@ use std::path::Path;
 use super::legacy;
 use crate::sys::proc;
 
-/// A process with a `lithos_knot` command line.
+/// A running `lithos_knot` process (the container launcher and init), identified by its command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LithosKnotProcess {
     pub pid: i32,
@@ -13,28 +13,30 @@ pub struct LithosKnotProcess {
     pub name: String,
     /// The value of the `--config` argument.
     pub json: String,
-    /// The role of the process, derived from its PID namespace.
+    /// Whether the process is setting up a container or is a container's init. This is derived from its PID
+    /// namespace.
     pub role: LithosKnotProcessRole,
 }
 
 /// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosKnotProcessRole {
-    /// The process is setting up a container and is still in the PID namespace of `lithos_tree`. Standby
-    /// containers left by an older `lithos_tree` also get this role.
+    /// The process is setting up a container and is still in the PID namespace of `lithos_tree`. This variant
+    /// also covers replacement containers that an older `lithos_tree` prepared in advance but never
+    /// activated.
     Setup,
     /// The process is a container's init: PID 1 of a PID namespace directly below that of `lithos_tree`.
     Init,
 }
 
-/// Returns the details of process `pid` if it is a `lithos_knot` that runs the executable `program` with the
-/// master config `master`.
+/// Returns the details of process `pid` if it runs the `lithos_knot` executable `program` with the master
+/// configuration file `master`.
 ///
 /// A process that runs `program` but has no `lithos_knot` command line yet is returned with an empty name.
 pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKnotProcess> {
     let line = proc::command_line(pid)?;
-    // During execve(2), a process briefly has the new executable but no command line. A later scan shows
-    // which master config it belongs to.
+    // During execve(2), a process briefly has the new executable but no command line. Only a later scan of
+    // `/proc` can show which master configuration file the process uses.
     let is_new = line.is_empty() || legacy::is_fork_server(&line, master);
     let (name, json) = if is_new {
         (String::new(), String::new())
@@ -60,8 +62,8 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKn
     (!is_new || role == LithosKnotProcessRole::Setup).then_some(process)
 }
 
-/// Extracts the name and the JSON from the command line `PROGRAM --name NAME --master MASTER --config JSON
-/// …`.
+/// Extracts the container name and its JSON configuration from a `lithos_knot` command line: `PROGRAM --name
+/// NAME --master MASTER --config JSON …`.
 fn parse_command_line(line: &[u8], master: &Path) -> Option<(String, String)> {
     let words: Vec<&str> = line
         .split(|b| *b == 0)

@@ -1,8 +1,10 @@
-//! Compatibility with leftovers of older `lithos_tree` versions.
+//! Handles processes and files left behind by older `lithos_tree` versions.
 //!
-//! Older versions had standbys and a fork server. A standby was a container that waited for the running
-//! container of the same name to exit, and its files were named `NAME~`. The fork server created every
-//! `lithos_knot` by forking itself.
+//! Older versions had two features that were removed:
+//!
+//! * A *standby* was a replacement container that was prepared in advance and waited for the running
+//!   container of the same name to exit. Its files were named `NAME~`.
+//! * The *fork server* was a process that created every `lithos_knot` process by forking itself.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -18,10 +20,12 @@ use crate::sys::proc::running_name;
 use crate::sys::process::{self, ChildWaitOptions};
 use crate::sys::{pidfd, poll};
 
-/// Maximum time to wait for a killed standby to exit.
+/// Maximum time to wait for a killed standby (a replacement container prepared by an older `lithos_tree`) to
+/// exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A standby container in the handover state of an older `lithos_tree`.
+/// A standby container inherited from an older `lithos_tree` during an upgrade. A standby is a replacement
+/// that was prepared in advance and waits for the running container of the same name to exit.
 #[derive(Debug, Deserialize)]
 pub struct LegacyStandbyContainer {
     outer: Option<i32>,
@@ -31,7 +35,7 @@ pub struct LegacyStandbyContainer {
 }
 
 impl LegacyStandbyContainer {
-    /// Kills the standby. If it does not exit in time, it is reaped later as an orphan.
+    /// Kills this unused replacement container. If it does not exit in time, it is reaped later as an orphan.
     pub fn kill(self) {
         drop((claim(self.pidfd), claim(self.channel)));
         let nohang = ChildWaitOptions {
@@ -49,21 +53,23 @@ impl LegacyStandbyContainer {
     }
 }
 
-/// Returns whether `pid` is the init process of a standby container. A standby exits together with its
-/// `lithos_tree`.
+/// Returns whether `pid` is the init process of a standby: a replacement container that an older
+/// `lithos_tree` prepared in advance. A standby exits when the `lithos_tree` that created it exits.
 pub fn is_standby(pid: i32) -> bool {
     running_name(pid).as_deref() == Some("lithos_standby")
 }
 
-/// Returns whether the command line `line` is `PROGRAM --fork-server --master MASTER`. A child of the fork
-/// server has this command line until it switches to a `lithos_knot` command line.
+/// Returns whether the command line `line` is `PROGRAM --fork-server --master MASTER`.
+///
+/// Older versions created each `lithos_knot` process by forking a server process with this command line. A
+/// new child keeps the server's command line until it sets its own.
 pub fn is_fork_server(line: &[u8], master: &Path) -> bool {
     let mut words = line.split(|b| *b == 0).skip(1);
     let options = [words.next(), words.next()] == [Some(&b"--fork-server"[..]), Some(b"--master")];
     options && words.next() == Some(master.as_os_str().as_bytes())
 }
 
-/// Renames a container's state directory and exit record from `NAME~` to `NAME`.
+/// Renames a container's state directory and exit status file from `NAME~` to `NAME`.
 ///
 /// Older versions prepared a replacement container (a standby) under the name `NAME~`. Its files keep that
 /// name if `lithos_tree` died just after activating the standby.
@@ -89,7 +95,8 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
     use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
 
-    /// Handover state of a `lithos_tree` version with standbys. Some fields that all versions share are
+    /// The JSON state that an older `lithos_tree` passes to the new program during an upgrade. It includes
+    /// standbys (replacement containers prepared in advance). Some fields that all versions share are
     /// omitted.
     const LEGACY_STATE_JSON: &str = r#"{"pid":7,"master":"/m","master_text":"","machine":{"groups":{"app/web":{"wanted":{"is":{
         "instances":[{"name":"app/web.0","json":"{}","restart_timeout":0,"backoff":null,"waits":true,"ports":[],"standby":true}],

@@ -1,5 +1,5 @@
-//! Takes over the containers that are already running when `lithos_tree` starts. They are either handed over
-//! by the previous program during a reload or left behind by a supervisor that died.
+//! Takes over the containers that are already running when `lithos_tree` starts. They exist if `lithos_tree`
+//! has re-executed itself for a reload, or if a previous `lithos_tree` died.
 
 pub mod adoption;
 pub mod handover;
@@ -17,7 +17,8 @@ use super::lifecycle::ContainerSupervisionStateMachine;
 use crate::daemon::journal::DaemonLogger;
 use crate::sys::time::MonotonicTime;
 
-/// Restores the saved last good configuration into `lifecycle`.
+/// Loads the last valid configuration, which is saved in the directory `runtime`, into the state machine
+/// `lifecycle`.
 pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path, journal: &DaemonLogger) {
     match last_good::read(runtime) {
         Ok(entries) => lifecycle.restore(entries),
@@ -28,8 +29,8 @@ pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path,
     }
 }
 
-/// Finds and adopts the running containers that use the master file `master`. Returns the name and init PID
-/// of each adopted container without a record.
+/// Finds and adopts the running containers that were started with the master configuration file `master`.
+/// Returns the name and init PID of each adopted container whose record file has yet to be written.
 pub fn adopt(
     lifecycle: &mut ContainerSupervisionStateMachine,
     containers: &mut ContainerManager,
@@ -67,7 +68,8 @@ pub fn adopt(
     unrecorded
 }
 
-/// Adopts one container. Returns its name and init PID if it still needs a record.
+/// Adopts one running container. Returns its name and init PID if the caller still has to write the
+/// container's record file.
 fn adopt_one(
     lifecycle: &mut ContainerSupervisionStateMachine,
     containers: &mut ContainerManager,

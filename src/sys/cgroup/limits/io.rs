@@ -19,7 +19,8 @@ pub struct DeviceIoLimit {
     pub write_operations: Option<u64>,
 }
 
-/// The cgroup v1 control file for each rate, in the order of `rates`.
+/// The cgroup v1 control files for the four bandwidth and IOPS limits, in the order in which
+/// `DeviceIoLimit::rates` returns the limits.
 const V1_THROTTLE_FILES: [&[&str]; 4] = [
     &["blkio.throttle.read_bps_device"],
     &["blkio.throttle.write_bps_device"],
@@ -28,7 +29,8 @@ const V1_THROTTLE_FILES: [&[&str]; 4] = [
 ];
 
 impl DeviceIoLimit {
-    /// Returns the stricter of the two limits for each rate, for the device of `self`.
+    /// Combines two sets of limits by taking the lower value of each bandwidth and IOPS limit. The result
+    /// applies to the device of `self`.
     pub fn stricter(&self, other: &DeviceIoLimit) -> DeviceIoLimit {
         let min_limit = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         DeviceIoLimit {
@@ -60,7 +62,7 @@ impl DeviceIoLimit {
         line
     }
 
-    /// Returns the cgroup v1 settings for the rates that are limited.
+    /// Returns a cgroup v1 control file write for each bandwidth or IOPS limit that is set.
     pub(super) fn v1_settings(&self) -> Vec<CgroupControlFileSetting> {
         let (major, minor) = self.device;
         let values = V1_THROTTLE_FILES.into_iter().zip(self.rates());
@@ -100,8 +102,8 @@ pub(super) fn stale_limit_resets(
     }
 }
 
-/// Returns settings that clear the stale limits in one cgroup v1 throttle file. Writing a rate of 0 removes a
-/// limit.
+/// Returns the writes to one cgroup v1 throttle file that remove I/O limits which are no longer configured.
+/// Writing a rate of 0 removes a limit.
 fn v1_stale_limit_resets(
     files: &'static [&'static str],
     current_settings: &[CgroupControlFileSetting],

@@ -47,7 +47,7 @@ pub struct CgroupControlFileSetting {
     pub value: String,
     /// Whether `value` is the default for a new cgroup. Defaults are only written when a cgroup is reused.
     pub is_default: bool,
-    /// Whether the setting can be skipped silently if none of `files` exists.
+    /// Whether the setting can be skipped silently if the kernel has none of the control files in `files`.
     pub is_optional: bool,
 }
 
@@ -55,8 +55,8 @@ pub struct CgroupControlFileSetting {
 pub type UnsupportedCgroupLimit = &'static str;
 
 impl CgroupLimits {
-    /// Returns the settings for `controller` in the order in which they must be written, and any limit that
-    /// `version` does not support.
+    /// Returns the control file values for `controller`, in the order in which they must be written. Also
+    /// returns the name of a configured limit that cgroup `version` does not support, if there is one.
     pub fn settings(
         &self,
         controller: &str,
@@ -117,8 +117,8 @@ impl CgroupLimits {
         self.memory.filter(|bytes| *bytes < i64::MAX as u64)
     }
 
-    /// Returns the swap limit in bytes. If only memory is limited, the swap limit is 0, because memory beyond
-    /// the limit would otherwise move to swap.
+    /// Returns the swap limit in bytes. If a memory limit is configured without a swap limit, returns 0.
+    /// Otherwise the container could exceed its memory limit by using swap.
     fn swap_limit(&self) -> Option<u64> {
         self.memory_swap.or(self.memory_limit().map(|_| 0))
     }
@@ -133,8 +133,8 @@ impl CgroupLimits {
         }
     }
 
-    /// Returns the v1 memory settings. The memory+swap limit must never be below the memory limit, so the
-    /// `scope` module has to write them in the right order.
+    /// Returns the cgroup v1 memory settings. The kernel rejects a combined memory and swap limit that is
+    /// below the memory limit, so the caller has to write the two limits in the right order.
     fn memory_v1(&self) -> Vec<CgroupControlFileSetting> {
         let (memory, swap) = (self.memory_limit(), self.swap_limit());
         let memory_and_swap = memory.zip(swap).map(|(memory, swap)| memory.saturating_add(swap));
@@ -383,7 +383,8 @@ mod tests {
         assert_eq!(lines(&none, "pids", CgroupVersion::V2), ["-pids.max=max"]);
     }
 
-    /// The container config's default memory limit is 2⁶³−1. Adding swap to a large limit must not overflow.
+    /// The default memory limit in a container's configuration is 2⁶³−1. Adding the swap limit to such a
+    /// large memory limit must not overflow.
     #[test]
     fn maximum_value_means_unlimited() {
         for memory in [i64::MAX as u64, u64::MAX] {

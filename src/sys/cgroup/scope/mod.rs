@@ -42,8 +42,8 @@ impl ContainerCgroup {
         for hierarchy in hierarchies {
             match ContainerCgroupDirectory::create(hierarchy, &name) {
                 Ok(part) => directories.push(part),
-                // Ignore a failure in a v2 hierarchy without controllers. On a hybrid host, that hierarchy
-                // only helps with killing the container and waiting for its exit.
+                // Ignore a failure in a v2 hierarchy without controllers. On a host with both cgroup v1 and
+                // v2, such a hierarchy is used only for killing the container and waiting for its exit.
                 Err(_)
                     if hierarchy.version == CgroupVersion::V2
                         && !directories.is_empty()
@@ -139,8 +139,8 @@ impl ContainerCgroup {
     /// Returns the container's v2 cgroup directory, if there is one, for use with `CLONE_INTO_CGROUP` of
     /// clone3(2).
     ///
-    /// The child then starts inside the cgroup. Unlike `add_process`, this does not block other forks on the
-    /// host. The child inherits its v1 cgroups from its parent (see `join_v1`).
+    /// A child that is cloned with this descriptor starts inside the cgroup. Unlike `add_process`, this does
+    /// not block other forks on the host. The child inherits its v1 cgroups from its parent (see `join_v1`).
     ///
     /// Do not create a cgroup namespace in the same clone3 call, because its root would be the *parent's*
     /// cgroup. Unshare the namespace afterwards instead.
@@ -169,11 +169,11 @@ impl ContainerCgroup {
         self.write_procs(CgroupVersion::V2, "0")
     }
 
-    /// Moves the process `pid` and all its threads into the cgroup. This takes a few milliseconds, which
-    /// `clone_into_fd` avoids.
+    /// Moves the process `pid` and all its threads into the cgroup. This takes a few milliseconds. Starting
+    /// the process inside the cgroup with `clone_into_fd` avoids that delay.
     ///
-    /// Fails with `ESRCH` if the process has exited, with `EACCES`, or with `ENOMEM` or `EAGAIN` because of
-    /// the cgroup's limits.
+    /// Fails with `ESRCH` if the process has exited, with `EACCES` if permission is denied, and with `ENOMEM`
+    /// or `EAGAIN` if the move would exceed the cgroup's limits.
     pub fn add_process(&self, pid: i32) -> io::Result<()> {
         self.write_procs(CgroupVersion::V1, &pid.to_string())?;
         self.write_procs(CgroupVersion::V2, &pid.to_string())

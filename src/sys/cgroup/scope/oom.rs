@@ -11,13 +11,13 @@ use super::super::{control, CgroupVersion};
 use crate::sys::poll::FdPollCondition;
 use crate::sys::process::check_errno;
 
-/// The open control file that holds a cgroup's OOM kill count. It remains readable after the root directory
-/// changes.
+/// The open control file that holds a cgroup's OOM kill count. It remains readable after the process changes
+/// its root directory.
 #[derive(Debug)]
 pub struct CgroupOomKillCounter {
     file: File,
-    /// An eventfd that becomes readable when the cgroup runs out of memory, shortly before the kill. Used
-    /// only on cgroup v1, where the control file cannot be polled.
+    /// An eventfd that becomes readable when the cgroup runs out of memory, shortly before the OOM killer
+    /// runs. Used only on cgroup v1, where the control file cannot be polled.
     eventfd: Option<OwnedFd>,
 }
 
@@ -28,7 +28,8 @@ impl CgroupOomKillCounter {
             CgroupVersion::V2 => "memory.events",
         };
         let file = control::open(group, name)?;
-        // Kills are still counted if the eventfd cannot be registered.
+        // Ignore a failure to register the eventfd for OOM notifications, because the OOM kill count can
+        // still be read without it.
         let eventfd = (version == CgroupVersion::V1).then(|| register_oom_eventfd(group, &file).ok());
         Ok(CgroupOomKillCounter {
             file,
@@ -52,8 +53,8 @@ impl CgroupOomKillCounter {
         control::parse_field(&String::from_utf8_lossy(text), "oom_kill").unwrap_or(0)
     }
 
-    /// Returns the poll condition that signals memory exhaustion. The kill count may have increased by then,
-    /// or may increase shortly afterwards.
+    /// Returns the descriptor and events to poll for to detect that the cgroup is out of memory. When the
+    /// event fires, the OOM kill count may already have increased, or may increase shortly afterwards.
     pub fn poll_condition(&self) -> FdPollCondition<'_> {
         match &self.eventfd {
             Some(eventfd) => FdPollCondition::Readable(eventfd.as_fd()),

@@ -22,8 +22,8 @@ impl ContainerCgroup {
         }
     }
 
-    /// Opens a pidfd for every process in the cgroup except this one. Membership is checked again after
-    /// opening, so that a pidfd never refers to an unrelated process with a reused PID.
+    /// Opens a pidfd for every process in the cgroup except the calling process. Cgroup membership is checked
+    /// again after opening, so that a pidfd never refers to an unrelated process with a reused PID.
     fn open_pidfds(&self) -> io::Result<Vec<OwnedFd>> {
         let self_pid = std::process::id() as i32;
         let mut pidfds = Vec::new();

@@ -169,8 +169,9 @@ fn uses_root_when_cgroup_has_other_processes() {
     assert_eq!(fake.read("unified/lithos.slice/supervisor/cgroup.procs"), "0");
 }
 
-/// In a systemd unit that sets only `Delegate=yes`, the slice must be created outside the unit. Otherwise
-/// systemd could not start a new `lithos_tree` in the unit's cgroup while containers run below it.
+/// In a systemd unit that sets `Delegate=yes` without `DelegateSubgroup=`, the containers' parent cgroup must
+/// be created outside the unit. Otherwise systemd could not start a new `lithos_tree` in the unit's cgroup
+/// while containers run below it.
 #[test]
 fn leaves_systemd_unit_without_subgroup() {
     let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/init.scope");
@@ -210,7 +211,7 @@ fn uses_v1_and_v2_controllers_on_hybrid_host() {
     fake.write("unified/lithos.slice/app:web.0.scope/pids.max", "");
     let cgroups = fake.detect(&[]).unwrap();
     cgroups.enter().unwrap();
-    // `[F33]`: PID 1 is already in the slice, so no nested slice is created.
+    // PID 1 is already in `lithos.slice`, so no second `lithos.slice` cgroup is created inside it (`[F33]`).
     assert_eq!(fake.read("memory/lithos.slice/tasks"), "0");
     assert_eq!(fake.read("cpu,cpuacct/c/lithos.slice/tasks"), "0");
     let limits = CgroupLimits {

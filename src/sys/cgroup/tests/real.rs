@@ -17,13 +17,15 @@ fn kill_all(scope: &ContainerCgroup) {
     }
 }
 
-/// A slice in the host's cgroup hierarchies that belongs to one test and is removed on drop.
+/// A parent cgroup for one test's containers, created in the host's real cgroup hierarchies and removed on
+/// drop.
 struct HostTestCgroupSlice {
     cgroups: CgroupManager,
 }
 
 impl HostTestCgroupSlice {
-    /// Creates the slice. Reports the test as skipped and returns `None` if this user cannot create cgroups.
+    /// Creates the test's parent cgroup. Reports the test as skipped and returns `None` if this user cannot
+    /// create cgroups.
     fn new(test: &str) -> Option<HostTestCgroupSlice> {
         let name = format!("orchestration-{test}-{}.slice", std::process::id());
         let options = CgroupDetectionOptions {
@@ -52,7 +54,7 @@ impl Drop for HostTestCgroupSlice {
     }
 }
 
-/// Forks directly into the v2 cgroup of `scope`, if there is one.
+/// Forks a child process that starts inside the v2 cgroup of `scope`, if `scope` has one.
 fn fork_into(scope: &ContainerCgroup) -> ForkParentOrChild {
     let options = ForkOptions {
         cgroup: scope.clone_into_fd(),
@@ -143,8 +145,8 @@ fn counts_oom_kill() {
     assert_eq!(counter.read(), before + 1);
 }
 
-/// Mirrors `lithos_knot`: an intermediate process clones the container into the cgroup with `CLONE_PARENT`,
-/// so that the container becomes a child of the test process.
+/// Starts a container in the same way as `lithos_knot`. An intermediate process clones the container process
+/// into the cgroup with `CLONE_PARENT`, so that the container becomes a child of the test process.
 #[test]
 fn clones_sibling_directly_into_cgroup() {
     let Some(real) = HostTestCgroupSlice::new("sibling") else {
@@ -221,7 +223,7 @@ fn reused_cgroup_gets_new_limits() {
 }
 
 /// Simulates a start and a restart of `lithos_tree` in a systemd unit with `Delegate=yes`. Returns whether
-/// the slice stayed inside the unit.
+/// the containers' parent cgroup stayed inside the unit's cgroup.
 fn start_twice_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
     fs::write(unit.join("cgroup.procs"), "0")?;
     let options = CgroupDetectionOptions {

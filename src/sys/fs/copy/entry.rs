@@ -19,14 +19,15 @@ use crate::sys::path::ConfinedRootDir;
 /// An open directory and the name of an entry in it.
 type DirFdAndName<'a> = (BorrowedFd<'a>, &'a OsStr);
 
-/// Copies non-directory entries and holds the state that they share, such as hard links and statistics.
+/// Copies the files, symlinks and special files of a directory tree. It tracks the hard links and statistics
+/// of the whole copy operation.
 pub struct NonDirectoryFileCopier<'a> {
     to: &'a ConfinedRootDir,
     target: &'a Path,
     pub options: &'a DirTreeCopyOptions,
     pub stats: DirTreeCopyStats,
-    /// For each source file with several hard links, the relative path of its first copy, keyed by device and
-    /// inode.
+    /// Maps the device and inode of each source file with several hard links to the relative path of its
+    /// first copy.
     first_copies: HashMap<(u64, u64), PathBuf>,
     try_reflink: bool,
     try_link: bool,
@@ -49,8 +50,8 @@ impl<'a> NonDirectoryFileCopier<'a> {
         }
     }
 
-    /// Copies one entry, replacing any existing entry other than a directory. `path` is relative to the root
-    /// of the copy.
+    /// Copies one file, symlink or special file. An existing destination is replaced unless it is a
+    /// directory. `path` is the entry's path relative to the root of the copied tree.
     pub fn copy_entry(
         &mut self,
         from: DirFdAndName<'_>,
@@ -107,9 +108,9 @@ impl<'a> NonDirectoryFileCopier<'a> {
         Ok(())
     }
 
-    /// Tries to create the destination as a hard link. The link refers to the source file if the options
-    /// request hard links, or to an earlier copy of the same file. Returns `false` if the file has to be
-    /// copied instead.
+    /// Tries to create the destination as a hard link. If the options request hard links, the link refers to
+    /// the source file. Otherwise it refers to an earlier copy of the same inode, if there is one. Returns
+    /// `false` if the file has to be copied instead.
     fn try_hard_link(
         &mut self,
         from: DirFdAndName<'_>,
@@ -187,8 +188,8 @@ impl<'a> NonDirectoryFileCopier<'a> {
     }
 }
 
-/// Calls `create`, first unlinking any existing non-directory entry at `to`. An existing file is never
-/// overwritten in place, because it may be hard-linked into other images.
+/// Calls `create` to create the entry `to`. An existing entry other than a directory is unlinked first. An
+/// existing file is never overwritten in place, because it may be hard-linked into other container images.
 fn create_replacing<T>(to: DirFdAndName<'_>, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match create() {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}

@@ -46,7 +46,7 @@ impl CopyPermissionPolicy {
     }
 }
 
-/// A copy filter's decision for one directory entry.
+/// The result of a filter callback for one entry of a directory tree that is being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CopyFilterDecision {
     /// Whether to copy the entry. Its parent directories are created as needed.
@@ -79,13 +79,13 @@ pub type CopyFilterCallback<'a> =
 pub struct DirTreeCopyOptions {
     pub method: FileCopyMethod,
     pub mode: CopyPermissionPolicy,
-    /// Owner of all copies. `None` preserves the source's owner.
+    /// The UID to set on all copied files. `None` preserves the source's owner.
     pub uid: Option<u32>,
-    /// Group of all copies. `None` preserves the source's group.
+    /// The GID to set on all copied files. `None` preserves the source's group.
     pub gid: Option<u32>,
-    /// Whether a failure to set a copy's owner is only counted and does not abort the copy. This is needed in
-    /// a user namespace with few mapped IDs. The affected file loses its setuid and setgid bits, because they
-    /// were meant for a different user.
+    /// Whether to continue if the owner of a copied file cannot be set. Such failures are counted in the
+    /// statistics. This is needed in a user namespace with few mapped IDs. The affected file loses its setuid
+    /// and setgid bits, because they were meant for a different user.
     pub ignore_chown_errors: bool,
     /// Whether directories that already exist in the destination also receive the source's attributes.
     pub overwrite_dir_attributes: bool,
@@ -122,8 +122,8 @@ pub struct DirTreeCopyStats {
     pub skipped_xattrs: u64,
 }
 
-/// Copies the path `source` in the root `from` to the path `target` in the root `to`. A file or symlink is
-/// copied as `target`, and a directory is merged into `target`.
+/// Copies the path `source` inside the directory `from` to the path `target` inside the directory `to`. A
+/// file or symlink is copied under the name `target`. The contents of a directory are merged into `target`.
 ///
 /// The parent of `target` must exist. Existing directories keep their owner, mode and timestamps unless
 /// `options` overrides this. A symlink to a directory inside `to` counts as a directory. Other existing

@@ -1,5 +1,5 @@
-//! The directory traversal behind a tree copy. It keeps one directory stack for the source and one for the
-//! destination.
+//! Traverses a directory tree to copy it. The traversal keeps one stack of open directories for the source
+//! and one for the destination.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -25,7 +25,8 @@ pub struct DirTreeCopier<'a> {
     path: PathBuf,
     /// The source directories from the root down to the current directory.
     source: DirTraversalStack,
-    /// The corresponding destination directories that have been created or opened so far.
+    /// The destination directories that mirror the current source path, as far as they have been created or
+    /// opened.
     destination: DirTraversalStack,
     levels: Vec<DirCopyStackFrame>,
     /// Device and inode of the destination root. If the traversal finds this directory in the source, the
@@ -199,8 +200,8 @@ impl<'a> DirTreeCopier<'a> {
         Ok(())
     }
 
-    /// Opens the destination directory at `depth` if it is a symlink. The symlink is resolved inside the
-    /// destination root.
+    /// Opens a destination directory whose path is a symlink. `depth` is the directory's nesting level in the
+    /// copied tree. The symlink is resolved inside the destination root.
     fn open_symlinked_directory(&self, depth: usize) -> io::Result<OwnedFd> {
         let components = self.path.components().take(depth);
         let path = self.target.join(components.collect::<PathBuf>());

@@ -17,8 +17,8 @@ mod zip_files;
 
 static NEXT_TEMP_ID: AtomicUsize = AtomicUsize::new(0);
 
-/// A temporary directory that contains the destination `root` and a `secret` file, so that writes outside the
-/// destination can be detected.
+/// A temporary directory that contains the unpack destination `root` and, next to it, a file named `secret`.
+/// Tests use that file to detect writes outside the destination.
 struct UnpackTestDir(PathBuf);
 
 impl UnpackTestDir {

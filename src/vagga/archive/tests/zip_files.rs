@@ -152,7 +152,8 @@ proptest! {
 fn converts_backslashes_only_in_windows_archives() {
     let temp = UnpackTestDir::new();
     let mut data = read_bytes(build_zip(&[("app\\conf\\main.ini", 0o644, b"x")]));
-    // The host system is the upper byte of the "version made by" field in the central directory.
+    // Locate the entry's central directory header. The upper byte of its "version made by" field identifies
+    // the operating system that created the entry.
     let entry = data.windows(4).position(|w| w == b"PK\x01\x02").unwrap();
     let unpacked = |data: &[u8]| unpack(&temp, temp_file_with(data), "").unwrap();
     unpacked(&data);

@@ -1,8 +1,9 @@
 //! Reads and verifies apk v2 package files. A package consists of three gzip streams: signature, control and
 //! data (see apk-package(5)).
 //!
-//! The signed index contains the digest of the control section, which contains the digest of the data. A
-//! package that matches both digests is therefore authenticated by the index signature.
+//! The repository's signed package index contains the digest of the control section, and the control section
+//! contains the digest of the data section. A package that matches both digests is therefore authenticated by
+//! the index signature.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -73,8 +74,8 @@ impl ApkPackageFile {
         package::pkginfo_value(&self.pkginfo, key)
     }
 
-    /// Verifies that the whole package file matches its index entry `package`. The file need not be signed.
-    /// If it has a signature from one of `keys`, that signature must be valid.
+    /// Verifies that the whole package file matches `package`, its entry in the repository index. The file
+    /// need not be signed. If it has a signature from one of `keys`, that signature must be valid.
     pub fn verify(&self, package: &ApkIndexPackage, keys: &ApkKeyring) -> io::Result<()> {
         if !package.checksum.matches(&self.control) {
             return Err(invalid_data(
@@ -104,8 +105,8 @@ impl ApkPackageFile {
         Ok(())
     }
 
-    /// Returns a reader for the compressed data section. It uses the file descriptor that was verified, so
-    /// replacing the file on disk has no effect.
+    /// Returns a reader for the compressed data section. It reads from the same file descriptor that `verify`
+    /// checked, so replacing the file on disk has no effect.
     fn raw_data(&self) -> io::Result<FileOffsetReader> {
         Ok(FileOffsetReader {
             file: self.file.try_clone()?,

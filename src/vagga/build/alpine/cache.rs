@@ -39,7 +39,8 @@ pub struct ApkDownloadCache {
 }
 
 impl ApkDownloadCache {
-    /// Creates a cache in `dir`. `use_proxies` is the value of the `proxy-env-vars` setting.
+    /// Creates a cache in `dir`. `use_proxies` selects whether downloads honour proxy environment variables
+    /// (the `proxy-env-vars` setting).
     pub fn new(dir: &Path, use_proxies: bool) -> ApkDownloadCache {
         ApkDownloadCache {
             dir: dir.to_path_buf(),
@@ -48,8 +49,8 @@ impl ApkDownloadCache {
         }
     }
 
-    /// Returns the packages of `repository` and the raw index file. If the download fails, logs a warning and
-    /// uses the cached index. Signatures are not checked if `keys` is `None`.
+    /// Returns the packages in the index of `repository`, and the raw index file. If downloading the index
+    /// fails, logs a warning and uses the cached index. Signatures are not checked if `keys` is `None`.
     pub fn index(
         &mut self,
         repository: &ApkRepository,

@@ -6,7 +6,8 @@ use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
-/// An apk checksum that identifies a file, or a package by its control section.
+/// A checksum in apk's format. It is either the digest of a file, or the digest of a package's control
+/// section, which identifies the package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApkChecksum(String);
 

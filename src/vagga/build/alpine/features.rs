@@ -1,4 +1,5 @@
-//! Maps the features that language build steps require to Alpine package names.
+//! Maps the tools that build steps for pip, npm and similar package managers require, such as Python or a
+//! compiler, to Alpine package names.
 
 use std::collections::HashSet;
 
@@ -20,8 +21,8 @@ const PHP_EXTENSIONS: [&str; 9] = [
     "openssl", "phar", "pdo", "dom", "zip", "mbstring", "iconv", "curl", "ctype",
 ];
 
-/// Returns the packages that provide `feature` in Alpine `version`. `names` lists all packages in the
-/// repositories.
+/// Returns the Alpine packages that provide `feature`, a tool such as Python or a compiler, in Alpine release
+/// `version`. `names` lists all packages in the repositories.
 pub fn packages<'a>(
     feature: RequiredDistroTool,
     version: &str,

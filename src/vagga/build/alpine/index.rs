@@ -46,8 +46,8 @@ pub fn read(file: &[u8], keys: Option<&ApkKeyring>) -> Result<Vec<ApkIndexPackag
     parse(&text).map_err(|reason| ApkIndexError::Malformed(segment::invalid_data(&reason)))
 }
 
-/// Returns the signatures in the first segment of an apk file, or an empty list if it is not a signature
-/// segment.
+/// Returns the signatures in `first_segment`, the decompressed first gzip stream of an apk package or index.
+/// Returns an empty list if that stream does not hold signatures.
 pub fn signatures(first_segment: &[u8]) -> io::Result<Vec<ApkSignatureFile>> {
     Ok(if first_segment.starts_with(b".SIGN.") {
         segment::read_tar_files(first_segment)?

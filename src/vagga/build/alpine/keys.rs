@@ -46,7 +46,7 @@ impl std::fmt::Display for ApkSignatureError {
     }
 }
 
-/// The file name and content of one signature in an apk signature segment.
+/// The file name and content of one signature file in an apk package or index.
 pub type ApkSignatureFile = (String, Vec<u8>);
 
 impl ApkKeyring {
@@ -55,7 +55,8 @@ impl ApkKeyring {
         let mut keys = ApkKeyring::default();
         for (name, arches, pem) in bundled_keys::KEYS {
             if arches.contains(&arch) {
-                // This cannot fail, because a test checks that every bundled key parses.
+                // Ignore the result. Adding the key cannot fail, because a test checks that every bundled key
+                // parses.
                 let _ = keys.add(name, pem);
             }
         }

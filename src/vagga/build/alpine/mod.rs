@@ -1,9 +1,10 @@
-//! Installs Alpine Linux packages with Alpine's own `apk`, which the `program` module runs in the build's
-//! root filesystem.
+//! Installs Alpine Linux packages with Alpine's own package manager `apk`. The `program` module runs `apk` in
+//! the root filesystem of the image being built.
 //!
-//! vagga itself downloads and verifies all input to `apk`, in the same way for every release. The
-//! `repository` and `sources` modules determine the URLs, and the `cache` module downloads the files. The
-//! `keys`, `index` and `apk` modules verify them. Build steps use the interface in the `system` module.
+//! vagga itself downloads and verifies all indexes and packages that `apk` reads, in the same way for every
+//! Alpine release. The `repository` and `sources` modules determine the URLs, and the `cache` module
+//! downloads the files. The `keys`, `index` and `apk` modules verify them. Build steps use the interface in
+//! the `system` module.
 
 pub mod apk;
 mod bundled_keys;

@@ -1,4 +1,5 @@
-//! Parses Alpine package records from index paragraphs and `.PKGINFO` files. This module does no I/O.
+//! Parses Alpine package metadata from repository indexes (`APKINDEX`) and `.PKGINFO` files. This module does
+//! no I/O.
 
 use super::digest::ApkChecksum;
 
@@ -14,7 +15,8 @@ pub struct ApkIndexPackage {
 }
 
 impl ApkIndexPackage {
-    /// Parses one index paragraph, which consists of `K:value` lines.
+    /// Parses one package's paragraph of an `APKINDEX` file. Each line has the form `K:value`, where `K` is a
+    /// one-letter field name.
     ///
     /// Fails if the name, version or checksum is missing or invalid.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<ApkIndexPackage, String> {

@@ -1,9 +1,10 @@
-//! Runs the release's own statically linked `apk` in the build's root filesystem.
+//! Runs Alpine's package manager `apk` in the root filesystem of the image being built. The executable is the
+//! statically linked one from the Alpine release being installed.
 //!
-//! `apk` uses neither the network nor its own cache. Its repositories are directories in the build's `/run`
-//! that contain already verified indexes and packages, and it checks their digests again while unpacking.
-//! Builds therefore do not depend on how well a given `apk` version supports proxies, certificates and
-//! signatures.
+//! `apk` uses neither the network nor its own cache. Its repositories are local directories under `/run` that
+//! contain indexes and packages which vagga has already verified. `apk` checks their digests again while
+//! unpacking. Builds therefore do not depend on how well a given `apk` version supports proxies, certificates
+//! and signatures.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -19,9 +20,10 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
 /// Name of the Alpine package that contains `apk.static`.
 pub const APK_TOOLS_PACKAGE: &str = "apk-tools-static";
-/// Directory for `apk` and its local repositories. It is held in memory and discarded after the build.
+/// Directory inside the build container that holds the `apk` executable and its local repositories. It is on
+/// a tmpfs and is discarded after the build.
 const APK_RUN_DIR: &str = "/run/vagga/apk";
-/// Read-only mount point of the package cache.
+/// Path inside the build container at which the cache of downloaded Alpine packages is mounted read-only.
 pub const PACKAGE_CACHE_MOUNT: &str = "/run/vagga/apk/packages";
 /// The default cache directory of `apk`. It is hidden while `apk` runs, so that files from other builds
 /// cannot affect the result.
@@ -34,7 +36,7 @@ pub struct StaticApkTool {
     options: Vec<&'static str>,
 }
 
-/// A package that a simulated `apk` run would install.
+/// A package that `apk` would install, according to the output of `apk --simulate`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PlannedApkInstall {
     pub name: String,
@@ -112,7 +114,8 @@ impl StaticApkTool {
         }
     }
 
-    /// Runs an `apk` command and checks that it installed all `planned` packages without breaking any.
+    /// Runs an `apk` command. Then checks that all `planned` packages are installed and that `apk` has marked
+    /// no package as broken.
     pub fn run(
         &self,
         b: &mut ImageBuilder,
@@ -126,7 +129,8 @@ impl StaticApkTool {
         let before = broken(&installed::packages(&b.root)?);
         let command = self.command(args);
         let result = b.with_hidden_dir(Path::new(APK_CACHE_DIR), |b| b.run(&command));
-        // Check the database, because `apk` in old releases exits with code 0 even if it fails.
+        // Check apk's database of installed packages, because `apk` in old Alpine releases exits with code 0
+        // even if it fails.
         let after = installed::packages(&b.root)?;
         let is_missing =
             |p: &&PlannedApkInstall| !after.iter().any(|a| a.name == p.name && a.version == p.version);
@@ -144,13 +148,14 @@ impl StaticApkTool {
 }
 
 /// Returns the local directory from which `apk` reads a repository's packages for the architecture `arch`.
-/// `index` is the repository's position among those loaded in this build.
+/// `index` identifies the repository by its position in `AlpinePackageManager::loaded_repositories`.
 pub fn repository_dir(index: usize, arch: &str) -> String {
     format!("{APK_RUN_DIR}/{index}/{arch}")
 }
 
-/// Writes the list of local repositories that `apk` reads during the build. Each item of `repositories` is a
-/// repository's position among those loaded in this build, and its optional tag.
+/// Writes the file that lists the local repositories for `apk` to use during the build. Each item of
+/// `repositories` holds a position in `AlpinePackageManager::loaded_repositories` and the repository's
+/// optional `@tag`.
 pub fn write_repository_list<'a>(
     root: &ConfinedRootDir,
     repositories: impl Iterator<Item = (usize, Option<&'a str>)>,

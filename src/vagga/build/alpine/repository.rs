@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::package::ApkIndexPackage;
 
-/// The documented default mirror, used if neither the settings nor the build step specify one.
+/// The default Alpine mirror, used if neither vagga's settings nor the build step specify one. This value
+/// appears in the documentation.
 const DEFAULT_MIRROR: &str = "https://dl-cdn.alpinelinux.org/alpine/";
 /// The Alpine release used for containers that need Alpine but do not specify a version.
 pub const DEFAULT_VERSION: &str = "v3.23";
@@ -156,7 +157,7 @@ pub fn mirror(setting: Option<&str>) -> String {
     format!("{}/", url.trim_end_matches('/'))
 }
 
-/// Returns whether `text` is a release such as `v3.22`, or a rolling branch such as `edge`.
+/// Returns whether `text` is an Alpine release such as `v3.22`, or a rolling branch such as `edge`.
 pub fn is_version(text: &str) -> bool {
     let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());
     let release = text.strip_prefix('v').and_then(|rest| rest.split_once('.'));

@@ -1,4 +1,5 @@
-//! Handles apk package requests, such as `name`, `name=1.2-r0`, `name~1.2`, `name<2` and `name@tag`.
+//! Parses the package arguments of `apk add`, which consist of a name and an optional version constraint or
+//! repository tag: `name`, `name=1.2-r0`, `name~1.2`, `name<2` and `name@tag`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,8 +16,8 @@ pub fn bare_name(request: &str) -> &str {
     request.get(..end).unwrap_or(request)
 }
 
-/// Returns whether apk would parse `text` as a single package request, and not as an option or as several
-/// words.
+/// Returns whether apk would parse `text` as a single package name with an optional version constraint or
+/// tag, and not as an option or as several words.
 pub fn is_request(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_graphic()) && !bare_name(text).is_empty() && !text.starts_with('-')
 }

@@ -9,7 +9,7 @@ use flate2::bufread::GzDecoder;
 
 use crate::vagga::archive::TarHeaderSizeGuard;
 
-/// Maximum decompressed size of a signature or control segment.
+/// Maximum decompressed size of the signature or control section of an apk package.
 pub const MAX_CONTROL_BYTES: u64 = 16 << 20;
 
 /// A reader that counts the bytes consumed from it.

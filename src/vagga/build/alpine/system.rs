@@ -29,14 +29,14 @@ const APK_ARCH_FILE: &str = "/etc/apk/arch";
 /// The metapackage that is installed first in every Alpine system.
 const BASE_PACKAGE: &str = "alpine-base";
 
-/// The package management state of a build that uses Alpine Linux.
+/// The package management state of an image build that uses Alpine Linux.
 #[derive(Debug)]
 pub struct AlpinePackageManager {
     version: String,
     arch: String,
-    /// Whether the package cache is mounted and the environment variables are set.
+    /// Whether this build has already mounted the package cache and set its environment variables.
     prepared: bool,
-    /// Keys added by the `alpine-keys` setting and by build steps.
+    /// The repository signing keys added by the `alpine-keys` setting and by build steps.
     keys: ApkKeyring,
     /// URLs of the repositories whose signatures are not verified.
     trusted_urls: BTreeSet<String>,
@@ -47,13 +47,13 @@ pub struct AlpinePackageManager {
     runtime_packages: BTreeSet<String>,
     /// Packages to remove at the end of the build.
     build_deps: BTreeSet<String>,
-    /// The static `apk`, once it has been unpacked in this build.
+    /// The statically linked `apk` executable, or `None` if this build has not unpacked it yet.
     apk_tool: Option<StaticApkTool>,
 }
 
-/// The part of an `AlpinePackageManager` that is saved with a cached layer, so that a later build can resume from
-/// that layer. The keys are not saved because they are in the image. The package indexes are loaded again on
-/// resume.
+/// The Alpine package management state that is saved with a cached image layer, so that a later build can
+/// resume from that layer. The signing keys are not saved, because they are in the layer's files. The package
+/// indexes are loaded again on resume.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AlpinePackageManagerSnapshot {
     version: String,
@@ -85,8 +85,8 @@ pub fn bootstrap(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> 
     b.refresh_resolver()
 }
 
-/// Makes Alpine the active distribution without installing it. This is for a container that is derived from
-/// another one, so its root filesystem already contains the base system.
+/// Selects Alpine as the build's distribution without installing anything. This is used when a container is
+/// based on another container's image, which already contains Alpine.
 pub fn replay(b: &mut ImageBuilder, version: &str) -> Result<(), VaggaError> {
     let mut system = AlpinePackageManager::new(version)?;
     system.prepare(b)?;
@@ -114,7 +114,7 @@ impl AlpinePackageManager {
         })
     }
 
-    /// Restores the state that an earlier build saved with a cached layer.
+    /// Restores the package management state that an earlier build saved with a cached image layer.
     pub fn resume(saved: AlpinePackageManagerSnapshot) -> Result<AlpinePackageManager, VaggaError> {
         Ok(AlpinePackageManager {
             arch: saved.arch,
@@ -128,7 +128,8 @@ impl AlpinePackageManager {
 
     fn install_base_system(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         write(&b.root, APK_ARCH_FILE, format!("{}\n", self.arch).as_bytes())?;
-        // Remove the copies of the host's files, which apk would treat as user-modified configuration.
+        // Remove the `/etc/hosts` and `/etc/resolv.conf` that were copied from the host. apk would treat them
+        // as configuration files that the user has modified.
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
             b.root.remove_all(path).with_path("remove", path)?;
         }
@@ -281,8 +282,8 @@ impl AlpinePackageManager {
         Ok(())
     }
 
-    /// Downloads and unpacks the release's static `apk`. Falls back to the mirror's `main` repository if none
-    /// of the container's repositories has the package.
+    /// Downloads and unpacks the statically linked `apk` executable of this Alpine release. Falls back to the
+    /// mirror's `main` repository if none of the container's repositories has the `apk-tools-static` package.
     fn unpack_apk_tool(
         &mut self,
         b: &mut ImageBuilder,
@@ -413,7 +414,7 @@ impl AlpinePackageManager {
     pub fn add_repository(&mut self, b: &mut ImageBuilder, repo: &AlpineRepoStep) -> Result<(), VaggaError> {
         let repository = self.repository(b, repo)?;
         self.trust(b, repo)?;
-        // Keep the original file names, because signatures refer to keys by file name.
+        // Keep the original file names of the signing keys, because signatures refer to keys by file name.
         let key_path = |key| b.project.resolve_path(key).map(|_| b.project.root.join(key));
         let paths: Vec<PathBuf> = repo
             .keys

@@ -55,15 +55,15 @@ impl AptReleaseSignaturePolicy {
     }
 }
 
-/// A Debian suite together with its verified release file.
+/// A Debian suite, such as `trixie-updates`, together with its verified `Release` file.
 #[derive(Debug, Clone)]
 pub struct VerifiedDebianSuite {
     pub archive: AptSuiteLocation,
     pub release: DebianReleaseFile,
 }
 
-/// Downloads and verifies the release files of `archives`. Skips missing optional suites, and returns `None`
-/// if a required suite is missing.
+/// Downloads and verifies the `Release` file of each suite in `archives`. Optional suites that the mirror
+/// lacks are skipped. Returns `None` if the mirror lacks a required suite.
 pub fn fetch_suites(
     store: &mut DebianDownloadCache<'_>,
     family: AptDistroFamily,
@@ -171,7 +171,8 @@ fn read_release(
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| d.as_secs() as i64);
-    // The expiry date of an unverified file cannot be trusted, so it is not checked.
+    // Skip the expiry check for a repository that is no longer updated. Also skip it if signatures are not
+    // verified, because the expiry date cannot be trusted then.
     let allow_expired = archive.site.frozen || trust.unverified;
     release
         .check_suite(&archive.suite)
@@ -282,7 +283,8 @@ pub fn select_packages(
     Ok(choices)
 }
 
-/// A package index to download: the position of its suite, its path, and its entry in the release file.
+/// A `Packages` index file to download: the position of its suite in the list of suites, its path, and its
+/// checksum and size from the suite's `Release` file.
 type PackageIndexLocation = (u16, String, release::AptIndexFileChecksum);
 
 /// Lists the `Packages` files of all suites and components, choosing the best available compression for each.
@@ -323,8 +325,8 @@ fn list_indexes(
     Ok(all)
 }
 
-/// Downloads one index. Uses the `by-hash` URL if the mirror supports it, so that a concurrent mirror update
-/// cannot interfere.
+/// Downloads one `Packages` index file. Uses the `by-hash` URL if the mirror supports it, so that a
+/// concurrent mirror update cannot cause a checksum mismatch.
 fn fetch_index(
     store: &mut DebianDownloadCache<'_>,
     suite: &VerifiedDebianSuite,

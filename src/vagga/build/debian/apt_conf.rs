@@ -13,8 +13,8 @@ use crate::vagga::fetch::FallbackProxies;
 /// Maximum number of bytes read from a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns the proxies configured in `apt.conf.d` and `apt.conf` under `etc` (normally `/etc/apt`).
-/// Unreadable files are skipped, because the result is only a default.
+/// Returns the proxies configured in `apt.conf.d` and `apt.conf` under the directory `etc` (normally
+/// `/etc/apt`). Unreadable files are skipped, because these proxies are only a fallback.
 pub fn proxies(etc: &Path) -> FallbackProxies {
     proxies_from_settings(&settings(etc))
 }

@@ -21,8 +21,8 @@ pub const NO_RECOMMENDS: &str = "APT::Install-Recommends \"0\";\nAPT::Install-Su
 /// A shell command that stops the `makedev` package (Ubuntu 14.04 and 16.04) from creating device nodes,
 /// which is not permitted in a container.
 ///
-/// The command creates the device node `/dev/.devfsd`, because `makedev` skips `/dev` if that node exists. It
-/// has the device number 0:0, which unprivileged users may create since Linux 5.8.
+/// The command creates the marker node `/dev/.devfsd`, because `makedev` leaves `/dev` alone if that node
+/// exists. The marker has the device number 0:0. Unprivileged users may create such a node since Linux 5.8.
 pub const DISABLE_MAKEDEV_COMMAND: &str = "[ -e /dev/.devfsd ] || mknod /dev/.devfsd c 0 0 2>/dev/null || :";
 
 /// Path of the build-time apt configuration, which is on an in-memory filesystem.
@@ -76,8 +76,8 @@ pub fn keyring_in_image(family: AptDistroFamily) -> &'static str {
     }
 }
 
-/// Returns the name of the sources file for `!UbuntuRepo`, in the form `<8 hex digits>-<suite>.list`. The
-/// digits are a hash of the step's fields.
+/// Returns the name of the apt sources file that a `!UbuntuRepo` build step writes, in the form `<8 hex
+/// digits>-<suite>.list`. The digits are a hash of `url`, `suite` and `components`.
 pub fn repo_file_name(url: Option<&str>, suite: &str, components: &[String]) -> String {
     let mut fields = Vec::new();
     if let Some(url) = url {
@@ -105,7 +105,7 @@ mod tests {
         list.iter().map(ToString::to_string).collect()
     }
 
-    /// The expected file names come from the original vagga.
+    /// The expected file names are those that the original vagga implementation generates.
     #[test]
     fn repo_file_names_match_original_vagga() {
         let name = repo_file_name(

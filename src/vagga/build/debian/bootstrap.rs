@@ -1,5 +1,5 @@
-//! Implements `!Debian`, `!Ubuntu` and their detailed variants, which install and configure a base system in
-//! an empty root filesystem.
+//! Implements the build steps `!Debian`, `!Ubuntu` and their variants with more options. They install and
+//! configure a base system in an empty root filesystem.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub struct DebianBootstrapSpec {
     pub family: AptDistroFamily,
     /// Release codename or suite, such as `trixie`, `stable` or `noble`.
     pub codename: String,
-    /// Mirror URL specified by the step. It overrides the mirror in the settings.
+    /// The mirror URL specified by the build step. It overrides the mirror in vagga's settings.
     pub mirror: Option<String>,
     pub arch: String,
     pub variant: DebianBootstrapVariant,
@@ -42,7 +42,7 @@ pub struct DebianBootstrapSpec {
     pub trusted: bool,
     /// Whether to skip `fsync` while installing packages.
     pub eatmydata: bool,
-    /// Packages to install in addition to the variant's packages.
+    /// Packages to install in addition to the predefined package set, such as `minbase`.
     #[serde(rename = "also")]
     pub extra_packages: Vec<String>,
 }
@@ -64,7 +64,8 @@ impl DebianBootstrapSpec {
         }
     }
 
-    /// Returns the mirror specified by the step or the settings, or else the default candidate mirrors.
+    /// Returns the package mirror specified by the build step or vagga's settings. If neither specifies one,
+    /// returns the default mirrors in the order in which to try them.
     pub fn mirrors(&self, b: &ImageBuilder) -> Vec<AptMirror> {
         let setting = match self.family {
             AptDistroFamily::Debian => &b.project.settings.debian_mirror,
@@ -97,7 +98,7 @@ impl DebianBootstrapSpec {
     }
 }
 
-/// Installs the base system and makes it the active distribution.
+/// Installs the Debian or Ubuntu base system and selects its package manager for later build steps.
 pub fn bootstrap(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
         .set_distribution(Box::new(AptPackageManager::new(release.clone())))?;
@@ -112,8 +113,8 @@ fn prepare(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     b.with_distribution(|distribution, b| distribution.as_apt().map_or(Ok(()), |system| system.prepare(b)))
 }
 
-/// Makes an existing system in the root filesystem, such as one unpacked from a tarball, the active
-/// distribution.
+/// Selects apt as the package manager for later build steps, without installing anything. The root filesystem
+/// must already contain a Debian or Ubuntu system, for example one unpacked from a tarball.
 pub fn adopt(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     b.state
         .set_distribution(Box::new(AptPackageManager::new(release.clone())))?;
@@ -126,8 +127,8 @@ pub fn adopt(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), 
     prepare(b)
 }
 
-/// Returns the release's suites on the first candidate mirror, without checking that the mirror has the
-/// release.
+/// Returns the locations of the release's suites (main, updates and security) on the first mirror that would
+/// be tried. Does not check that the mirror has the release.
 pub(super) fn archives(b: &ImageBuilder, release: &DebianBootstrapSpec) -> Vec<AptSuiteLocation> {
     let mirrors = release.mirrors(b);
     let first = mirrors.first();
@@ -153,8 +154,8 @@ fn validate_spec(release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     Ok(())
 }
 
-/// Checks that programs of a foreign architecture can run, so that the build does not fail halfway through a
-/// maintainer script.
+/// If the image is for another CPU architecture, checks that the host can run its programs through emulation.
+/// Otherwise the build would fail later, in a package's installation script.
 fn check_emulation(b: &mut ImageBuilder, release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
     let native = mirror::native_arch();
     if release.arch == native {
@@ -292,7 +293,7 @@ fn find_suites(
 /// Log file for the output of dpkg, which is shown only if dpkg fails.
 const DPKG_LOG_PATH: &str = "/run/vagga/dpkg.log";
 
-/// Runs the maintainer scripts in the container.
+/// Runs `script` in the container to configure the unpacked packages, which runs their maintainer scripts.
 fn configure(b: &mut ImageBuilder, release: &DebianBootstrapSpec, script: &str) -> Result<(), VaggaError> {
     b.root
         .mkdir_all("/run/vagga", 0o755)
@@ -345,7 +346,7 @@ fn configure_apt(
     write(b, "/etc/apt/apt.conf.d/01norecommend", apt_files::NO_RECOMMENDS)
 }
 
-/// Returns the apt source entry for one of the distribution's own archives.
+/// Returns the apt source entry for `archive`, one of the distribution's official suites.
 pub(super) fn distribution_source(
     release: &DebianBootstrapSpec,
     archive: &AptSuiteLocation,
@@ -354,16 +355,16 @@ pub(super) fn distribution_source(
         url: archive.site.url.clone(),
         suite: archive.suite.clone(),
         components: release.components.clone(),
-        // The bootstrap accepts an expired release file from a frozen or trusted archive. Make apt accept it
-        // too.
+        // When vagga installs the base system, it accepts an expired `Release` file if the repository is no
+        // longer updated or is marked as `trusted`. Make apt accept the file too.
         frozen: archive.site.frozen || release.trusted,
         ..AptSourceEntry::default()
     }
 }
 
-/// Returns the keyring path for the `signed-by` option of the distribution's apt sources. If the project has
-/// its own keyring, that keyring is copied into the image and used. Otherwise the path is that of the
-/// distribution's keyring package.
+/// Returns the keyring path for the `signed-by` option of the distribution's apt sources. If the build step
+/// specifies a keyring file, that file is copied into the image and used. Otherwise the path is that of the
+/// keyring which the distribution's keyring package installs.
 ///
 /// Returns `None` if apt should use all trusted keys. Versions of apt without `signed-by` support always do.
 fn keyring_in_image(

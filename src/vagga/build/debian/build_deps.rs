@@ -41,12 +41,12 @@ impl AptPackageManager {
         Ok(names)
     }
 
-    /// Removes the build-only packages from the image. First drops the layers that contain them, and then
-    /// uninstalls any that remain.
+    /// Removes the packages that were needed only during the build from the image. First drops the image
+    /// layers that contain them, and then uninstalls any that remain.
     ///
-    /// By default, apt keeps packages that another package recommends or suggests. For example, apt itself
-    /// suggests `dpkg-dev`, which pulls in the compiler. This function disables that rule, but protects the
-    /// packages that were not installed as build dependencies.
+    /// By default, `apt-get autoremove` keeps packages that another package recommends or suggests. For
+    /// example, apt itself suggests `dpkg-dev`, which pulls in the compiler. This function disables that
+    /// behaviour. It also ensures that only packages which were installed for the build are removed.
     pub(super) fn remove_build_deps(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let names: Vec<String> = self
             .build_deps

@@ -1,4 +1,5 @@
-//! Maps the features that language build steps require to Debian and Ubuntu package names.
+//! Maps the tools that build steps for pip, npm and similar package managers require, such as Python or a
+//! compiler, to Debian and Ubuntu package names.
 
 use super::mirror::AptDistroFamily;
 use super::release_quirks;
@@ -30,8 +31,8 @@ const RENAMED_PACKAGES: [(&str, &[&str], (&str, &str)); 7] = [
     ("php-dev", &["php5-dev"], ("jessie", "wily")),
 ];
 
-/// Returns the packages that provide `feature` in a release. Fails if the release no longer supports the
-/// feature.
+/// Returns the packages that provide `feature`, a tool such as Python or a compiler, in the release
+/// `codename`. Fails if the release no longer ships that tool.
 pub fn packages(
     feature: RequiredDistroTool,
     family: AptDistroFamily,

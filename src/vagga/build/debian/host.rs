@@ -1,8 +1,8 @@
-//! Identifies the distribution's official archive among the host's apt sources.
+//! Finds the official Debian or Ubuntu repository among the host's apt sources.
 //!
-//! Third-party repositories often have the same URL layout as the official archive (`…/debian`, component
-//! `main`). A source is therefore chosen by its URL alone only if there is no stronger evidence, such as
-//! official signing keys. That never happens if the host runs another distribution.
+//! Third-party repositories often have the same URL layout as the official one (`…/debian`, component
+//! `main`). Stronger evidence, such as official signing keys, therefore takes precedence over the URL. A
+//! matching URL alone is accepted only if the host appears to run the requested distribution.
 
 use std::path::Path;
 
@@ -31,7 +31,7 @@ enum OfficialAptRepoConfidence {
     ThirdPartyKeys,
     /// The URL looks like a mirror.
     MirrorLikeUrl,
-    /// The URL looks like a mirror and also serves updates for the same release.
+    /// The URL looks like a mirror, and the host also gets updates for the same release from it.
     HasUpdates,
     /// The source is signed with the distribution's keys.
     OfficialKeys,
@@ -120,7 +120,8 @@ impl HostAptConfig {
     }
 }
 
-/// Returns the release name of `suite`, and whether it is an updates or security suite.
+/// Returns the release name in `suite`, such as `trixie` in `trixie-updates`, and whether `suite` is an
+/// updates or security suite.
 fn split_suite(suite: &str) -> (&str, bool) {
     let mut suffixes = ["-updates", "-security", "/updates"].into_iter();
     let release = suffixes.find_map(|suffix| suite.strip_suffix(suffix));

@@ -21,7 +21,8 @@ const MAX_WORKERS: usize = 4;
 /// Directories that are symlinks into `/usr` on a merged-/usr system, which Debian requires since bookworm.
 const MERGED_USR_DIRS: [&str; 3] = ["bin", "sbin", "lib"];
 
-/// Unpacks the package `files`, given in the order of `choices`, into `root` and writes dpkg's database.
+/// Unpacks the `.deb` files in `files` into `root` and writes dpkg's database. `choices` describes the same
+/// packages in the same order.
 ///
 /// If `merged_usr` is set, `/bin` and similar directories become symlinks into `/usr`. If `preserve_owners`
 /// is set, files get the owners recorded in the package. `temp_dir` must be an existing directory. The
@@ -118,8 +119,8 @@ fn merge_usr(
     Ok(())
 }
 
-/// Distributes the packages among `workers` queues. Each package, largest first, goes to the queue with the
-/// least work.
+/// Distributes the packages among `workers` unpacking processes, and returns each process's queue of package
+/// indexes. The packages are assigned largest first, each to the queue with the least work so far.
 fn distribute_packages(choices: &[SelectedDebianPackage], workers: usize) -> Vec<Vec<usize>> {
     let mut by_size: Vec<usize> = (0..choices.len()).collect();
     let size = |index: &usize| choices.get(*index).map_or(0, |c| c.size);
@@ -135,7 +136,7 @@ fn distribute_packages(choices: &[SelectedDebianPackage], workers: usize) -> Vec
     queues.into_iter().map(|(_, queue)| queue).collect()
 }
 
-/// The result that an unpacking worker writes to a file for its parent process.
+/// The result that a process which unpacks packages writes to a file for its parent process.
 #[derive(Serialize, Deserialize)]
 enum UnpackWorkerReport {
     Done(Vec<(usize, UnpackedDebPackage)>),
@@ -206,8 +207,8 @@ fn collect_report(
     }
 }
 
-/// Runs in a forked worker. Unpacks the packages in `queue`, writes the result to `report` and returns the
-/// exit code.
+/// Runs in a forked process that unpacks packages. Unpacks the `files` whose indexes are in `queue`, writes
+/// the result to the file `report` and returns the exit code.
 fn worker(
     root: &ConfinedRootDir,
     queue: &[usize],
@@ -292,9 +293,9 @@ const CREATE_USERS_SCRIPT: &str = "for name in passwd group; do\n\
 /// Generates the shell script that completes the installation inside the container. The script runs each
 /// package's `preinst` in the order of `unpacked`, then has dpkg configure all packages.
 ///
-/// dpkg runs `preinst` before unpacking a package, but here the files are already unpacked. This does not
-/// matter for a first installation. In that case `preinst` scripts only check for older versions, create
-/// users, and register diversions for files that are installed later.
+/// dpkg normally runs `preinst` before unpacking a package, but here the files are already unpacked. This is
+/// harmless for a first installation, where `preinst` scripts only check for older versions, create users,
+/// and register diversions for files that are installed later.
 pub fn configure_script(choices: &[SelectedDebianPackage], unpacked: &[UnpackedDebPackage]) -> String {
     let mut script = String::from(
         "set -e\n\

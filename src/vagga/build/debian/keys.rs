@@ -13,7 +13,7 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::{DownloadClient, ProxySettingsSource};
 use crate::vagga::signature::armor;
 
-/// The documented default key server.
+/// The default OpenPGP key server. This value appears in the documentation.
 const DEFAULT_KEY_SERVER: &str = "hkps://keyserver.ubuntu.com:443";
 /// Base URL of the Launchpad API, which reports the signing key of each PPA.
 const LAUNCHPAD_API_URL: &str = "https://api.launchpad.net/devel";
@@ -22,8 +22,8 @@ const PPA_BASE_URL: &str = "https://ppa.launchpadcontent.net";
 /// Maximum size of a response from a key server or Launchpad.
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
-/// Implements `!AptTrust`, which makes apt trust `keys`. Each key is a key ID, a fingerprint, or the path of
-/// a project file (recognized by its `/`).
+/// Implements the `!AptTrust` build step, which makes apt trust `keys`. Each key is a key ID, a fingerprint,
+/// or the path of a project file. A value that contains `/` is treated as a path.
 pub fn trust(
     b: &mut ImageBuilder,
     system: &AptPackageManager,

@@ -9,8 +9,8 @@ use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::failure::VaggaError;
 
-/// Mounts the host directories that the image's apt sources refer to with `file:` URLs. Only directories that
-/// `may_mount` permits are mounted.
+/// Mounts the host directories that the image's apt sources refer to with `file:` URLs. A directory is
+/// mounted only if it is inside the project, or is listed in vagga's settings or the host's apt sources.
 pub fn mount_all(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let image_sources = sources::read(&b.root);
     let mut dirs: Vec<&Path> = image_sources.iter().filter_map(|s| local_path(&s.url)).collect();

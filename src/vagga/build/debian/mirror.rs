@@ -8,15 +8,16 @@ use super::host::{is_security, HostAptConfig};
 use super::release_quirks::{quirks, DebianReleaseQuirks};
 use super::sources::AptSourceEntry;
 
-/// The documented default Debian mirror, used if neither the settings nor the host specify one.
+/// The default Debian mirror, used if neither vagga's settings nor the host's apt sources specify one. This
+/// value appears in the documentation.
 const DEBIAN_MIRROR: &str = "http://deb.debian.org/debian";
 /// The default Ubuntu mirror for amd64 and i386.
 const UBUNTU_MIRROR: &str = "http://archive.ubuntu.com/ubuntu";
 /// The default Ubuntu mirror for architectures other than amd64 and i386.
 const UBUNTU_PORTS_MIRROR: &str = "http://ports.ubuntu.com/ubuntu-ports";
-/// The archive of end-of-life Debian releases, which regular mirrors remove.
+/// The server that hosts end-of-life Debian releases after they are removed from the regular mirrors.
 const DEBIAN_EOL_MIRROR: &str = "http://archive.debian.org/debian";
-/// The archive of end-of-life Ubuntu releases, which regular mirrors remove.
+/// The server that hosts end-of-life Ubuntu releases after they are removed from the regular mirrors.
 const UBUNTU_EOL_MIRROR: &str = "http://old-releases.ubuntu.com/ubuntu";
 
 /// A supported distribution that uses apt.
@@ -43,7 +44,7 @@ impl AptDistroFamily {
         }
     }
 
-    /// Returns the components to use if the build step specifies none.
+    /// Returns the repository components, such as `main`, to use if the build step specifies none.
     pub fn default_components(self) -> Vec<String> {
         let names: &[&str] = match self {
             AptDistroFamily::Debian => &["main"],
@@ -194,8 +195,8 @@ pub fn archives(family: AptDistroFamily, codename: &str, mirror: &AptMirror) -> 
     all
 }
 
-/// Returns whether the mirror at `url` has packages for `arch`. Ubuntu splits its architectures between the
-/// main and ports archives.
+/// Returns whether the mirror at `url` has packages for `arch`. Ubuntu serves some architectures from
+/// `archive.ubuntu.com` and the others from `ports.ubuntu.com`.
 fn serves_arch(family: AptDistroFamily, release: &DebianReleaseQuirks, url: &str, arch: &str) -> bool {
     match url.ends_with("ubuntu-ports") {
         _ if family != AptDistroFamily::Ubuntu => true,

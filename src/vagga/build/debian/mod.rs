@@ -1,16 +1,17 @@
 //! Bootstraps Debian and Ubuntu systems, including signature verification, index parsing and dependency
 //! resolution.
 //!
-//! Bootstrapping needs neither debootstrap nor root privileges. vagga downloads and verifies `InRelease`,
-//! reads `Packages`, selects and downloads the packages of a variant, and unpacks them with its own confined
-//! writer. dpkg then configures them in the container.
+//! Bootstrapping needs neither debootstrap nor root privileges. vagga downloads and verifies `InRelease` and
+//! reads `Packages`. It then selects and downloads a predefined package set, such as `minbase`, and unpacks
+//! the packages with its own extractor, which cannot write outside the image. Finally, dpkg configures the
+//! packages in the container.
 //!
 //! * Parsing and resolution: `deb822`, `version`, `relation`, `release`, `packages`, `resolve` and `sources`.
-//! * Mirrors and downloads: `host`, `releases`, `mirror`, `keyrings`, `store` and `acquire`.
+//! * Mirrors and downloads: `host`, `release_quirks`, `mirror`, `keyrings`, `store` and `acquire`.
 //! * Installation: `deb`, `unpack` and `install`.
 //!
-//! Later packages are installed by apt in the container. `apt_files` contains its configuration, and
-//! `fingerprint` checks downloaded keys.
+//! Packages that later build steps request are installed by apt in the container. The `apt_files` module
+//! contains apt's configuration, and the `fingerprint` module checks downloaded signing keys.
 
 pub mod acquire;
 pub mod apt_conf;

@@ -35,7 +35,8 @@ pub enum DebianPackagePriority {
     Optional,
 }
 
-/// The stored data of one Debian package. Strings are byte ranges in the index's shared text buffer.
+/// The metadata of one Debian package. Each string is stored as a byte range in a text buffer that all
+/// packages of the `DebianPackageIndex` share.
 #[derive(Debug, Clone)]
 struct DebianPackageRecord {
     text: [Range<u32>; 9],
@@ -43,7 +44,8 @@ struct DebianPackageRecord {
     size: u64,
     priority: DebianPackagePriority,
     essential: bool,
-    /// Caller-assigned number of the archive that lists the package.
+    /// Identifies the repository whose `Packages` file lists this package. It is the number that was passed
+    /// to `DebianPackageIndex::read`.
     archive: u16,
 }
 
@@ -76,8 +78,8 @@ pub struct DebianPackageRef<'a> {
 }
 
 impl DebianPackageIndex {
-    /// Adds the packages from an uncompressed `Packages` stream. `archive` is a number that the caller
-    /// assigns to identify the source archive.
+    /// Adds the packages from an uncompressed `Packages` stream. `archive` is a number of the caller's choice
+    /// that identifies the repository from which the stream came.
     ///
     /// Fails if the text is malformed, or if a package lacks a name, version, file name, size or SHA-256
     /// digest.

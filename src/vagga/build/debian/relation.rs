@@ -55,8 +55,9 @@ impl std::fmt::Display for DebianPackageRelation<'_> {
     }
 }
 
-/// Parses a relationship field into groups of alternatives. Alternatives that are malformed or do not apply
-/// to `arch` are dropped, and groups that become empty are omitted.
+/// Parses a relationship field such as `Depends: a | b, c` into its comma-separated groups, each a list of
+/// `|`-separated alternatives. Alternatives that are malformed or do not apply to `arch` are dropped. Groups
+/// that become empty are omitted.
 pub fn groups<'a>(
     field: &'a str,
     arch: &'a str,
@@ -68,7 +69,8 @@ pub fn groups<'a>(
     })
 }
 
-/// Parses one alternative. Returns `None` if it is malformed or does not apply to `arch`.
+/// Parses one package reference of a relationship field, such as `a (>= 1.2) [amd64]`. Returns `None` if it
+/// is malformed or does not apply to `arch`.
 fn parse<'a>(text: &'a str, arch: &str) -> Option<DebianPackageRelation<'a>> {
     let text = text.trim();
     let end = text
@@ -96,7 +98,8 @@ fn parse<'a>(text: &'a str, arch: &str) -> Option<DebianPackageRelation<'a>> {
                 }
                 rest = after;
             }
-            // No build profile is active, so a restriction that requires a profile never matches.
+            // `<…>` restricts a dependency to certain Debian build profiles. No profile is active here, so a
+            // restriction that requires one never matches.
             Some('<') => {
                 let (inner, after) = rest.get(1..)?.split_once('>')?;
                 if inner.split_whitespace().any(|p| !p.starts_with('!')) {

@@ -112,13 +112,13 @@ fn parse_files(list: &str) -> Result<HashMap<String, AptIndexFileChecksum>, Stri
 }
 
 impl DebianReleaseFile {
-    /// Checks that this file describes the `requested` suite, and is not another signed file from the same
-    /// archive.
+    /// Checks that this `Release` file describes the `requested` suite, and is not the validly signed file of
+    /// another suite in the same repository.
     ///
-    /// `requested` may match either the file's suite or its codename. For example, `bookworm-security` is
-    /// also called `stable-security`, and Ubuntu suites such as `noble-updates` share one codename. If
-    /// `requested` is a path such as `buster/updates`, the part before the last slash may also match, as in
-    /// apt.
+    /// `requested` may match either the file's `Suite` or its `Codename` field. For example,
+    /// `bookworm-security` is also called `stable-security`, and Ubuntu suites such as `noble-updates` share
+    /// one codename. If `requested` is a path such as `buster/updates`, the part before the last slash may
+    /// also match, as in apt.
     pub fn check_suite(&self, requested: &str) -> Result<(), String> {
         let name = requested.rsplit_once('/').map_or(requested, |(name, _)| name);
         if [requested, name]

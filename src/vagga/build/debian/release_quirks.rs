@@ -14,7 +14,8 @@ pub struct DebianReleaseQuirks {
     usr_layout: UsrDirLayout,
     /// Suffix that is appended to the codename to name the security suite.
     security_suffix: &'static str,
-    /// Architectures in Ubuntu's main archive. All others are in the ports archive.
+    /// The CPU architectures that this release has on `archive.ubuntu.com`. All others are on
+    /// `ports.ubuntu.com`.
     main_archive_arches: &'static [&'static str],
 }
 
@@ -112,7 +113,8 @@ fn table(family: AptDistroFamily) -> &'static [DebianReleaseQuirks] {
     }
 }
 
-/// Returns the quirks of a release, or the current defaults if `codename` is not in the table.
+/// Returns the release-specific properties of `codename`, such as its apt version. An unknown codename gets
+/// the properties of current releases.
 pub fn quirks(family: AptDistroFamily, codename: &str) -> &'static DebianReleaseQuirks {
     let mut releases = table(family).iter();
     releases
@@ -120,8 +122,8 @@ pub fn quirks(family: AptDistroFamily, codename: &str) -> &'static DebianRelease
         .unwrap_or(&CURRENT_RELEASE)
 }
 
-/// Returns whether the release `codename` is no newer than a given release. `last` names that release for
-/// both distributions, as a Debian codename and an Ubuntu codename.
+/// Returns whether the release `codename` is at most as new as the release `last`. `last` is a pair of a
+/// Debian codename and an Ubuntu codename, and `family` selects which one is compared.
 pub fn is_at_most(family: AptDistroFamily, codename: &str, last: (&str, &str)) -> bool {
     let position = |name| table(family).iter().position(|r| r.codename == name);
     let last = match family {

@@ -1,5 +1,5 @@
-//! Selects the packages of a new system. Starts from the variant's root packages and adds their transitive
-//! `Depends` and `Pre-Depends`. This module does no I/O.
+//! Selects the packages to install in a new Debian or Ubuntu system. Starts from a predefined package set,
+//! such as `minbase`, and adds its transitive `Depends` and `Pre-Depends`. This module does no I/O.
 //!
 //! A dependency can list alternatives (`a | b`). Like apt, the resolver picks the first available one, unless
 //! another one is already selected. The resolver never follows `Recommends`. It does not backtrack, because
@@ -14,8 +14,9 @@ use super::selection::SelectedDebianPackage;
 use super::variant::DebianBootstrapVariant;
 use super::version;
 
-/// Selects the packages of `variant` and `extra_packages`, with their dependencies. The result is ordered so
-/// that `preinst` scripts can run in sequence, with pre-dependencies first.
+/// Selects the packages of the predefined set `variant` and those in `extra_packages`, with their
+/// dependencies. The result is in the order in which the `preinst` scripts must run: each package comes after
+/// its pre-dependencies.
 ///
 /// Fails if a package or dependency is unavailable, or if packages conflict.
 pub fn resolve(
@@ -98,15 +99,15 @@ impl<'a> AvailableDebianPackages<'a> {
         available
     }
 
-    /// Returns all candidate packages, sorted by name.
+    /// Returns the highest version of every available package, sorted by name.
     fn candidates(&self) -> Vec<DebianPackageRef<'a>> {
         let mut all: Vec<_> = self.by_name.values().copied().collect();
         all.sort_unstable_by_key(DebianPackageRef::name);
         all
     }
 
-    /// Returns all packages that satisfy `relation`. The package with the exact name comes first, followed by
-    /// providers sorted by priority and name.
+    /// Returns all packages that satisfy the dependency `relation`. The package with the exact name comes
+    /// first. It is followed by the packages that list the name in `Provides`, sorted by priority and name.
     fn satisfying(&self, relation: &DebianPackageRelation<'_>) -> Vec<DebianPackageRef<'a>> {
         let real = self
             .by_name

@@ -6,7 +6,8 @@ pub struct SelectedDebianPackage {
     pub name: String,
     pub version: String,
     pub arch: String,
-    /// Index of the archive that provides the package. `filename` is relative to that archive's URL.
+    /// Position of the suite that provides the package, in the list of suites being installed from.
+    /// `filename` is relative to the URL of that suite's repository.
     pub archive: u16,
     pub filename: String,
     /// Size of the package file in bytes.

@@ -24,8 +24,8 @@ use crate::vagga::storage::lock::archive_lock;
 /// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
 const MAX_UNKNOWN_SIZE_BYTES: u64 = 64 << 20;
 
-/// Downloads files from a package mirror on behalf of `DebianDownloadCache`. File names, digests, locking and
-/// `file:` URLs are handled by the cache and not by the transport.
+/// Downloads files from a package mirror on behalf of `DebianDownloadCache`. Implementations only transfer
+/// data. The cache handles file names, digests, locking and `file:` URLs.
 pub trait MirrorTransport {
     /// Downloads `url` to `partial_path`, resuming a partial download if the server supports it. `size` is
     /// the expected size in bytes, if known.
@@ -152,17 +152,20 @@ impl<'t> DebianDownloadCache<'t> {
         self.scratch.path()
     }
 
-    /// Returns the cache path of the newest `InRelease` file of a suite.
+    /// Returns the cache path of the most recently downloaded `InRelease` file of `suite` on the mirror
+    /// `url`.
     pub fn release_path(&self, url: &str, suite: &str) -> PathBuf {
         self.dir.join("releases").join(mirror::flat_name(url, suite))
     }
 
-    /// Returns the cache path of a dependency resolution result.
+    /// Returns the cache path of the package list that the dependency resolver produced for the cache key
+    /// `key`.
     pub fn plan_path(&self, key: &str) -> PathBuf {
         self.dir.join("plans").join(key)
     }
 
-    /// Returns the cache path of an archived base system.
+    /// Returns the cache path of the archive that holds an installed Debian or Ubuntu base system with the
+    /// cache key `key`.
     pub fn system_path(&self, key: &str) -> PathBuf {
         self.dir.join("systems").join(key)
     }
@@ -250,7 +253,8 @@ impl<'t> DebianDownloadCache<'t> {
             })
     }
 
-    /// Downloads a file whose digest is unknown into the temporary directory.
+    /// Downloads a file whose digest is not known in advance. The file is stored as `name` in the temporary
+    /// directory and is not cached.
     pub fn fetch_uncached(&mut self, url: &str, name: &str) -> Result<PathBuf, MirrorFetchError> {
         let path = self.tmp().join(name);
         remove(&path);

@@ -1,8 +1,8 @@
 //! Implements package management for Debian and Ubuntu builds by running `apt-get` in the container.
 //!
-//! Builds share apt's caches. The archives directory is mounted from the cache, and the package lists are
-//! copied in and out. Services are prevented from starting during the build. None of this setup remains in
-//! the image.
+//! Builds share apt's caches. apt's directory of downloaded `.deb` files is mounted from vagga's cache. The
+//! package lists are copied from the cache before use and back afterwards. Services are prevented from
+//! starting during the build. None of this setup remains in the image.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -56,7 +56,7 @@ pub struct AptPackageManager {
     pub(super) release: DebianBootstrapSpec,
     /// Whether this build has mounted the caches and written the build-time apt configuration.
     prepared: bool,
-    /// Whether the sources have changed since the last `apt-get update`.
+    /// Whether the list of apt sources has changed since the last `apt-get update`.
     stale: bool,
     /// Whether this build has downloaded package lists that should be saved to the cache.
     updated: bool,
@@ -67,7 +67,8 @@ pub struct AptPackageManager {
     pub(super) runtime_packages: BTreeSet<String>,
     /// Packages to remove at the end of the build.
     pub(super) build_deps: BTreeSet<String>,
-    /// All packages that were installed for build dependencies, including transitive dependencies.
+    /// All packages that were installed only to satisfy build-time dependencies, including their transitive
+    /// dependencies.
     #[serde(rename = "introduced")]
     pub(super) installed_for_build: BTreeSet<String>,
     #[serde(rename = "eatmydata_said")]
@@ -91,8 +92,8 @@ impl AptPackageManager {
         }
     }
 
-    /// Resumes from the state that an earlier build saved with a cached layer. The package lists in that
-    /// layer are treated as stale.
+    /// Resumes from the package management state that an earlier build saved with a cached image layer. apt's
+    /// package lists in that layer are treated as outdated.
     pub fn resume(mut self, b: &mut ImageBuilder) -> Result<AptPackageManager, VaggaError> {
         self.stale = true;
         self.updated = false;
@@ -107,7 +108,8 @@ impl AptPackageManager {
         self.release.family
     }
 
-    /// Returns the release's codename, or its suite name if the step specified one instead.
+    /// Returns the release's codename, or a suite name such as `stable` if the build step specified one
+    /// instead.
     pub fn codename(&self) -> &str {
         &self.release.codename
     }
@@ -147,7 +149,8 @@ impl AptPackageManager {
         Ok(())
     }
 
-    /// Mounts apt's cache and the host's local archives, and restores the cached package lists.
+    /// Mounts apt's package cache and the host directories of `file:` repositories into the build, and
+    /// restores the cached package lists.
     fn prepare_apt(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let cache = b.cache_dir(Path::new("apt-cache"))?;
         let partial = cache.join("archives/partial");
@@ -250,8 +253,8 @@ impl AptPackageManager {
         Ok(())
     }
 
-    /// Records that Ubuntu's `universe` component is already enabled, because the container that this one is
-    /// derived from enabled it.
+    /// Records that Ubuntu's `universe` component is enabled, without changing any files. This is used when a
+    /// container is based on another container's image, in which the component is already enabled.
     pub fn replay_universe(&mut self) {
         self.universe = true;
     }
@@ -413,7 +416,8 @@ impl DistroPackageManager for AptPackageManager {
     }
 
     fn finish(&mut self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        // Save the package lists first, because they may be in a layer that is about to be dropped.
+        // Save apt's package lists to the cache before removing the build dependencies. The removal may drop
+        // the image layer that contains the lists.
         if self.updated {
             lists::save(b, self.codename())?;
         }
@@ -438,8 +442,8 @@ impl DistroPackageManager for AptPackageManager {
     }
 
     fn save(&self) -> Option<DistroPackageManagerSnapshot> {
-        // Reset the fields that are specific to this run, so that two builds at the same step save identical
-        // state.
+        // Reset the fields that describe only the current vagga process, so that two builds that have reached
+        // the same step save identical state.
         Some(DistroPackageManagerSnapshot::Apt(AptPackageManager {
             stale: true,
             updated: false,

@@ -1,7 +1,7 @@
-//! Caches installed base systems as archives. The same packages always produce the same system, so another
-//! project only needs to unpack the archive.
+//! Caches installed Debian and Ubuntu base systems as archives. The same packages always produce the same
+//! system, so the next project that needs the system only has to unpack the archive.
 //!
-//! All of a user's projects share this cache. A cached system therefore never includes changes made by a
+//! All of a user's projects share this cache. A cached system must therefore never include changes made by a
 //! project. It is built only from packages, and their digests are part of the cache key.
 
 use std::fs::{self, File};
@@ -57,8 +57,8 @@ pub(super) fn cache_key(
     Some(digest::hash_strings::<Sha256>(texts.iter().map(String::as_str)))
 }
 
-/// Unpacks the cached system at `path` into the root filesystem. Returns `false` if the archive is missing or
-/// corrupt.
+/// Unpacks the cached base system from the archive at `path` into the root filesystem. Returns `false` if the
+/// archive is missing or corrupt.
 pub(super) fn restore(b: &mut ImageBuilder, path: &Path) -> bool {
     let Ok(file) = File::open(path) else {
         return false;
@@ -89,7 +89,8 @@ pub(super) fn restore(b: &mut ImageBuilder, path: &Path) -> bool {
     false
 }
 
-/// Saves the newly installed system to the cache. Errors are logged and do not fail the build.
+/// Saves the newly installed base system as an archive at `path` in the cache. Errors are logged and do not
+/// fail the build.
 pub(super) fn save(b: &ImageBuilder, path: &Path, scratch: &Path) {
     let temporary = scratch.join("system");
     if let Err(e) = write(b, &temporary).and_then(|()| fs::rename(&temporary, path)) {

@@ -1,9 +1,9 @@
-//! Unpacks one package into a new root filesystem as dpkg would, producing its files, its `info/` files and
-//! its `status` paragraph.
+//! Unpacks one Debian package into a new root filesystem as dpkg would. This produces the package's files,
+//! its metadata files in `/var/lib/dpkg/info/`, and its paragraph for dpkg's `status` file.
 //!
-//! The confined archive writer applies dpkg's rules for a fresh system. A directory in the package may
-//! already exist as a symlink to a directory (merged /usr). Existing files are replaced. Conffiles get the
-//! suffix `.dpkg-new`, and `dpkg --configure` moves them into place.
+//! Unpacking follows dpkg's rules for a fresh system. A directory in the package may already exist as a
+//! symlink to a directory (merged /usr). Existing files are replaced. Configuration files get the suffix
+//! `.dpkg-new`, and `dpkg --configure` moves them into place.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ pub const DPKG_ADMIN_DIR: &str = "var/lib/dpkg";
 pub struct UnpackedDebPackage {
     /// The package's paragraph in dpkg's `status` file, without the trailing blank line.
     pub status: String,
-    /// Base name of the package's files in `info/`: `name`, or `name:arch` for co-installable packages.
+    /// Base name of the package's files in `/var/lib/dpkg/info/`. It is `name:arch` if the package can be
+    /// installed for several architectures at once, and `name` otherwise.
     pub info_name: String,
     /// The dpkg triggers that the package handles (its `interest` directives). Each name is paired with
     /// `true` if it is an `await` trigger.
@@ -114,7 +115,8 @@ impl<'a> DebPackageUnpacker<'a> {
         write("list", 0o644, list.as_bytes())
     }
 
-    /// Unpacks the package's data archive and returns the contents of its `.list` file.
+    /// Unpacks the package's data archive. Returns the list of unpacked paths in the format of dpkg's
+    /// `PACKAGE.list` file.
     fn unpack_data(&self, deb: &DebPackageFile, conffiles: &[String]) -> Result<String, ArchiveError> {
         let package = DebUnpackOptions {
             conffiles: conffiles.iter().map(PathBuf::from).collect(),

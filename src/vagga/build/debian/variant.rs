@@ -1,5 +1,5 @@
-//! Defines the bootstrap variants, each of which selects the initial packages of a new Debian or Ubuntu
-//! system.
+//! Defines the predefined package sets, such as `minbase`, that a new Debian or Ubuntu system can start with.
+//! As in debootstrap, they are called variants.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -44,8 +44,8 @@ impl DebianBootstrapVariant {
         }
     }
 
-    /// Returns whether the variant includes `package` because of its priority or `Essential` flag, regardless
-    /// of dependencies.
+    /// Returns whether this package set includes `package` because of its `Priority` or `Essential` field.
+    /// Dependencies are not considered.
     pub fn includes(self, package: DebianPackageRef<'_>) -> bool {
         let lowest = match self {
             DebianBootstrapVariant::Essential | DebianBootstrapVariant::Apt => return package.essential(),
@@ -57,7 +57,8 @@ impl DebianBootstrapVariant {
         package.essential() || package.priority() <= lowest
     }
 
-    /// Returns the names of the packages that the variant adds regardless of their priority.
+    /// Returns the names of the packages that this package set always includes, regardless of their
+    /// `Priority` field.
     pub fn extra_packages(self) -> &'static [&'static str] {
         match self {
             DebianBootstrapVariant::Essential => &[],

@@ -20,7 +20,8 @@ fn split(version: &str) -> (&str, &str, &str) {
     (epoch, upstream, revision)
 }
 
-/// Compares alternating runs of non-digits and digits.
+/// Compares two upstream versions or two revisions as dpkg does, by comparing runs of non-digits and runs of
+/// digits alternately.
 fn compare_part(mut a: &[u8], mut b: &[u8]) -> Ordering {
     while !a.is_empty() || !b.is_empty() {
         let (text_a, rest_a) = split_run(a, |c| !c.is_ascii_digit());

@@ -20,15 +20,16 @@ use crate::vagga::selection::{is_transient, walk, CompiledFileFilter, FilteredDi
 use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
-/// Permission bits that are cleared on files copied from the project. These bits depend on the umask of the
-/// user who checked out the project.
+/// Permission bits (write access for group and others) that are cleared on files copied from the project.
+/// Otherwise the image would depend on the umask of the user who checked out the project.
 const UMASK: u32 = 0o022;
 /// File extensions of the archives that `ADD` unpacks.
 const ARCHIVE_EXTENSIONS: [&str; 8] = [
     ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst",
 ];
 
-/// Adds the names, contents and executable bits of the files that `copy` reads to the version hash.
+/// Adds the names, contents and executable bits of the files that the instruction `copy` reads to the
+/// container's version hash, which determines when the image is rebuilt.
 pub fn hash(
     e: &mut VersionHashInputEncoder,
     copy: &DockerfileCopyInstruction,
@@ -43,7 +44,8 @@ pub fn hash(
     Ok(())
 }
 
-/// Adds the files that match one source pattern to the version hash.
+/// Adds the files that match one source pattern of an instruction to the container's version hash, which
+/// determines when the image is rebuilt.
 pub fn hash_source(
     e: &mut VersionHashInputEncoder,
     pattern: &str,
@@ -82,7 +84,8 @@ fn is_url(source: &str) -> bool {
 /// The destination path and owner of a `COPY` or `ADD` instruction.
 struct DockerfileCopyDestination {
     path: PathBuf,
-    /// Whether the instruction requires `path` to be a directory, regardless of what exists there.
+    /// Whether the instruction requires the destination `path` to be a directory, regardless of what
+    /// currently exists at that path.
     is_dir: bool,
     uid: u32,
     gid: u32,
@@ -199,7 +202,7 @@ pub fn copy(
 fn resolve_owner(root: &ConfinedRootDir, text: &str) -> Result<(u32, u32), VaggaError> {
     let account = ImageUserAccount::find(root, text)
         .map_err(|reason| VaggaError::new(format!("--chown={text}: {reason}")))?;
-    // A numeric user ID without a group is also used as the group ID.
+    // As in Docker, a numeric user ID in `--chown` without a group is also used as the group ID.
     let gid = match text.parse() {
         Ok(uid) => uid,
         Err(_) => account.gid,

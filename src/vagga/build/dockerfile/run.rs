@@ -24,10 +24,11 @@ use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
 use super::copy::{absolute_path, hash_source};
 
-/// Subdirectory of the cache that holds the `--mount=type=cache` directories.
+/// The subdirectory of vagga's cache that holds the directories for `RUN --mount=type=cache`.
 const MOUNT_CACHE_DIR: &str = "dockerfile";
 
-/// Adds the files of the instruction's bind mounts to the version hash.
+/// Adds the files that a `RUN` instruction bind-mounts to the container's version hash, which determines when
+/// the image is rebuilt.
 pub fn hash(
     e: &mut VersionHashInputEncoder,
     run: &DockerfileRunInstruction,
@@ -46,8 +47,8 @@ pub fn hash(
     Ok(())
 }
 
-/// Runs the command `argv` of a `RUN` instruction in the image's current working directory, as the image's
-/// current user. `build_args` holds the values of the `ARG` variables.
+/// Runs the command `argv` of a `RUN` instruction, with the working directory and user that `WORKDIR` and
+/// `USER` have set. `build_args` holds the values of the `ARG` variables.
 pub fn run(
     b: &mut ImageBuilder,
     run: &DockerfileRunInstruction,
@@ -197,8 +198,8 @@ impl ActiveDockerfileRunMounts {
         crate::vagga::build::finish::ensure_dir(&b.root, dir)
     }
 
-    /// Unmounts everything and removes the created mount points. Files that the command wrote next to a mount
-    /// are preserved.
+    /// Unmounts the mounts of the `RUN` instruction and removes the mount points that were created for them.
+    /// A created directory is kept if the command wrote other files into it.
     fn remove(mut self, b: &ImageBuilder) -> Result<(), VaggaError> {
         for target in self.targets.drain(..).rev() {
             mount::umount(&b.root, &target).with_path("unmount", &target)?;
@@ -213,8 +214,9 @@ impl ActiveDockerfileRunMounts {
     }
 }
 
-/// Copies `source` from the build context into a temporary directory, under the name `it`. Mounting a copy
-/// keeps the command from modifying the project or seeing files that `.dockerignore` excludes.
+/// Copies `source` from the build context into a temporary directory, where the copy has the fixed file name
+/// `it`. A `RUN` instruction mounts this copy instead of the original, so that the command cannot modify the
+/// project or see files that `.dockerignore` excludes.
 fn copy_context_source(
     b: &ImageBuilder,
     project: &ConfinedRootDir,
@@ -244,7 +246,7 @@ fn copy_context_source(
     Ok(scratch)
 }
 
-/// Converts a cache ID to a safe directory name.
+/// Converts the `id` of a `RUN --mount=type=cache` flag to a safe directory name.
 fn cache_dir_name(id: &str) -> String {
     let sanitized = id.trim_matches('/').replace(['/', '\0'], "_");
     match sanitized.trim_start_matches('.') {

@@ -1,5 +1,6 @@
-//! Temporarily unmounts the project and vagga's `/run` from the root filesystem. As in Docker, files that
-//! images and commands write to those paths then stay in the image.
+//! Temporarily unmounts the project directory (`/work`) and vagga's tmpfs (`/run`) from the root filesystem
+//! being built. Files that a base image or a Dockerfile command writes to those paths then stay in the image,
+//! as they do in Docker.
 
 use std::path::Path;
 

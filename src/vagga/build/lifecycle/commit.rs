@@ -16,8 +16,8 @@ use crate::vagga::storage::{ContainerImage, ProjectStorage};
 use crate::vagga::version::ContainerVersionHash;
 
 impl ContainerBuildCoordinator<'_> {
-    /// Moves a finished build to its final directory. If the settings enable file sharing, first replaces
-    /// files that are identical in other images with hard links.
+    /// Moves a finished image from the build directory to its final directory. If vagga's settings enable
+    /// deduplication, files that are identical in other images are first replaced with hard links.
     pub(super) fn share_and_commit(
         &self,
         name: &str,
@@ -29,8 +29,8 @@ impl ContainerBuildCoordinator<'_> {
         commit(self.storage, name, version, dir)
     }
 
-    /// Points the container's symlink to `image`. With `auto-clean`, also removes the previously linked
-    /// image.
+    /// Points the container's symlink `.vagga/NAME` to `image`. If the container has `auto-clean` enabled,
+    /// also removes the image that the symlink pointed to before.
     pub(super) fn activate_image(
         &self,
         image: &ContainerImage,
@@ -78,11 +78,13 @@ pub(super) struct CommittedImage {
     replaced: Option<PathBuf>,
 }
 
-/// Moves a finished build to its final directory. An existing image of the same version is renamed first.
+/// Moves a finished image from the build directory to its final directory. An existing image of the same
+/// version is first renamed to a temporary name.
 ///
 /// This function does not sync to disk. If the process is killed, each rename is either complete or not
-/// started. After a power failure, a journaling filesystem replays the renames in order. If the image's small
-/// files were lost, its ID maps are missing too, so the image is considered unusable and is rebuilt.
+/// started. After a power failure, a journaling filesystem replays the renames in order. If the contents of
+/// recently written files were lost, the file with the image's UID and GID maps is lost too. The image is
+/// then considered unusable and is rebuilt.
 fn commit(
     storage: &ProjectStorage,
     name: &str,
@@ -107,8 +109,9 @@ fn commit(
 }
 
 impl CommittedImage {
-    /// Deletes the replaced image. Call this while holding the build lock, but after the new image has been
-    /// reported and linked, because deleting a hundred thousand files is slow.
+    /// Deletes the older image of the same version that this image replaced, if any. Call this while holding
+    /// the build lock. Deleting a hundred thousand files is slow, so report the new image and update its
+    /// symlink first.
     pub fn finish(self, storage: &ProjectStorage) -> Result<ContainerImage, VaggaError> {
         if let Some(old) = &self.replaced {
             // Make the rename durable before deleting the old image, because some filesystems do not order

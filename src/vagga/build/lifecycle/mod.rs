@@ -1,5 +1,5 @@
-//! Decides whether a container must be built, and coordinates its versions, dependencies, locking, commit and
-//! symlink.
+//! Decides whether a container's image must be built, and coordinates the build. This includes computing its
+//! version hash, building its dependencies, locking, and storing and linking the finished image.
 
 mod commit;
 mod versions;
@@ -60,22 +60,25 @@ pub fn ensure_for_commands(
 struct ContainerBuildCoordinator<'a> {
     project: &'a VaggaProject,
     storage: &'a ProjectStorage,
-    /// The project storage with a cache directory that git does not track. It is initialized only when the
-    /// first build starts, because checking the cache requires running git.
+    /// The project's storage directories as used for builds. If git tracks files in the default cache
+    /// directory, a different cache directory is used here. Initialized only when the first build starts,
+    /// because the check requires running git.
     build_storage: OnceCell<ProjectStorage>,
     mode: ContainerRebuildPolicy,
     force: bool,
     /// Whether to wait for a concurrent build by another vagga process instead of failing.
     wait_for_lock: bool,
-    /// Cached information about the containers' input files. It is cleared after each build.
+    /// Cached information about the project files from which container version hashes are computed. It is
+    /// cleared after each build.
     version_cache: VersionHashCache,
-    /// For each container, the digest of its extra inputs. These are files that affect the image but not its
-    /// version, such as local archives.
+    /// For each container, the digest of the files that affect its image but are not part of its version
+    /// hash, such as local archives.
     extra_input_digests: RefCell<BTreeMap<String, Option<String>>>,
     up_to_date: BTreeMap<String, ContainerImage>,
     /// The containers currently being updated, outermost first. Used to detect dependency cycles.
     in_progress: Vec<String>,
-    /// For each container, the version digest before each step and after the last one.
+    /// A container's version is a running hash of the inputs of its build steps. For each container, this
+    /// holds the hasher's state before each step and after the last one.
     step_digests: RefCell<BTreeMap<String, Vec<ContainerVersionHasher>>>,
     /// Containers whose input files changed during their build, so that the new image is already outdated.
     outdated: RefCell<BTreeSet<String>>,
@@ -135,8 +138,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         Ok(image)
     }
 
-    /// Returns the currently linked image if version checks are disabled, either by `--no-version-check` or
-    /// by the setting `version-check: false`.
+    /// If version checks are disabled, returns the image that `.vagga/NAME` points to, even if it is
+    /// outdated. They are disabled by `--no-version-check` or by the setting `version-check: false`.
     fn unchecked_image(&self, name: &str) -> Result<Option<ContainerImage>, VaggaError> {
         let by_flag = self.mode == ContainerRebuildPolicy::NoVersionCheck;
         let by_setting = !self.project.settings.version_check
@@ -207,8 +210,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
         self.build(name, config, &ids, version, images)
     }
 
-    /// Selects the cache directory for builds. If git tracks the default cache, switches to another
-    /// directory, because files from a repository are untrusted. Returns whether the cache directory changed.
+    /// Selects the cache directory for builds. If git tracks files in the default cache directory, another
+    /// directory is used, because cache files that came with a repository cannot be trusted. Returns whether
+    /// the cache directory changed.
     fn begin_builds(&self) -> Result<bool, VaggaError> {
         if self.build_storage.get().is_some() {
             return Ok(false);
@@ -221,8 +225,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
         Ok(differs)
     }
 
-    /// Returns the project storage to use now. Once a build has started, this is the storage whose cache git
-    /// does not track. Before that, it is the default storage.
+    /// Returns the project's storage directories. Once a build has started, their cache directory is the one
+    /// that `begin_builds` selected, which contains no files tracked by git. Before that, it is the default
+    /// cache directory.
     fn active_storage(&self) -> &ProjectStorage {
         self.build_storage.get().unwrap_or(self.storage)
     }
@@ -256,7 +261,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         Ok(())
     }
 
-    /// Fetches the git repository of a `!SubConfig` step, if it has one. An existing checkout is updated only
+    /// Fetches the git repository of a `!SubConfig` step, which includes build steps from another
+    /// configuration file. Does nothing if the step has no repository. An existing checkout is updated only
     /// if `refresh` is set.
     fn fetch_sub_config(&self, step: &SetupStep, refresh: bool) -> Result<(), VaggaError> {
         let SetupStep::SubConfig(SubConfigStep {
@@ -270,8 +276,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         checkout.map(drop).map_err(|e| e.with_context("!SubConfig"))
     }
 
-    /// Returns the steps that a `!SubConfig` includes. Returns an empty list if the file cannot be read,
-    /// because the build reports that error later.
+    /// Returns the build steps that the `!SubConfig` step `s` includes from another configuration file.
+    /// Returns an empty list if that file cannot be read, because the build reports the error later.
     fn included_steps(&self, s: &SubConfigStep, images: &BTreeMap<String, ContainerImage>) -> Vec<SetupStep> {
         let root = match &s.source {
             SubConfigFileLocation::Directory => Some(self.project.root.clone()),
@@ -283,7 +289,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
             .unwrap_or_default()
     }
 
-    /// Takes the build lock, and returns the build directory together with the lock.
+    /// Takes the lock that prevents concurrent builds of the container `name`. Returns the build directory
+    /// and the lock.
     fn lock(
         &self,
         name: &str,
@@ -387,7 +394,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let version = self.final_version(name, ids, planned_version, input_state, &dependencies)?;
         let version_changed = planned_version.is_some_and(|planned| planned != version);
         if let Some(image) = self.reusable_image(name, Some(version).filter(|_| version_changed), ids) {
-            // An image of this version already exists, for example from another branch, and may be in use.
+            // The project files changed during the build, and an image of the resulting version already
+            // exists, for example from another branch. That image may be in use, so keep it and discard the
+            // new build.
             discard_leftover(&dir)?;
             self.activate_image(&image, config)?;
             return Ok(image);

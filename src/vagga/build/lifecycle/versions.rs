@@ -1,4 +1,5 @@
-//! Computes container versions and finds existing images for them.
+//! Computes the version of a container, which is a hash of its build steps and their input files, and finds
+//! an existing image of that version.
 
 use std::fs;
 use std::io;
@@ -14,22 +15,21 @@ use crate::vagga::version::{
     self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
 };
 
-/// Name of the file that holds the digest of an image's extra inputs, which are files that affect the image
-/// but not its version. The file is next to the image's root directory. An image without this file is assumed
-/// to match the current inputs.
+/// Name of a file next to an image's root directory. It holds the digest of the input files that affect the
+/// image but are not part of its version hash, such as local archives. An image without this file is assumed
+/// to be up to date with those inputs.
 const EXTRA_INPUTS_FILE: &str = "inputs";
 
-/// Writes the digest of the extra inputs to the image directory `dir`. Extra inputs are files that affect the
-/// image but not its version, such as local archives.
+/// Writes `extra_inputs` to the image directory `dir`. It is the digest of the files that affect the image
+/// but are not part of its version hash, such as local archives.
 pub(super) fn write_extra_inputs_digest(dir: &Path, extra_inputs: &str) -> Result<(), VaggaError> {
     let path = dir.join(EXTRA_INPUTS_FILE);
     fs::write(&path, extra_inputs).with_path("write", &path)
 }
 
 impl ContainerBuildCoordinator<'_> {
-    /// Looks up the container's version in the version cache, and returns the image of that version. The
-    /// lookup succeeds if an earlier run computed the version from the same files. This avoids reading the
-    /// files again.
+    /// Returns the container's image without recomputing its version hash, which avoids reading the input
+    /// files. This succeeds if an earlier vagga run cached the hash and the files have not changed since.
     pub(super) fn image_from_version_cache(
         &self,
         name: &str,
@@ -47,7 +47,8 @@ impl ContainerBuildCoordinator<'_> {
         self.reusable_image(name, Some(cached.version), ids)
     }
 
-    /// Computes the container's version. Returns `None` if it can be determined only after the build.
+    /// Computes the container's version, a hash of its build steps and their input files. Returns `None` if
+    /// the version can be determined only after the build.
     pub(super) fn version(
         &self,
         name: &str,
@@ -86,7 +87,9 @@ impl ContainerBuildCoordinator<'_> {
         }
     }
 
-    /// Returns the image of `version` if it exists and was built with the same ID maps and inputs.
+    /// Returns the image of `version` if it exists and can be reused. It must have been built with the same
+    /// UID and GID maps, and from the same input files that are not covered by the version hash (such as
+    /// local archives).
     pub(super) fn reusable_image(
         &self,
         name: &str,
@@ -141,8 +144,8 @@ impl ContainerBuildCoordinator<'_> {
         }
     }
 
-    /// Returns whether the image in `dir` was built from the current extra inputs. Extra inputs are files
-    /// that affect the image but not its version, such as local archives.
+    /// Returns whether the image in `dir` is up to date with the files that affect it but are not part of its
+    /// version hash, such as local archives.
     fn extra_inputs_match(&self, name: &str, dir: &Path) -> bool {
         let current = self.extra_input_digests.borrow().get(name).cloned().flatten();
         match fs::read_to_string(dir.join(EXTRA_INPUTS_FILE)) {
@@ -151,14 +154,16 @@ impl ContainerBuildCoordinator<'_> {
         }
     }
 
-    /// Returns whether a local image of `version` exists and its extra inputs (files that are not part of the
-    /// version) have changed since it was built. A downloaded prebuilt image could then be stale too.
+    /// Returns whether a local image of `version` exists but is outdated because of input files that the
+    /// version hash does not cover, such as local archives. A prebuilt image of the same version could then
+    /// be outdated too.
     pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersionHash) -> bool {
         !self.extra_inputs_match(name, &self.storage.image_dir(name, &version.short()))
     }
 
-    /// Returns the version under which to store a newly built image, based on the files that the build
-    /// actually read. `dependencies` names the containers that it was built from.
+    /// Returns the version hash under which to store a newly built image. It is based on the file contents
+    /// that the build actually read, which may have changed during the build. `dependencies` names the
+    /// containers that the image was built from.
     pub(super) fn final_version(
         &self,
         name: &str,

@@ -1,5 +1,5 @@
-//! The build steps. Each step has a file named after its YAML tag, which defines its keys, version hash,
-//! build action and checks.
+//! The build steps. Each step is in a file named after its YAML tag. The file defines the step's
+//! configuration keys, its contribution to the container's version hash, its build action and its checks.
 //!
 //! To add a step, create its file in the directory for its category. Then declare the module here and add the
 //! type to the `steps!` list. If the step needs the image of another container, also add it to
@@ -46,7 +46,7 @@ pub mod node {
     pub mod yarn_dependencies;
 }
 pub mod packages {
-    //! Steps that install packages of the base system.
+    //! Steps that install packages of the image's Linux distribution.
     pub mod build_deps;
     pub mod install;
     pub mod repo;
@@ -100,7 +100,7 @@ pub mod ruby {
     pub mod gems;
 }
 pub mod systems {
-    //! Steps that install base systems and configure their package repositories.
+    //! Steps that install a Linux distribution and configure its package repositories.
     pub mod alpine;
     pub mod alpine_repo;
     pub mod apt;
@@ -132,8 +132,8 @@ pub use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 /// The behaviour of a build step. The step's YAML keys are the fields of the implementing type, declared with
 /// `keys!`.
 pub trait BuildStep {
-    /// Adds the step's inputs to the version hash. Images are looked up by this hash, so the encoding of an
-    /// existing step must never change.
+    /// Adds the step's inputs to the container's version hash. Built images are looked up by this hash, so
+    /// the way in which an existing step is hashed must never change.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError>;
 
     /// Runs the step.
@@ -146,8 +146,8 @@ pub trait BuildStep {
         0
     }
 
-    /// Restores the step's effect on the build state without running it. Called when a container is based on
-    /// an image that includes this step.
+    /// Restores the step's effect on the builder's in-memory state, such as environment variables, without
+    /// running the step. Called when a container is based on an image that was built with this step.
     fn replay(&self, _: &mut ImageBuilder) -> Result<(), VaggaError> {
         Ok(())
     }
@@ -162,15 +162,15 @@ pub trait BuildStep {
         Vec::new()
     }
 
-    /// Returns whether the paths from `project_files` may be symlinks, which the step then uses without
-    /// following them.
+    /// Returns whether the paths that `project_files` returns may be symlinks. If so, the step uses the
+    /// symlinks themselves and does not follow them.
     fn accepts_symlinks(&self) -> bool {
         false
     }
 
-    /// Returns whether the step runs programs that the project specifies or that packages provide. Such
-    /// programs may need the compilers and headers that earlier steps for language packages (pip, npm and
-    /// others) requested.
+    /// Returns whether the step runs arbitrary programs, such as user scripts or the install scripts of
+    /// packages. Earlier pip, npm or similar steps may have postponed installing compilers and headers. Those
+    /// are installed before such a step, because its programs may need them.
     fn runs_programs(&self) -> bool {
         false
     }
@@ -182,8 +182,8 @@ pub trait BuildStep {
     }
 }
 
-/// Generates the `SetupStep` enum from three lists of `YAML tag => type`: steps with a value, steps without a value, and
-/// internal steps that cannot be written in YAML.
+/// Generates the `SetupStep` enum from three lists of `YAML tag => type` entries: steps whose YAML tag takes
+/// a value, steps whose tag takes none, and internal steps that cannot be written in YAML.
 macro_rules! steps {
     (
         [$($tag:ident => $folder:ident::$file:ident::$step:ident,)*],
@@ -202,7 +202,7 @@ macro_rules! steps {
         }
 
         impl SetupStep {
-            /// Returns the step's YAML tag, which is also its name in the version hash.
+            /// Returns the step's YAML tag. The tag also identifies the step in the container's version hash.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(SetupStep::$tag(_) => stringify!($tag),)*
@@ -300,8 +300,8 @@ impl HasConfigSchema for SetupStep {
 }
 
 impl SetupStep {
-    /// Runs the step. If the step runs programs, first installs the base system packages whose installation
-    /// was deferred by earlier steps.
+    /// Runs the step. Earlier steps may have postponed installing distribution packages such as compilers. If
+    /// this step runs programs, those packages are installed first.
     pub(super) fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         if self.runs_programs() && b.state.distribution.is_some() {
             b.install_deferred_features()?;
@@ -309,8 +309,8 @@ impl SetupStep {
         self.build(b)
     }
 
-    /// Returns the step's tag and the start of its value, for use in progress output, timings, layer titles
-    /// and errors.
+    /// Returns the step's YAML tag followed by the beginning of its main value, such as a script or URL. Used
+    /// in progress output, timings, layer titles and errors.
     pub fn describe(&self) -> String {
         const MAX_CHARS: usize = 60;
         let line: String = redact_url_credentials(&self.title())
@@ -329,13 +329,14 @@ impl SetupStep {
     }
 }
 
-/// Replays the steps of a base container in order, to restore the build state.
+/// Restores the builder's in-memory state from the `steps` of a base container, in order, without running
+/// them.
 pub fn replay_all(b: &mut ImageBuilder, steps: &[SetupStep]) -> Result<(), VaggaError> {
     steps.iter().try_for_each(|step| step.replay(b))
 }
 
-/// Writes the lists of packages that language package managers, such as pip and npm, have installed. Must run
-/// before the base system removes those package managers.
+/// Writes the lists of packages that language package managers, such as pip and npm, have installed. This
+/// must run before those package managers are removed from the image as build dependencies.
 pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     python::pip::finish(b)?;
     node::npm::finish(b)?;
@@ -343,7 +344,8 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     php::composer::finish(b)
 }
 
-/// Returns the settings from the most recent configuration step, or the defaults if there was none.
+/// Returns the settings of the most recent configuration step, such as `!PipConfig` or `!NpmConfig`, or the
+/// defaults if `last` is `None`.
 fn settings<T: HasConfigSchema + Clone + DeserializeOwned>(last: &Option<T>) -> Result<T, VaggaError> {
     match last {
         Some(settings) => Ok(settings.clone()),

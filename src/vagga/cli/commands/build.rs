@@ -16,7 +16,8 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&["vagga _build app", "vagga _build --force app"])
 .flags(&[FORCE])
-// The name is optional for the parser, so that a missing name is reported in the same way as an unknown one.
+// The parser treats the container name as optional, so that a missing name is reported in the same way as an
+// unknown name.
 .positionals(&[PositionalArg {
     arity: PositionalArgArity::Optional,
     ..CONTAINER

@@ -1,4 +1,5 @@
-//! The `vagga _capsule` command, which lets a capsule command build and run containers and download files.
+//! The `vagga _capsule` command. It is called from a `!CapsuleCommand` script, which runs in vagga's built-in
+//! helper container, to build and run containers and to download files.
 
 use std::fs;
 use std::io;

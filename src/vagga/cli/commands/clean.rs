@@ -63,7 +63,7 @@ const DRY_RUN: VaggaCliOptionSpec = flag(
     "List the files to remove without removing them",
 );
 
-/// Maps each flag that selects something to remove to its action.
+/// Maps each `vagga _clean` flag, such as `--tmp`, to the category of files that it removes.
 const ACTIONS: &[(VaggaCliOptionSpec, StorageCleanupCategory)] = &[
     (TMP, StorageCleanupCategory::Tmp),
     (OLD, StorageCleanupCategory::Old),

@@ -1,4 +1,5 @@
-//! The `vagga _create_netns` command, which creates the gateway network namespace.
+//! The `vagga _create_netns` command, which creates the gateway: a persistent network namespace that connects
+//! the networks of services to the host.
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec};
 use crate::vagga::network::gateway::{self, NetworkGatewayOptions};
@@ -24,7 +25,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .examples(&["vagga _create_netns --dry-run"])
 .flags(FLAGS);
 
-/// Converts the parsed flags to gateway options.
+/// Converts the parsed flags to the options for creating or destroying the gateway network namespace.
 pub fn options(parsed: &ParsedVaggaArgs) -> NetworkGatewayOptions {
     NetworkGatewayOptions {
         dry_run: parsed.has(DRY_RUN.key),

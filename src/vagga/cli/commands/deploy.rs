@@ -1,8 +1,8 @@
-//! The `vagga _deploy` command, which exports a container like `_to_lithos` and deploys it to a cluster with
-//! `verwalter_ctl deploy`.
+//! The `vagga _deploy` command, which exports a container for production, as `vagga _to_lithos` does. It then
+//! deploys the export to a cluster with `verwalter_ctl deploy`.
 //!
-//! `verwalter_ctl` runs with the container's ID mappings, so it can read every file and sees the same owners
-//! as the container.
+//! `verwalter_ctl` runs with the container's UID and GID maps, so it can read every file and sees the same
+//! file owners as the container.
 
 use std::ffi::OsString;
 use std::io;
@@ -95,8 +95,8 @@ fn run(
     let program = executable::sibling("verwalter_ctl").map_err(VaggaError::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
     argv.extend(default_arguments(project, parsed)?);
-    // Pass the Git commit before the user's flags, so that the user can override it. Later values override
-    // earlier ones.
+    // Pass the Git commit ID before the user's flags. Later values override earlier ones, so the user can
+    // override the commit ID.
     argv.extend(head_commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
     for flag in FLAGS {
         let values = parsed.values(flag.key).into_iter();
@@ -161,7 +161,7 @@ fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result
 }
 
 /// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The
-/// scheduler writes only long-running services to a node's processes file.
+/// cluster scheduler adds only long-running services to the list of processes that each node runs.
 fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     for job in jobs {
         log::warn!(
@@ -196,7 +196,8 @@ fn run_verwalter_ctl(
     let daemons = exported.daemons.iter();
     argv.extend(daemons.map(|(name, file)| format!("--set=daemons/{name}/config={file}").into()));
     argv.push(exported.image.clone().into());
-    // Duplicate stdout now, because it is redirected to stderr inside the sandbox.
+    // Duplicate stdout now, because it is redirected to stderr in the namespaced child process that runs
+    // `verwalter_ctl`.
     let out = io::stdout().as_fd().try_clone_to_owned();
     let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
     let start = ProcessSpawnOptions {

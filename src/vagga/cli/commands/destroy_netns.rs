@@ -1,4 +1,5 @@
-//! The `vagga _destroy_netns` command, which removes the gateway network namespace.
+//! The `vagga _destroy_netns` command, which removes the gateway: the persistent network namespace that
+//! connects the networks of services to the host.
 
 use super::create_netns::{options, FLAGS};
 use super::{BuiltinCommand, BuiltinCommandHandler};

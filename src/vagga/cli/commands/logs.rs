@@ -86,7 +86,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             let Some(response) = group.check_response(control::receive(connection))? else {
                 continue;
             };
-            // The reader may have closed the pipe, as `head` does. This is not an error.
+            // The process that reads vagga's output may have closed the pipe, as `head` does. This is not an
+            // error.
             if printer.print(group, &response.lines).is_err() {
                 return Ok(0);
             }
@@ -141,7 +142,8 @@ fn send_log_request(
     }
 }
 
-/// Prints log lines prefixed with the service name, and with the group name if there are several groups.
+/// Prints log lines prefixed with the service name. If there are several service groups, the prefix also
+/// includes the group's name.
 struct ServiceLogPrinter {
     labels: Vec<String>,
     names: ServiceLinePrefixer,

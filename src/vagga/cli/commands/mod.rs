@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn examples_are_valid_command_lines() {
-        // `_compgen` receives the words of another command line and has no grammar of its own.
+        // Skip `_compgen`, because its arguments are the words of another command line and it has no options
+        // of its own.
         for builtin in ALL.iter().filter(|builtin| builtin.name != compgen::COMMAND.name) {
             for example in builtin.examples {
                 let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));

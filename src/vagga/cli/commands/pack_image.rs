@@ -95,8 +95,8 @@ fn compression(parsed: &ParsedVaggaArgs) -> PackedImageCompression {
 
 /// Returns the image to pack, together with a lock that prevents its removal.
 ///
-/// An outdated image is built locally and not downloaded, unless the options select another build mode. A
-/// previously downloaded image is accepted.
+/// If the image is outdated, it is built locally and not downloaded from the image cache, unless an option
+/// such as `--no-build` overrides this. An up-to-date image that was downloaded earlier is used as is.
 pub fn image_to_pack(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
@@ -113,8 +113,8 @@ pub fn image_to_pack(
     Ok((image, guard))
 }
 
-/// Calls `write` with a temporary file and renames that file to `path` once it is complete. An existing pipe
-/// or device is written to directly.
+/// Calls `write` with a temporary file and renames that file to `path` once it is complete. If `path` is an
+/// existing pipe or device, `write` writes to it directly.
 fn write_atomically(
     path: &Path,
     write: impl FnOnce(&File) -> Result<(), VaggaError>,

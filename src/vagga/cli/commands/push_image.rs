@@ -40,8 +40,8 @@ fn run(
     .map(|()| 0)
 }
 
-/// Checks that the image still matches the project's current version. Other users download the image by the
-/// version in its name, so a mismatch would give them the wrong contents.
+/// Checks that the image still matches the container's current version hash. Other users download the image
+/// by the version in its name, so a mismatch would give them the wrong contents.
 fn check_is_current(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,

@@ -1,4 +1,5 @@
-//! The `vagga _run_in_netns` command, which runs a program in the gateway network namespace.
+//! The `vagga _run_in_netns` command, which runs a program in the network namespace that `vagga
+//! _create_netns` created.
 
 use std::fs::File;
 use std::io;

@@ -24,7 +24,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-/// Stops the named targets and waits until they have exited.
+/// Stops the named service groups, services or commands, and waits until they have exited.
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
     if parsed.positionals.is_empty() && !groups.has_group() {

@@ -1,4 +1,5 @@
-//! The `vagga _to_lithos` command, which exports an image and its configuration for lithos.
+//! The `vagga _to_lithos` command, which exports an image and its configuration for lithos, the production
+//! container supervisor.
 
 use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,

@@ -1,4 +1,5 @@
-//! The `vagga _verify` command, which checks an image's files against its index.
+//! The `vagga _verify` command, which checks an image's files against its index (the stored list of files and
+//! their digests).
 
 use std::path::Path;
 

@@ -140,7 +140,8 @@ impl<'a> CompletionOptionScanner<'a> {
         true
     }
 
-    /// Returns true if the next word is the single value of an option. Such values cannot be completed.
+    /// Returns true if the next word is the value of an option that takes exactly one value. Shell completion
+    /// offers no candidates for such values.
     fn expects_single_value(&self) -> bool {
         matches!(
             self.open_flag,
@@ -158,7 +159,8 @@ struct CommandLineCompleter<'a> {
 }
 
 impl<'a> CommandLineCompleter<'a> {
-    /// Returns the candidates that may follow `words`. The caller must still filter them by the current word.
+    /// Returns the completion candidates that may follow `words`. The caller must still filter them by the
+    /// prefix that the user is typing.
     fn candidates_after(&self, words: &'a [String]) -> Vec<String> {
         let mut scan = CompletionOptionScanner::new();
         let mut rest = words.iter().map(String::as_str);
@@ -204,8 +206,9 @@ impl<'a> CommandLineCompleter<'a> {
         offered.map(|b| b.name.to_string()).collect()
     }
 
-    /// Returns the names of the options in `flags` that can still be used. If the current word is empty, `-`
-    /// or `--`, returns only each option's suggested names, which every vagga version supports.
+    /// Returns the names of the options in `flags` that can still be used. An option can have several names.
+    /// If the word being typed is empty, `-` or `--`, only each option's `suggested_names` are returned,
+    /// which every vagga version supports.
     fn flags(&self, flags: &[VaggaCliOptionSpec], seen_flags: &[VaggaCliOptionId]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
         let mut matches = Vec::new();
@@ -285,7 +288,8 @@ impl<'a> CommandLineCompleter<'a> {
         command: &'a ProjectCommandConfig,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
-        // Invalid `options` text yields no candidates. The error is reported when the command runs.
+        // If the docopt text in the command's `options` key is invalid, offer no candidates. The error is
+        // reported when the command runs.
         let docopt_options = DocoptSpec::for_command(name, command)
             .ok()
             .flatten()

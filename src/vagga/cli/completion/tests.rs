@@ -1,4 +1,4 @@
-//! Tests of the completions that the manual documents, and of additional ones.
+//! Tests of shell completion, both for the cases that the manual documents and for further cases.
 
 use proptest::prelude::*;
 

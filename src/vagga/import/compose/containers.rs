@@ -16,7 +16,7 @@ use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 struct GeneratedComposeContainer {
     name: String,
     keys: Vec<GeneratedYamlMappingEntry>,
-    /// A reference without a registry host, such as `postgres:16`, if this container uses such an image.
+    /// The name of this container's base image, if that name has no registry host, as in `postgres:16`.
     unqualified_image: Option<String>,
 }
 
@@ -47,7 +47,7 @@ impl<'a> ComposeContainerSet<'a> {
         }
     }
 
-    /// Returns the entries for the `containers` section.
+    /// Returns the entries for the `containers` section of the generated `vagga.yaml`.
     pub fn entries(&self) -> Vec<GeneratedYamlMappingEntry> {
         let entry = |container: &GeneratedComposeContainer| {
             GeneratedYamlMappingEntry::new(&container.name, GeneratedYamlValue::Map(container.keys.clone()))
@@ -65,8 +65,8 @@ impl<'a> ComposeContainerSet<'a> {
     /// Adds a container for the service `item` and returns its name. Reuses an identical container if one
     /// exists.
     ///
-    /// `file` is the container's `environ-file`, and `extra_steps` run after the base image step. Returns
-    /// `None` if the service's image cannot be converted.
+    /// `file` is the value for the container's `environ-file` key. `extra_steps` are build steps that run
+    /// after the base image is set up. Returns `None` if the service's image cannot be converted.
     pub fn add(
         &mut self,
         name: &str,
@@ -117,7 +117,8 @@ impl<'a> ComposeContainerSet<'a> {
             notes.push(ConfigImportWarning::new(at, text));
             return None;
         };
-        // If another service builds an image with this name, reuse that build.
+        // If another Compose service builds an image with the name that this service uses, reuse that
+        // service's build.
         let built = self.services.entries().iter().find_map(|(_, other)| {
             let build = other
                 .get("build")
@@ -166,7 +167,7 @@ impl<'a> ComposeContainerSet<'a> {
         for (key, item) in dockerfile_step.entries() {
             match key.as_str() {
                 "context" | "dockerfile" | "target" | "args" | "additional_contexts" => {}
-                // vagga manages caching and tagging itself.
+                // Ignore these Compose `build` keys, because vagga manages caching and tagging itself.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
                 | "platforms" => {}
                 key => note(notes, &item.location, format!("{key} is not supported")),
@@ -284,8 +285,8 @@ impl<'a> ComposeContainerSet<'a> {
         Ok((dir, path))
     }
 
-    /// Returns the build arguments. An argument without a value takes it from the environment, or is omitted
-    /// if it is not set there.
+    /// Returns the Dockerfile build arguments of a Compose service. An argument without a value gets its
+    /// value from the environment. If the environment does not set it, the argument is omitted.
     fn args(&self, build: &ComposeYamlNode) -> Vec<(String, String)> {
         let args = build
             .get("args")

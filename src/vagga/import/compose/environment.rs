@@ -14,10 +14,11 @@ const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env
 /// Environment variables in assignment order. A `None` value is taken from the caller's environment.
 type EnvAssignmentList = Vec<(String, Option<String>)>;
 
-/// Returns the `environ-file` path, if any, and the environment variables of the service `item`.
+/// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
+/// Compose service `item`.
 ///
-/// A single `env_file` is referenced directly if vagga parses it the same way as Compose. Otherwise, its
-/// values are copied into the configuration.
+/// If the service has a single `env_file` that vagga parses in the same way as Compose, the generated
+/// configuration refers to that file. Otherwise the values are copied into the configuration.
 pub fn translate(
     project: &ConfinedRootDir,
     variables: &dyn InterpolationVariableLookup,

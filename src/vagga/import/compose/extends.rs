@@ -23,8 +23,9 @@ pub struct ComposeServiceFile {
 /// Callback that loads another Compose file of the project. Returns `None` if the file is not available.
 pub type ComposeFileLoader<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<ComposeServiceFile>>, String>;
 
-/// Returns `service` from `file`, merged with everything that it inherits. If a base service is not
-/// available, the `extends` key is kept and is reported when the service is converted.
+/// Returns the Compose service `service` from `file`, merged with everything that it inherits through
+/// `extends`. If a base service is not available, the `extends` key is kept, so that it causes a warning when
+/// the service is converted.
 ///
 /// Errors have the form `FILE:LINE: REASON`.
 pub fn resolve(
@@ -80,7 +81,7 @@ pub fn resolve(
 
 /// Merges `service` over its `base`.
 fn inherit(mut base: ComposeYamlNode, mut service: ComposeYamlNode) -> ComposeYamlNode {
-    // Dependencies are not inherited.
+    // A service does not inherit `depends_on` from the service that it extends.
     base.remove("depends_on");
     service.remove("extends");
     base.merge("", ComposeYamlNode { tag: None, ..service });

@@ -4,7 +4,8 @@ use super::tree::ComposeYamlNode;
 use crate::config::suggest;
 use crate::vagga::import::ConfigImportWarning;
 
-/// Keys that need no warning, because they are handled elsewhere or are unnecessary in vagga.
+/// Keys of a Compose service that need no warning, because other import code handles them or vagga does not
+/// need them.
 const IMPLICIT_KEYS: [&str; 19] = [
     "annotations",
     "attach",
@@ -27,7 +28,7 @@ const IMPLICIT_KEYS: [&str; 19] = [
     "user",
 ];
 
-/// Unsupported keys that control privileges and resource limits.
+/// Keys of a Compose service that control privileges and resource limits. vagga does not support them.
 const PRIVILEGE_KEYS: [&str; 16] = [
     "cap_add",
     "cap_drop",
@@ -46,7 +47,7 @@ const PRIVILEGE_KEYS: [&str; 16] = [
     "ulimits",
     "userns_mode",
 ];
-/// Other keys that vagga has no equivalent for.
+/// Keys of a Compose service that vagga has no equivalent for, apart from those in `PRIVILEGE_KEYS`.
 const UNSUPPORTED_KEYS: [&str; 21] = [
     "blkio_config",
     "credential_spec",
@@ -71,7 +72,7 @@ const UNSUPPORTED_KEYS: [&str; 21] = [
     "volumes_from",
 ];
 
-/// Keys that are converted.
+/// Keys of a Compose service that are converted to vagga configuration.
 const CONVERTED_KEYS: [&str; 18] = [
     "build",
     "command",

@@ -17,8 +17,8 @@ use crate::vagga::import::{dotenv, read_project_file, ConfigImportWarning};
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;
 
-/// Cost charged to the expansion budget for each file read, in addition to the file's size. This limits the
-/// number of reads.
+/// Number of bytes that each file read counts towards the limit on expanded input size, in addition to the
+/// file's size. This limits the number of files that can be read.
 const FILE_COST_BYTES: usize = 4096;
 
 /// Name of the environment variable that holds the caller's working directory.
@@ -68,8 +68,8 @@ impl InterpolationVariableLookup for RecordingVariableLookup<'_> {
     }
 }
 
-/// The variables of an included Compose file. The including file's variables take precedence over the
-/// `env_file` of the `include` entry.
+/// The interpolation variables of a Compose file that another file includes. The including file's variables
+/// take precedence over those from the `env_file` of the `include` entry.
 struct ComposeIncludeVariables<'a> {
     parent: &'a dyn InterpolationVariableLookup,
     fallback: DotenvVariables,
@@ -86,8 +86,8 @@ impl InterpolationVariableLookup for ComposeIncludeVariables<'_> {
 }
 
 impl DotenvVariables {
-    /// Loads the `.env` file in `dir`, the directory of the first Compose file, or else the one in the
-    /// project root. Warnings are appended to `notes`.
+    /// Loads the `.env` file in `dir`, which is the directory of the first Compose file. If there is none,
+    /// loads the `.env` file in the project root. Warnings are appended to `notes`.
     pub fn open(
         project: &ConfinedRootDir,
         dir: &str,
@@ -192,8 +192,8 @@ fn parse(
     Ok(document)
 }
 
-/// Loads one entry of `include`. An entry merges one or more files and can set its own variables and project
-/// directory.
+/// Loads one entry of a Compose file's `include` list. An entry merges one or more files, and can set its own
+/// variables and project directory.
 fn include(
     project: &ConfinedRootDir,
     item: &ComposeYamlNode,

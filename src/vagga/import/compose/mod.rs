@@ -1,4 +1,5 @@
-//! Locates and merges Compose files, and converts them to vagga containers and a `!Supervise` group.
+//! Locates and merges Compose files, and converts them to vagga containers and a service group (`!Supervise`
+//! command).
 
 mod containers;
 mod environment;
@@ -229,8 +230,8 @@ fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
 /// The largest value that `kill-unresponsive-after` accepts.
 const MAX_STOP_GRACE_PERIOD: Duration = Duration::from_secs(86_400);
 
-/// Generates the `up` command and one `up-PROFILE` command per profile. Each profile command also runs the
-/// services of `up`.
+/// Generates the vagga command `up`, and one `up-PROFILE` command per Compose profile. Each profile command
+/// also runs the services of `up`.
 fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<GeneratedYamlMappingEntry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
     let grace_period = services.iter().filter_map(|s| s.stop_grace_period).max();

@@ -15,7 +15,8 @@ pub fn join(dir: &str, path: &str) -> Option<String> {
     Some(project_relative(&path)?.to_string_lossy().into_owned())
 }
 
-/// Rewrites all paths in a Compose file from relative to `dir` to relative to the project root.
+/// Rewrites all paths in a Compose file, which are relative to `dir`, so that they are relative to the
+/// project root.
 pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
     if dir.is_empty() {
         return;
@@ -77,7 +78,9 @@ fn rebase_service(service: &mut ComposeYamlNode, dir: &str) {
     }
 }
 
-/// Rebases `item` if it is a string (short syntax), or else the value of its `key` (long syntax).
+/// Rewrites a path that is relative to `dir` so that it is relative to the project root. The path is `item`
+/// itself if `item` is a string (Compose's short syntax), and otherwise the value of `key` in `item` (long
+/// syntax).
 fn rebase_path_or_key(item: &mut ComposeYamlNode, key: &str, dir: &str) {
     match item.text() {
         Some(_) => rebase_path(item, dir),

@@ -1,4 +1,4 @@
-//! Translates one Compose service into a vagga container and a service of the `!Supervise` group.
+//! Translates one Compose service into a vagga container and a service in the generated `!Supervise` command.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +42,8 @@ impl TranslatedComposeService {
             .retain(|entry| entry.key != "after" || entry.value != GeneratedYamlValue::List(Vec::new()));
     }
 
-    /// Returns the service as an entry for the `children` of a `!Supervise` command.
+    /// Returns the service as an entry for the `children` key, which lists the services of a `!Supervise`
+    /// command.
     pub fn to_entry(&self) -> GeneratedYamlMappingEntry {
         let mut entry = GeneratedYamlMappingEntry::new(
             &self.name,
@@ -85,7 +86,7 @@ pub fn job_names(services: &ComposeYamlNode) -> BTreeSet<String> {
 }
 
 impl ComposeServiceTranslator<'_> {
-    /// Translates one service. `number` determines its IP address.
+    /// Translates one Compose service. The service's sequence number, `number`, determines its IP address.
     pub fn translate_service(
         &mut self,
         name: &str,
@@ -107,8 +108,8 @@ impl ComposeServiceTranslator<'_> {
         }
     }
 
-    /// Returns the profiles that enable a service, or an empty list if the service always runs or one of its
-    /// profiles is active.
+    /// Returns the Compose profiles that enable the service `item`. The list is empty if the service has no
+    /// profiles, or if `COMPOSE_PROFILES` activates one of them.
     fn profiles(&self, item: &ComposeYamlNode) -> Vec<String> {
         let profiles = string_list(item.get("profiles"));
         let is_active = |name: &String| {
@@ -148,8 +149,8 @@ impl ComposeServiceTranslator<'_> {
                 GeneratedYamlValue::tagged("Image", image_overrides(item, notes)),
             ),
         ];
-        // Set `write-mode` even for `read_only` services, because the volumes that an image declares are
-        // always writable.
+        // Make the root file system writable even for Compose services that set `read_only`, because the
+        // volumes that an image declares must always be writable.
         entries.push(GeneratedYamlMappingEntry::new(
             "write-mode",
             GeneratedYamlValue::text("transient-hard-link-copy"),
@@ -212,8 +213,8 @@ impl ComposeServiceTranslator<'_> {
         entries
     }
 
-    /// Returns the `depends_on` services that run in the same group and must be ready before the service
-    /// `name` starts.
+    /// Returns the services in `depends_on` that must be ready before the service `name` starts. Services
+    /// whose Compose profiles keep them from running together with `name` are omitted with a warning.
     fn dependencies(
         &self,
         name: &str,
@@ -255,7 +256,8 @@ impl ComposeServiceTranslator<'_> {
             .get_text("restart")
             .or_else(|| policy.map(|p| p.get_text("condition").unwrap_or("any")))?;
         match word.split(':').next().unwrap_or_default() {
-            // A job that is always restarted would never complete.
+            // This service must run to completion, which would never happen if it were always restarted.
+            // Restart it only on failure.
             "always" | "unless-stopped" | "any" if self.jobs.contains(name) => Some("on-failure"),
             "always" | "unless-stopped" | "any" => Some("always"),
             "on-failure" => Some("on-failure"),
@@ -297,8 +299,8 @@ impl ComposeServiceTranslator<'_> {
             "ip",
             GeneratedYamlValue::text(format!("172.23.0.{}", number + 2)),
         )];
-        // Only the first network alias of a service is kept, so start with the aliases from the `links` of
-        // other services.
+        // Only the first network alias of a service is kept. List the aliases from other services' Compose
+        // `links` first, so that they take priority.
         let mut names = self.link_aliases(name);
         let networks = item
             .get("networks")
@@ -423,7 +425,8 @@ fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
         .collect()
 }
 
-/// Builds the value of `run: !Image` from the service's `entrypoint`, `command` and `user`, where set.
+/// Builds the value of `run: !Image`, which runs the image's own entrypoint. The Compose service's
+/// `entrypoint`, `command` and `user` override the image's values if they are set.
 fn image_overrides(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> GeneratedYamlValue {
     let mut keys = Vec::new();
     for key in ["entrypoint", "command"] {

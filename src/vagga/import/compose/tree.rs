@@ -13,7 +13,8 @@ use crate::vagga::import::ConfigImportWarning;
 pub struct ComposeYamlNode {
     /// Source location as `FILE:LINE`.
     pub location: Rc<str>,
-    /// The YAML tag. `reset` and `override` control how the value is merged.
+    /// The YAML tag of the value, if any. Compose's `!reset` and `!override` tags control how the value is
+    /// merged with other files.
     pub tag: Option<String>,
     pub value: ComposeYamlValue,
 }
@@ -245,8 +246,8 @@ impl ComposeYamlNode {
         }
     }
 
-    /// Merges `overlay` into this node by Compose's rules. `key` is the mapping key of this node and selects
-    /// the rule.
+    /// Merges `overlay` into this node by Compose's rules. `key` is the key under which this node appears in
+    /// its parent mapping, and selects the merge rule.
     pub fn merge(&mut self, key: &str, overlay: ComposeYamlNode) {
         match (&mut self.value, overlay.value) {
             _ if overlay.tag.as_deref() == Some("reset") => self.value = ComposeYamlValue::Null,
@@ -297,9 +298,9 @@ impl ComposeYamlNode {
     }
 }
 
-/// Returns the value that identifies the sequence element `item` when Compose files are merged. A later
-/// element replaces an earlier one with the same value. The value is the name for variables, the mount point
-/// for volumes, and the text for other elements.
+/// Returns the identity of the sequence element `item` for merging Compose files. An element of a later file
+/// replaces an earlier element with the same identity. The identity is the name for variables, the mount
+/// point for volumes, and the text for other elements.
 fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
     let text = item.text();
     match key {

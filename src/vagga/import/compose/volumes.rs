@@ -103,8 +103,9 @@ pub fn translate(
     entries
 }
 
-/// Returns a `!Snapshot` volume for `container`. Such a volume shows the image's files at its path even if
-/// another volume is mounted on a parent directory.
+/// Returns a `!Snapshot` volume, which is a writable copy of files from the image of `container`. The volume
+/// makes the image's files visible at its mount point even if another volume is mounted on a parent
+/// directory.
 fn image_snapshot(container: &str) -> GeneratedYamlValue {
     GeneratedYamlValue::tagged(
         "Snapshot",
@@ -112,8 +113,8 @@ fn image_snapshot(container: &str) -> GeneratedYamlValue {
     )
 }
 
-/// Translates `develop.watch` into volumes. Compose copies each edit into the container, whereas vagga
-/// bind-mounts the directory. Ignored paths keep the image's files.
+/// Translates Compose's `develop.watch` into volumes. Compose copies each changed file into the container,
+/// whereas vagga bind-mounts the watched directory. Paths in a rule's `ignore` list keep the image's files.
 pub fn watch_volumes(develop: &ComposeYamlNode, container: &str) -> Vec<GeneratedYamlMappingEntry> {
     let mut entries = Vec::new();
     for watch in develop
@@ -219,7 +220,7 @@ fn normalize_absolute(target: &str) -> Option<String> {
         .then(|| normalized.to_string_lossy().into_owned())
 }
 
-/// Converts a project-relative path to its location under `/work` in a container.
+/// Converts a project-relative path to its path in a container, where the project is mounted at `/work`.
 pub fn container_path(path: &Path) -> String {
     let path = Path::new("/work").join(path);
     path.to_string_lossy().trim_end_matches('/').to_string()

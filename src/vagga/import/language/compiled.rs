@@ -1,5 +1,5 @@
-//! Starter configuration for Rust and Go. Both use Debian's compilers. Downloads and build output persist in
-//! `~/.cache` and in the project.
+//! Generates the parts of an initial `vagga.yaml` for Rust and Go projects. Both use Debian's compilers.
+//! Downloads and build output persist in `~/.cache` and in the project.
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;

@@ -1,4 +1,5 @@
-//! Finds the components of a project: the languages used in its root directory and in its subdirectories.
+//! Finds the components of a project. A component is the root directory or a subdirectory, together with a
+//! programming language that is used in it.
 
 use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRootDir;
@@ -6,7 +7,8 @@ use crate::vagga::import::read_project_file;
 
 use super::MARKER_FILES;
 
-/// Directories that are not searched, because manifests in them do not belong to a project component.
+/// Directories that are skipped during language detection, because package manifests in them do not describe
+/// the project's own code.
 const IGNORED_DIRS: [&str; 14] = [
     "build",
     "dist",
@@ -23,7 +25,8 @@ const IGNORED_DIRS: [&str; 14] = [
     "vendor",
     "venv",
 ];
-/// Maximum number of components that get a container. Larger configurations are easier to write by hand.
+/// Maximum number of project components (a directory with one language) for which a container is generated.
+/// Larger configurations are easier to write by hand.
 const MAX_COMPONENTS: usize = 8;
 
 /// A directory of the project, together with one language detected in it.
@@ -37,7 +40,8 @@ pub struct ProjectLanguageDir<'a> {
 }
 
 impl ProjectLanguageDir<'_> {
-    /// Returns the project-relative path of `file` in this component, as build steps expect it.
+    /// Returns the project-relative path of `file`, which is given relative to this directory. Build steps
+    /// expect project-relative paths.
     pub fn path(&self, file: &str) -> String {
         match self.dir.as_str() {
             "" => file.into(),
@@ -45,28 +49,28 @@ impl ProjectLanguageDir<'_> {
         }
     }
 
-    /// Returns `true` if the component contains `file`.
+    /// Returns `true` if this directory contains `file`.
     pub fn has_file(&self, file: &str) -> bool {
         self.project.read_inside(self.path(file)).is_ok()
     }
 
-    /// Returns `true` if the component contains the directory `dir`.
+    /// Returns `true` if this directory contains the subdirectory `dir`.
     pub fn has_dir(&self, dir: &str) -> bool {
         self.project.read_dir(self.path(dir)).is_ok()
     }
 
-    /// Returns the first of `files` that exists in the component.
+    /// Returns the first of `files` that exists in this directory.
     pub fn first_existing(&self, files: &[&'static str]) -> Option<&'static str> {
         files.iter().copied().find(|file| self.has_file(file))
     }
 
-    /// Reads `file` from the component. A missing file yields an empty string.
+    /// Reads `file` from this directory. A missing file yields an empty string.
     pub fn read_text(&self, file: &str) -> Result<String, String> {
         Ok(read_project_file(self.project, &self.path(file))?.unwrap_or_default())
     }
 
-    /// Returns the name for the component's container: its directory name, or the language name for the
-    /// project root.
+    /// Returns the name of the container to generate for this directory: the directory's name, or the
+    /// language name if this is the project root.
     pub fn container_name(&self) -> &str {
         match self.dir.rsplit('/').next().unwrap_or_default() {
             "" => language_name(self.marker_file),
@@ -88,8 +92,9 @@ pub fn language_name(marker_file: &str) -> &'static str {
     }
 }
 
-/// Finds all components, starting with the project root. A language found in the root is ignored in
-/// subdirectories, because its tools handle workspaces themselves.
+/// Finds every combination of a project directory and a language used in it, starting with the project root.
+/// A language found in the root is ignored in subdirectories, because the language's tools handle workspaces
+/// themselves.
 pub fn find_all(project: &ConfinedRootDir) -> Result<Vec<ProjectLanguageDir<'_>>, String> {
     let mut components = find_in_dir(project, "");
     let root_languages: Vec<&str> = components
@@ -108,7 +113,8 @@ pub fn find_all(project: &ConfinedRootDir) -> Result<Vec<ProjectLanguageDir<'_>>
     }
     nested.retain(|component| !root_languages.contains(&language_name(component.marker_file)));
     components.extend(nested);
-    // A Dockerfile probably builds the same project, so it is used only if no language was detected.
+    // A Dockerfile probably builds the same code as the detected languages, so it is used only if no language
+    // was detected.
     if components
         .iter()
         .any(|component| component.marker_file != "Dockerfile")
@@ -119,7 +125,7 @@ pub fn find_all(project: &ConfinedRootDir) -> Result<Vec<ProjectLanguageDir<'_>>
     Ok(components)
 }
 
-/// Returns one component for each language detected in `dir`.
+/// Returns one `ProjectLanguageDir` for each language detected in `dir`.
 fn find_in_dir<'a>(project: &'a ConfinedRootDir, dir: &str) -> Vec<ProjectLanguageDir<'a>> {
     let mut components: Vec<ProjectLanguageDir<'_>> = Vec::new();
     for marker_file in MARKER_FILES {

@@ -1,5 +1,5 @@
-//! Adds PostgreSQL to the starter configuration of projects that depend on a client library. Development uses
-//! a persistent server, and each test run gets a fresh one.
+//! Adds a PostgreSQL server to the generated `vagga.yaml` of projects that depend on a PostgreSQL client
+//! library. Development commands use a persistent server, and each test run gets a fresh one.
 
 use crate::vagga::yaml::GeneratedYamlMappingEntry;
 
@@ -78,8 +78,8 @@ pub const COMMANDS_YAML: &str = r#"  services: !Supervise
 pub struct PostgresServerRequirement(bool);
 
 impl PostgresServerRequirement {
-    /// Searches `manifests` for a PostgreSQL client library, and enables the database in `draft` if one is
-    /// found.
+    /// Searches `manifests`, the text of the project's package manifests, for a PostgreSQL client library. If
+    /// one is found, enables the database in the generated configuration `draft`.
     pub fn detect(draft: &mut StarterVaggaConfig, manifests: &str) -> PostgresServerRequirement {
         let is_used = CLIENT_LIBRARIES.iter().any(|name| manifests.contains(name));
         if is_used && !draft.uses_postgres {
@@ -98,14 +98,14 @@ impl PostgresServerRequirement {
         }
     }
 
-    /// Returns a command's prerequisites: `others`, followed by the development database if the database is
-    /// used.
+    /// Returns the prerequisites for a generated command: `others`, followed by the command that starts the
+    /// development database if the project uses PostgreSQL.
     pub fn prerequisites<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["services"] } else { &[] }].concat()
     }
 
-    /// Returns a test command's prerequisites: `others`, followed by the test database if the database is
-    /// used.
+    /// Returns the prerequisites for a generated test command: `others`, followed by the command that starts
+    /// the test database if the project uses PostgreSQL.
     pub fn test_prerequisites<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["_test-services"] } else { &[] }].concat()
     }

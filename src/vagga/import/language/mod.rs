@@ -16,8 +16,8 @@ use crate::vagga::import::GeneratedVaggaConfig;
 use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use component::ProjectLanguageDir;
 
-/// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs
-/// no language.
+/// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback if no
+/// language is detected.
 pub const MARKER_FILES: [&str; 9] = [
     "pyproject.toml",
     "requirements.txt",
@@ -42,10 +42,10 @@ pub struct StarterVaggaConfig {
     pub commands: Vec<GeneratedYamlMappingEntry>,
     /// Names of the commands that must run before the project's own programs.
     pub prerequisites: Vec<String>,
-    /// Whether the project has several components. If so, commands for a subdirectory are prefixed with its
-    /// container's name.
+    /// Whether several languages or source directories were detected in the project. If so, the names of the
+    /// commands for a subdirectory are prefixed with the name of that subdirectory's container.
     has_multiple_components: bool,
-    /// Whether any component depends on a PostgreSQL client library.
+    /// Whether any part of the project depends on a PostgreSQL client library.
     uses_postgres: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Starter configuration for Node.js. Packages are installed in the project's `node_modules`, where bundlers
-//! write their caches and editors look for them.
+//! Generates the parts of an initial `vagga.yaml` for Node.js projects. Packages are installed in the
+//! project's `node_modules`, where bundlers write their caches and editors look for packages.
 
 use serde_json::Value;
 
@@ -29,7 +29,8 @@ struct NodeJsPackageManager {
     name: &'static str,
     /// The npm package that provides the package manager, unless it is bundled with Node.js.
     package: Option<String>,
-    /// Environment variables that relocate the package manager's cache, unless it defaults to `~/.cache`.
+    /// Environment variables that move the package manager's cache to `~/.cache`. Empty if the cache is there
+    /// by default.
     environ: &'static [(&'static str, &'static str)],
 }
 
@@ -45,7 +46,8 @@ pub fn add(
     let database = PostgresServerRequirement::detect(draft, &text);
     let mut steps = vec![install(&["nodejs", "npm"])];
     if let Some(package) = &manager.package {
-        // Node.js is already installed. This setting avoids also installing a compiler for native packages.
+        // The previous build step already installs Node.js. Setting `install-node: false` keeps `!NpmInstall`
+        // from also installing a compiler for native packages.
         steps.push(step("NpmConfig", pairs(&[("install-node", "false")])));
         steps.push(step("NpmInstall", GeneratedYamlValue::texts([package])));
     }

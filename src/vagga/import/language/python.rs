@@ -1,5 +1,5 @@
-//! Starter configuration for Python. Packages are installed in the image, from the project's lock file if it
-//! has one.
+//! Generates the parts of an initial `vagga.yaml` for Python projects. Packages are installed in the image,
+//! from the project's lock file if it has one.
 
 use crate::vagga::yaml::GeneratedYamlValue;
 
@@ -88,8 +88,8 @@ pub fn add(
     Ok(())
 }
 
-/// Returns the build steps that install the dependencies. uv installs from its own lock file and from the
-/// lock files of Poetry and Pipenv.
+/// Returns the build steps that install the project's Python dependencies. The `uv` tool installs them if the
+/// project has a lock file from uv, Poetry or Pipenv.
 fn install_steps(component: &ProjectLanguageDir<'_>, manifests: &str) -> Vec<GeneratedYamlValue> {
     const INSTALL: &str = "uv pip install --system --break-system-packages -r";
     let with_uv = |files: &[&str], list: &str| {

@@ -1,5 +1,5 @@
-//! Starter configuration for Ruby and PHP. Packages are installed in the image, at the versions locked by
-//! Bundler and Composer.
+//! Generates the parts of an initial `vagga.yaml` for Ruby and PHP projects. Packages are installed in the
+//! image, at the versions locked by Bundler and Composer.
 
 use crate::vagga::yaml::GeneratedYamlValue;
 

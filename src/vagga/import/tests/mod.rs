@@ -237,8 +237,8 @@ fn project_components_get_distinct_names() {
     }
 }
 
-/// Checks that the recipes in the manual match the output of `_init` for the projects in
-/// `vagga-tests/languages`, which the shell tests run. Set `UPDATE_DOCS=1` to regenerate the recipes.
+/// Checks that the example configurations in the manual match the output of `vagga _init` for the projects in
+/// `vagga-tests/languages`, which the shell tests run. Set `UPDATE_DOCS=1` to regenerate the examples.
 #[test]
 fn manual_matches_init_output() {
     const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";

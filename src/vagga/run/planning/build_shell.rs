@@ -1,5 +1,5 @@
-//! Implements `vagga _build_shell`, which runs a shell outside of any container. Its root file system
-//! contains only the project, vagga's directories and the host's static busybox.
+//! Implements `vagga _build_shell`, which runs a shell that does not use any container image. The shell's
+//! root file system contains only the project, vagga's directories and the host's static busybox.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -26,9 +26,9 @@ use super::spec::{check_external_volumes, VaggaProcessSpec};
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::vagga::program::ProgramInvocation;
 
-/// The value of the `PATH` environment variable in the build shell.
+/// The value of the `PATH` environment variable in `vagga _build_shell`.
 const SHELL_PATH: &str = "/vagga/bin:/bin";
-/// Path of the busybox binary inside the build shell.
+/// Path of the busybox binary inside the root file system of `vagga _build_shell`.
 const BUSYBOX_PATH: &str = "/bin/busybox";
 /// Directories to create in the root file system. Parents are listed before their children.
 const ROOT_DIRECTORIES: [&str; 14] = [
@@ -129,8 +129,8 @@ fn shell_process_spec(
     })
 }
 
-/// Returns the operations that build the root file system of the build shell. Capsule commands use the same
-/// root.
+/// Returns the mount operations that build the root file system of `vagga _build_shell`. A `!CapsuleCommand`
+/// uses the same root file system.
 pub(super) fn root_operations(
     project: &VaggaProject,
     storage: &ProjectStorage,

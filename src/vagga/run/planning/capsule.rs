@@ -1,6 +1,6 @@
-//! Plans a `!CapsuleCommand`, which runs outside of any container. Its root file system contains only vagga,
-//! busybox and the project. The command can modify the project and then build and run containers with `vagga
-//! _capsule`.
+//! Plans a `!CapsuleCommand`. Such a command does not use a container image. It runs in the capsule, a
+//! built-in helper container that holds only vagga, busybox and the project. The command can modify the
+//! project and then build and run containers with `vagga _capsule`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -24,16 +24,16 @@ use super::spec::{InvocationWideSettings, VaggaProcessSpec};
 use crate::vagga::program::ProgramInvocation;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 
-/// The value of the `PATH` environment variable in the capsule.
+/// The value of the `PATH` environment variable in the capsule (vagga's built-in helper container).
 const CAPSULE_PATH: &str = "/vagga/bin:/bin";
-/// Path of the cache directory inside the capsule.
+/// Path of the cache directory inside the capsule (vagga's built-in helper container).
 pub const CAPSULE_CACHE_DIR: &str = "/vagga/cache";
-/// Path of the host's CA bundle inside the capsule.
+/// Path of the host's CA bundle inside the capsule (vagga's built-in helper container).
 const CA_BUNDLE_PATH: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 impl InvocationWideSettings<'_> {
-    /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
-    /// busybox.
+    /// Builds the process spec of a `!CapsuleCommand`, which runs in vagga's built-in helper container. Fails
+    /// with exit code 121 if the host has no static busybox.
     pub fn plan_capsule(
         &self,
         info: &CapsuleCommandConfig,
@@ -91,7 +91,8 @@ impl InvocationWideSettings<'_> {
         })
     }
 
-    /// Returns the settings for the nested vagga in the capsule, as JSON.
+    /// Returns the settings, as JSON, for the nested vagga that runs in the capsule (vagga's built-in helper
+    /// container).
     fn nested_settings(&self) -> String {
         let s = &self.project.settings;
         let mut settings = serde_json::json!({
@@ -120,12 +121,14 @@ impl InvocationWideSettings<'_> {
         settings.to_string()
     }
 
-    /// Returns the operations that build the capsule's root: the root of `_build_shell` plus the files that
-    /// vagga needs to run.
+    /// Returns the mount operations that build the root file system of the capsule (vagga's built-in helper
+    /// container). It consists of the root file system of `_build_shell` plus the files that vagga needs to
+    /// run.
     fn capsule_root(&self) -> Result<Vec<MountOperation>, VaggaError> {
         let busybox = build_shell::host_busybox()?;
         let settings = &self.project.settings;
-        // Use a private cache, because other projects trust the contents of a shared cache.
+        // Give the command a cache that is private to this project. The command can write to its cache, and
+        // other projects trust the contents of a shared cache.
         let storage = ProjectStorage {
             cache: self.storage.base.join(".cache"),
             ..self.storage.clone()
@@ -135,7 +138,8 @@ impl InvocationWideSettings<'_> {
         let mut ops = build_shell::root_operations(self.project, &storage, &busybox, is_host_root);
         ops.push(create_dir_op("/tmp".as_ref(), 0o1777));
         ops.extend(applet_symlinks(&busybox)?);
-        // The project's symlinks point to its storage directory by host path, so mount it at the same path.
+        // The symlinks in `.vagga` point to the project's storage directory by its host path, so mount that
+        // directory at the same path in the container.
         if settings.storage_dir.is_some() {
             let project_storage = &storage.base;
             let parents: Vec<&Path> = project_storage
@@ -189,8 +193,8 @@ fn applet_symlinks(busybox: &Path) -> Result<Vec<MountOperation>, VaggaError> {
     Ok(names.lines().filter(is_applet_name).map(link).collect())
 }
 
-/// Returns the loader and shared libraries of `program`, as listed by the loader. This matters for a
-/// dynamically linked vagga, such as one from `cargo build`.
+/// Returns the paths of the dynamic loader and shared libraries of `program`, as listed by the loader. They
+/// must be mounted if vagga itself is dynamically linked, as it is after `cargo build`.
 fn shared_libraries(program: &Path) -> Vec<PathBuf> {
     let Some(loader) = dynamic_loader(program) else {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! Decides whether a service group can start, given the groups that are already running in the project. This
-//! module does no I/O. Files and locks are handled by the `registry` module.
+//! Decides whether a service group can start, given the service groups that are already running in the
+//! project. This module does no I/O. The `registry` module stores the list of running groups.
 //!
-//! | The running group | Started directly | Started as a prerequisite |
+//! | The running group | Requested group is started directly | Requested group is a prerequisite |
 //! |---|---|---|
 //! | has all requested services | see the following rows | reused |
 //! | runs a requested service on the same `!Persistent` volume | refused | refused |
@@ -21,31 +21,34 @@ use super::volumes;
 use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
 
-/// Describes a service group that is running or about to start, as stored in its registry file. Newer
-/// releases may add fields, so unknown fields are ignored.
+/// Describes a service group that is running or about to start, as stored in the registry of running groups.
+/// Newer vagga releases may add fields, so unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceGroupRecord {
-    /// Name of the command that defines the group.
+    /// Name of the `!Supervise` command that defines the service group.
     pub command: String,
-    /// The project directory. Several checkouts can share the same volumes.
+    /// The project directory. It is recorded because several checkouts of a project can share the same
+    /// volumes.
     #[serde(default)]
     pub project: PathBuf,
-    /// PID of the process that supervises the group, in that process's own PID namespace.
+    /// PID of the vagga process that supervises the service group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
     pub children: BTreeMap<String, ClaimedPortAndVolumes>,
     /// Whether the services run in an isolated network.
     #[serde(default)]
     pub isolated: bool,
-    /// Whether the group was started as a prerequisite. Such a group stops when the last dependent command
-    /// exits.
+    /// Whether the service group was started as a prerequisite of another command. Such a group stops when
+    /// the last dependent command exits.
     #[serde(default)]
     #[serde(rename = "serves")]
     pub is_prerequisite: bool,
-    /// Whether this is a single command rather than a group. Conflict checks ignore single commands.
+    /// Whether this record describes a single command rather than a service group. The checks for shared
+    /// volumes and ports ignore single commands.
     #[serde(default)]
     pub single: bool,
-    /// PIDs of the group's own prerequisites. Sharing volumes with them is intended and is not a conflict.
+    /// PIDs of the vagga processes that supervise this service group's prerequisites. Sharing volumes with a
+    /// prerequisite is intended and is not a conflict.
     #[serde(skip)]
     pub prerequisite_pids: BTreeSet<u32>,
 }
@@ -73,16 +76,16 @@ impl ClaimedPortAndVolumes {
 /// The decision to start, reuse or refuse a service group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceGroupStartDecision {
-    /// Start the group and print these warnings.
+    /// Start the service group and print these warnings.
     Start(Vec<String>),
-    /// Reuse the running group with this index.
+    /// Reuse the service group at this index in the list of running groups.
     Reuse(usize),
-    /// Refuse to start the group because of a conflict.
+    /// Refuse to start the service group, because it needs a volume or port that a running group uses.
     Refuse(VaggaError),
 }
 
 impl ServiceGroupRecord {
-    /// Creates the record of a group with the given services.
+    /// Creates the record of a service group with the given services.
     pub fn new(
         project: &VaggaProject,
         name: &str,
@@ -114,8 +117,8 @@ impl ServiceGroupRecord {
         self.children.values().any(is_exclusive)
     }
 
-    /// Returns whether this group provides all services of `requested`. A group with a different name
-    /// qualifies if its services are defined identically.
+    /// Returns whether this service group runs all services of the group `requested`. The groups may have
+    /// different names if their services are defined identically.
     fn provides(&self, requested: &ServiceGroupRecord) -> bool {
         let same_group = self.command == requested.command;
         let has_service = |(name, child): (&String, &ClaimedPortAndVolumes)| {
@@ -127,8 +130,8 @@ impl ServiceGroupRecord {
         same_project_and_network && requested.children.iter().all(has_service)
     }
 
-    /// Finds a service that is in both this group and `requested`, and whose two instances would use the same
-    /// resource. Returns the service's name in this group, and the resource.
+    /// Finds a service that is in both this service group and `requested`, and whose two instances would use
+    /// the same volume or port. Returns the service's name in this group, and that volume or port.
     ///
     /// Two services count as the same if they are defined identically, or if both their names and their group
     /// names match.
@@ -153,7 +156,7 @@ impl ServiceGroupRecord {
         })
     }
 
-    /// Returns a warning if `requested` is a second instance of this group in the same network.
+    /// Returns a warning if `requested` is a second instance of this service group in the same network.
     fn duplicate_warning(&self, requested: &ServiceGroupRecord) -> Option<String> {
         let same_project_and_network =
             !self.isolated && !requested.isolated && self.project == requested.project;
@@ -176,8 +179,8 @@ impl ServiceGroupRecord {
     }
 }
 
-/// Decides whether to start, reuse or refuse the group `requested`. `prerequisite` is true if another command
-/// needs the group, and false if the user started it directly.
+/// Decides whether to start the service group `requested`, reuse a running group or refuse to start.
+/// `prerequisite` is true if another command needs the group, and false if the user started it directly.
 pub fn decide(
     requested: &ServiceGroupRecord,
     prerequisite: bool,
@@ -218,7 +221,7 @@ pub fn decide(
     }
     let requested_volumes = requested.volumes();
     let warning = |group: &ServiceGroupRecord| {
-        // Services of the same group may share volumes, even if they are started separately.
+        // Services of the same service group may share volumes, even if they are started separately.
         if group.command == requested.command {
             return group.duplicate_warning(requested).filter(|_| !prerequisite);
         }
@@ -233,7 +236,7 @@ pub fn decide(
     ServiceGroupStartDecision::Start(others().filter_map(warning).collect())
 }
 
-/// Returns the error for a group that is already running. `reason` explains why it cannot run twice.
+/// Returns the error for a service group that is already running. `reason` explains why it cannot run twice.
 fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError {
     let ServiceGroupRecord { command, process, .. } = group;
     let failure = VaggaError::new(format!(
@@ -253,7 +256,8 @@ fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError
     })
 }
 
-/// Returns the error for a running group that cannot serve as the requested prerequisite.
+/// Returns the error for a service group that is already running but cannot be reused as the requested
+/// prerequisite.
 fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGroupRecord) -> VaggaError {
     let ServiceGroupRecord { command, process, .. } = group;
     let missing = requested
@@ -272,10 +276,12 @@ fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGr
     .with_hint("stop that process first; two servers on the same volume would corrupt its data")
 }
 
-/// Hashes the configuration of a service. Identically defined services have the same hash in any group.
+/// Hashes the configuration of a service. Identically defined services have the same hash, whichever service
+/// group they belong to.
 fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
     let mut hasher = DefaultHasher::new();
-    // The service's dependencies (`after`) and its name are not part of its identity.
+    // Exclude the service's dependencies (`after`) and its name from the hash, because they do not affect
+    // whether two services count as the same.
     let normalized = ContainerCommandConfig {
         after: Vec::new(),
         ..info.clone()

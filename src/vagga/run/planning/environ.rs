@@ -1,5 +1,5 @@
-//! Builds the environment of a command from several sources (layers), in the documented order of precedence.
-//! The caller's environment variables are inherited only if a layer passes them on.
+//! Builds the environment variables of a command from several sources, in the documented order of precedence.
+//! The command inherits a variable from vagga's own environment only if one of the sources passes it on.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -17,7 +17,7 @@ use crate::vagga::proxies;
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Loopback host names and addresses, which must bypass any proxy.
 pub const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// Prefix that forwards an environment variable of the caller: `VAGGAENV_X` becomes `X`.
+/// Prefix that passes an environment variable from the host to the command: `VAGGAENV_X` becomes `X`.
 const FORWARD_PREFIX: &[u8] = b"VAGGAENV_";
 
 /// The environment of a command, except for the contents of `environ-file`, which can only be read inside the
@@ -81,13 +81,14 @@ pub struct ConfiguredEnvVars<'a> {
     pub container: &'a BTreeMap<String, String>,
     /// The command's `environ`.
     pub command: &'a BTreeMap<String, String>,
-    /// Variables with the highest precedence: parsed options, and the names of the service and its group.
+    /// Variables with the highest precedence: the command's parsed command-line options, and the names of the
+    /// service and its service group.
     pub fixed: &'a [(String, String)],
 }
 
-/// Combines the environment layers. From lowest to highest precedence, they are: automatic variables, the OCI
-/// image, `environ-file`, the container, the command, `propagate-environ`, settings, `VAGGAENV_*`, `-e`, `-E`
-/// and parsed options.
+/// Combines the environment variables of a command from all sources. From lowest to highest precedence, the
+/// sources are: vagga's defaults, the OCI image, `environ-file`, the container, the command,
+/// `propagate-environ`, the settings, `VAGGAENV_*`, `-e`, `-E` and the command's parsed command-line options.
 pub fn combine_layers(
     caller_env: &[(OsString, OsString)],
     settings: &VaggaSettings,
@@ -115,8 +116,8 @@ pub fn combine_layers(
     }
 }
 
-/// Returns the variables that every process gets: `TERM`, `PATH` and the host's session variables, such as
-/// proxies and certificates.
+/// Returns the environment variables that every process gets: `TERM`, `PATH`, and the variables for the
+/// host's proxies and CA certificates.
 fn automatic_variables(
     caller_env: &[(OsString, OsString)],
     settings: &VaggaSettings,
@@ -136,8 +137,8 @@ fn automatic_variables(
     out
 }
 
-/// Returns the variables set by `VAGGAENV_*`, `-e` and `-E`. `-E X` without a value removes `X` from the
-/// result.
+/// Returns the environment variables set through `VAGGAENV_*` and vagga's `-e` and `-E` options. `-E X`
+/// without a value removes `X` from the result.
 fn command_line_overrides(
     caller_env: &[(OsString, OsString)],
     globals: &VaggaGlobalOptions,
@@ -186,8 +187,9 @@ mod tests {
         vars.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect()
     }
 
-    /// Returns the test variables for the environment layer with the given `precedence`. Each layer also sets
-    /// the variables of all lower layers. For example, the variable `L3` is set by layers 3 and above.
+    /// Returns the test variables for the source of environment variables with the given `precedence`. Each
+    /// source also sets the variables of all lower sources. For example, the variable `L3` is set by sources
+    /// 3 and above.
     fn layer_variables(precedence: usize) -> BTreeMap<String, String> {
         (1..=precedence)
             .map(|n| (format!("L{n}"), precedence.to_string()))

@@ -1,8 +1,8 @@
 //! Chooses `HOME` for a command that does not configure it.
 //!
-//! Without `HOME`, programs look up the home directory in `/etc/passwd`. That directory is used if it is
-//! writable (a volume or a writable image) or if the image has files in it. Otherwise `HOME` is the command's
-//! `/tmp`, because the image is read-only.
+//! If `HOME` is unset, programs look up the home directory in `/etc/passwd`. vagga sets `HOME` to that
+//! directory if it is writable (a volume or a writable image) or if the image has files in it. Otherwise
+//! `HOME` is the command's `/tmp`, because the image is read-only.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use crate::sys::user::parse_passwd;
 
 /// The fallback home directory, which is writable for all users.
 pub const FALLBACK_HOME: &str = "/tmp";
-/// The cache directory in the fallback home. The `home_cache` module preserves its contents between runs.
+/// The path of `~/.cache` when `HOME` falls back to `/tmp`. The `home_cache` module preserves its contents
+/// between runs.
 pub const HOME_CACHE_DIR: &str = "/tmp/.cache";
 /// Environment variables and their values that redirect downloads to [`HOME_CACHE_DIR`], for tools that would
 /// otherwise store them elsewhere in the home directory.

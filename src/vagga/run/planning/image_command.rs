@@ -11,8 +11,9 @@ use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 
-/// Fills in the program, working directory and user of a command from its image. Settings of the command take
-/// precedence. Returns the resolved command and the remaining arguments.
+/// Fills in the program, working directory and user of a command from its image. Values that the command sets
+/// itself take precedence. Returns the completed command, and the command-line arguments that still have to
+/// be appended to it.
 ///
 /// Fails with exit code 124 if the image defines no program or refers to a user that does not exist in it.
 pub fn resolve(
@@ -80,8 +81,8 @@ fn build_argv(
 fn set_user(info: &mut ContainerCommandConfig, account: ImageUserAccount, maps: &ContainerIdMaps) {
     info.user_id = account.uid;
     if maps.is_single_id() {
-        // Only ID 0 is mapped in the container. A nested user namespace lets the program see the UID that it
-        // expects, while its files belong to ID 0.
+        // Only UID 0 is mapped in the container, but the image expects another user. A nested user namespace
+        // lets the program see the expected UID, while its files belong to UID 0.
         info.external_user_id = (account.uid != 0).then_some(0);
         return;
     }

@@ -18,8 +18,8 @@ const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", PROJECT_MOUNT_POINT];
 /// Returns the volumes that the image adds to a command, by mount point.
 ///
 /// A volume from the vagga configuration takes precedence over an image volume at the same path. Unlike in
-/// Docker, a configured volume at a parent path also takes precedence. It may already contain data at that
-/// path, which a new volume would hide.
+/// Docker, a configured volume at a parent path also takes precedence. Such a parent volume may already
+/// contain data at the image volume's path, and a new volume would hide that data.
 pub fn find(
     owner: AnonymousVolumeOwner<'_>,
     container: &VaggaContainerConfig,
@@ -58,8 +58,8 @@ pub fn find(
 
 /// Returns a warning if the image was built by an older vagga version that did not record its `VOLUME`s.
 ///
-/// The image is not rebuilt automatically. The tag of its base image may now refer to a newer database
-/// version, which cannot open the data in the existing named volumes.
+/// The image is not rebuilt automatically, because the tag of its base image may have moved. For example, the
+/// tag may now refer to a newer database version that cannot open the data in the existing volumes.
 pub fn unrecorded_warning(info: &ContainerCommandConfig, image: &ContainerImage) -> Option<String> {
     let is_affected = matches!(info.run, CommandScriptOrArgv::Image(_))
         && ImageStartupConfig::read(&image.dir).ok()?.may_lack_volumes();

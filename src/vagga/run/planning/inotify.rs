@@ -1,5 +1,5 @@
-//! Implements `expect-inotify-limit`. Before running a command that watches many files, vagga raises the
-//! sysctl or prints a warning.
+//! Implements the `expect-inotify-limit` key. Before running a command that watches many files, vagga raises
+//! the `fs.inotify.max_user_watches` sysctl or prints a warning.
 
 use std::fs;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Plans a process before anything is started. The [`spec`] module combines the results of the other modules.
+//! Determines the environment, mounts and user IDs of a container process before anything is started. The
+//! [`spec`] module combines the results of the other modules.
 
 pub mod build_shell;
 pub mod capsule;

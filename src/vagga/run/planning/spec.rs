@@ -37,8 +37,8 @@ use crate::vagga::run::setup::transient::TransientRootfs;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
 use crate::vagga::run::supervision::prober::ReadinessProbe;
 
-/// Environment variable and path for the metrics that a command publishes to cantal. All containers can use
-/// the same path, because each has a private `/dev/shm` that is discarded on exit.
+/// Environment variable and path for the metrics that a command publishes to cantal, the monitoring agent.
+/// All containers can use the same path, because each has a private `/dev/shm` that is discarded on exit.
 const CANTAL_PATH_VARIABLE: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
 /// The inputs shared by all processes of one vagga invocation.
@@ -50,11 +50,13 @@ pub struct InvocationWideSettings<'a> {
     pub globals: &'a VaggaGlobalOptions,
     /// The caller's environment variables.
     pub caller_env: &'a [(OsString, OsString)],
-    /// Name of the top-level command. It may be the init command of a volume.
+    /// Name of the top-level command that is being run. It is needed because this command may be the
+    /// `init-command` of a persistent volume.
     pub command: Option<&'a str>,
-    /// Name of the service being planned, if the command is a service group.
+    /// Name of the service whose process spec is being built, if the command is a service group.
     pub service: Option<&'a str>,
-    /// Name resolution files for a private network. If `None`, the host's files are used.
+    /// The `/etc/hosts` and `/etc/resolv.conf` files for a private network. If `None`, the host's files are
+    /// used.
     pub name_resolution: Option<&'a GeneratedDnsFileContents>,
 }
 
@@ -77,9 +79,10 @@ pub struct VaggaProcessSpec {
     pub environ: LayeredCommandEnvVars,
     /// The operations that build the root file system.
     pub plan: MountPlan,
-    /// Host path of the project mounted at `/work`. Its repository may be stored outside of this directory.
+    /// Host path of the project that is mounted at `/work`. The project's Git repository may be stored
+    /// outside this directory.
     pub project: Option<PathBuf>,
-    /// Tasks to run before the root file system is built.
+    /// Storage operations, such as creating volumes, to run before the root file system is built.
     pub setup_tasks: Vec<StorageSetupTask>,
     /// The user and group IDs that the process runs as.
     pub ids: CommandUidAndGids,
@@ -93,18 +96,22 @@ pub struct VaggaProcessSpec {
     pub probe: Option<ReadinessProbe>,
     /// Behavior of the container's init process.
     pub pid1: Pid1Mode,
-    /// Grace period for the processes that remain after the command exits.
+    /// Time that the container's remaining processes get to exit after the command has exited, before they
+    /// are killed.
     pub grace: Duration,
-    /// Whether to prevent the command from mounting, so that it cannot undo the restrictions of the mount
-    /// plan.
+    /// Whether to prevent the command from mounting file systems, so that it cannot undo read-only or hiding
+    /// mounts in `plan`.
     pub forbid_mounts: bool,
-    /// An existing user namespace for the command to enter. The command cannot change its mounts there.
+    /// An existing user namespace for the command to enter. From within that namespace, the command cannot
+    /// change the container's mounts.
     pub user_namespace: Option<OwnedFd>,
-    /// File descriptors that the mount plan refers to and that must stay open.
+    /// File descriptors that the mount operations in `plan` refer to. They must stay open until those
+    /// operations have run.
     pub mount_fds: Vec<OwnedFd>,
-    /// The private writable root, if the command has one.
+    /// The command's private, temporary, writable root file system, if it has one.
     pub transient: Option<TransientRootfs>,
-    /// Volumes that this command initializes. They are committed if the command succeeds.
+    /// Persistent volumes that this command initializes. They are marked as initialized only if the command
+    /// succeeds.
     pub pending_volumes: Vec<PendingVolumeInit>,
     /// Prevents `vagga _clean` from removing the image.
     pub _image_lock: Option<FileLock>,
@@ -141,7 +148,8 @@ impl InvocationWideSettings<'_> {
             self.reads_storage(info, arguments),
         );
         let cover = if has_nested_vagga {
-            // A nested vagga builds images in the storage, so the storage must stay accessible.
+            // The command runs a nested vagga, which builds images in the storage directories. Those
+            // directories must therefore not be hidden.
             MaskedProjectDirs::default()
         } else {
             MaskedProjectDirs::for_project(self.project)
@@ -251,7 +259,8 @@ impl InvocationWideSettings<'_> {
         Ok(environ)
     }
 
-    /// Returns the container `name`. Fails if it is a data container, which cannot run commands.
+    /// Returns the container `name`. Fails if it is a data-only container (one that sets `data-dirs`), which
+    /// cannot run commands.
     fn runnable_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
         let container = self.find_container(name)?;
         if container.is_data_container() {
@@ -449,7 +458,8 @@ impl InvocationWideSettings<'_> {
             };
             let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
             if path.as_os_str().is_empty() || !is_plain {
-                // The invalid path is rejected later with the documented error message.
+                // Skip the invalid `!CacheDir` path here. It is rejected later with the documented error
+                // message.
                 continue;
             }
             let cache = &self.storage.cache;
@@ -479,7 +489,8 @@ impl InvocationWideSettings<'_> {
     }
 }
 
-/// Checks that all external volumes exist, even if no container mounts them.
+/// Checks that all host directories in the `external-volumes` setting exist, even if no container mounts
+/// them.
 pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> {
     for (name, path) in &project.settings.external_volumes {
         if let Err(e) = fs::metadata(path) {
@@ -534,8 +545,8 @@ fn command_ids(
     })
 }
 
-/// Returns whether the command mounts `!VaggaBin`. The directory of the vagga binary may belong to the user,
-/// so the command must not be able to remount it writable.
+/// Returns whether the command mounts `!VaggaBin`, the directory of the host's vagga binary. That directory
+/// may belong to the user, so such a command must not be able to remount it writable.
 fn has_vagga_binary(container: &VaggaContainerConfig, info: &ContainerCommandConfig) -> bool {
     container
         .volumes

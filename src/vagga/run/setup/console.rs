@@ -17,8 +17,8 @@ use crate::sys::{at, process, tty};
 /// Path of the terminal inside the container.
 const CONSOLE_PATH: &str = "/dev/console";
 
-/// Returns an operation that bind-mounts the terminal of our standard streams. Returns `None` if no stream is
-/// a terminal, or if the terminal's path refers to a different device.
+/// Returns an operation that bind-mounts the terminal of this process's standard streams at `/dev/console`.
+/// Returns `None` if no stream is a terminal, or if the terminal's path refers to a different device.
 pub fn mount() -> Option<MountOperation> {
     let names = [
         terminal_path(io::stdin().as_fd()),
@@ -32,7 +32,7 @@ pub fn mount() -> Option<MountOperation> {
     })
 }
 
-/// Reopens the standard streams that refer to the terminal through `/dev/console`.
+/// Reopens each standard stream that is connected to the terminal, using the path `/dev/console`.
 ///
 /// Must be called in the container's root, before switching to the command's user. If the terminal cannot be
 /// opened, the inherited streams remain usable.

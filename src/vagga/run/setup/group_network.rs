@@ -1,5 +1,6 @@
-//! Networking for service groups in which services have their own network namespaces or run as a
-//! `!BridgeCommand`. This module determines the namespaces and the name resolution files of each service.
+//! Networking for service groups in which services have their own network namespaces, or run in the namespace
+//! of the network bridge (`!BridgeCommand`). This module determines the namespaces and the name resolution
+//! files of each service.
 
 use std::borrow::Cow;
 use std::io;
@@ -18,7 +19,7 @@ use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK
 
 use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 
-/// Size of the tmpfs that holds the namespace files of a bridge command.
+/// Size of the tmpfs in which a `!BridgeCommand` service finds the namespace files of the other services.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
 
 /// The way a service is attached to its group's network.
@@ -26,14 +27,14 @@ const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
 enum ServiceNetworkAttachment {
     /// The service uses the host's network.
     Host,
-    /// The service has its own network namespace. The value is its index in the topology.
+    /// The service has its own network namespace. The value is its index in the `ServiceNetworkTopology`.
     Node(usize),
     /// The service runs in the network namespace of the bridge.
     Bridge,
 }
 
-/// Returns the effective configuration of a service. A bridge command always runs as root of the network, so
-/// its configured IDs are ignored.
+/// Returns the effective configuration of a service. A `!BridgeCommand` service always runs as root in the
+/// user namespace that owns the network, so its configured user and group IDs are ignored.
 pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ContainerCommandConfig> {
     match command {
         ServiceCommandConfig::Command(info) => Cow::Borrowed(info),
@@ -51,17 +52,19 @@ pub fn effective_config(command: &ServiceCommandConfig) -> Cow<'_, ContainerComm
 #[derive(Debug)]
 pub struct ServiceGroupNetwork {
     topology: ServiceNetworkTopology,
-    /// The network role of each service, by service index.
+    /// How each service is attached to the network, by service index.
     roles: Vec<ServiceNetworkAttachment>,
     name_resolution: GeneratedDnsFileContents,
-    /// The gateway to external hosts, if one has been set up.
+    /// The gateway network namespace, through which services reach external hosts, if `vagga _create_netns`
+    /// has set it up.
     gateway: Option<GatewayNamespaces>,
 }
 
 impl ServiceGroupNetwork {
-    /// Plans the network of a group. Returns `None` if all services use the host's network.
+    /// Plans the network of a service group. Returns `None` if all services use the host's network.
     ///
-    /// Fails with exit code 121 if the topology is invalid or `isolate` is set.
+    /// Fails with exit code 121 if the services' `network` settings are invalid. Also fails if the services
+    /// have their own network and `isolate` is set.
     pub fn new(
         children: &[(&str, &ServiceCommandConfig)],
         isolate: bool,
@@ -122,7 +125,7 @@ impl ServiceGroupNetwork {
         PublishedPorts::open(&self.topology)
     }
 
-    /// Creates the network and gives bridge commands the access that they need to manage it.
+    /// Creates the network and gives `!BridgeCommand` services the access that they need to manage it.
     ///
     /// Returns the namespaces of each service (`None` for the host's network) and a handle that keeps the
     /// network alive. Fails with exit code 121.
@@ -166,8 +169,8 @@ impl ServiceGroupNetwork {
         }
     }
 
-    /// Assigns the bridge's user namespace to a bridge command, and mounts the namespaces of all services as
-    /// files in its container.
+    /// Makes a `!BridgeCommand` service run in the user namespace of the network bridge. Also mounts the
+    /// namespaces of all services as files in its container.
     fn set_up_bridge_command(
         &self,
         process: &mut VaggaProcessSpec,

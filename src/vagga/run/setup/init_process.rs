@@ -1,9 +1,10 @@
 //! The init process (PID 1) of a container. It builds the root file system, starts the command and executes
 //! the actions of the `pid1` state machine.
 //!
-//! The launcher forks this process into new namespaces without an exec. When the first program from the image
-//! starts, the only host file descriptors still open here are the standard streams, the channel to the
-//! launcher and the terminal. Programs in the container cannot inspect this process.
+//! The launcher (the main vagga process) forks this process into new namespaces without an exec. When the
+//! first program from the image starts, the only host file descriptors still open here are the standard
+//! streams, the channel to the launcher and the terminal. Programs in the container cannot inspect this
+//! process.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
@@ -46,7 +47,8 @@ use crate::vagga::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGN
 const MAX_ENVIRON_FILE_BYTES: u64 = 1 << 20;
 /// The environment variable that names the terminal type.
 const TERM_VARIABLE: &str = "TERM";
-/// The file descriptor number on which the command receives `pass-tcp-socket`.
+/// The file descriptor number on which the command receives the listening socket that its `pass-tcp-socket`
+/// key requests.
 const PASSED_SOCKET_FD: i32 = 3;
 
 /// Runs the init process and returns its exit code. Errors are printed to stderr.
@@ -72,7 +74,8 @@ fn try_run(
     })?;
     match channel.receive_from_launcher() {
         Ok(Some(LauncherToInitMessage::Begin)) => {}
-        // The launcher has exited or aborted the start, and has already printed the error.
+        // The parent vagga process has exited or aborted the container's start, and has already printed the
+        // error.
         _ => return Ok(exit::SETUP),
     }
     for task in &process.setup_tasks {
@@ -132,8 +135,8 @@ fn try_run(
     }
 }
 
-/// Makes this process die with the launcher, moves it to its own process group and closes the file
-/// descriptors inherited from the launcher.
+/// Makes the kernel kill this process when its parent, the launcher, exits. Also moves this process to its
+/// own process group and closes the file descriptors inherited from the launcher.
 fn detach_from_launcher(
     process: &VaggaProcessSpec,
     channel: &InitProcessChannel,
@@ -158,12 +161,12 @@ fn close_unneeded_fds(
     descriptors::close_all_but(3, &keep)
 }
 
-/// Builds and enters the root file system. If a transient root cannot be mounted as an overlay, falls back to
-/// a copy of the image.
+/// Builds and enters the container's root file system. If the command needs a temporary writable root and
+/// overlayfs cannot be mounted, falls back to a copy of the image.
 fn build_root(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -> Result<(), VaggaError> {
     let overlay = process.transient.as_ref().filter(|t| t.is_overlay());
-    // These mount sources must be resolved here, because mounts of another mount namespace cannot be
-    // bind-mounted.
+    // The Git repository and the terminal must be looked up here, in the container's mount namespace, because
+    // mounts of another mount namespace cannot be bind-mounted.
     let repository = process.project.as_deref().and_then(GitRepositoryMounts::detect);
     let console = if terminal.exists() { console::mount() } else { None };
     let mut plan = Cow::Borrowed(&process.plan);
@@ -231,8 +234,8 @@ fn environment(
     Ok(all)
 }
 
-/// Returns the command's home directory. A read-only home is made writable in memory, so changes to it are
-/// lost on exit.
+/// Returns the command's home directory. If that directory is read-only, it is made writable with an
+/// in-memory mount, so changes to it are lost on exit.
 fn prepare_home(process: &VaggaProcessSpec) -> PathBuf {
     let home = home::for_user(process.ids.uid);
     if home.is_read_only {
@@ -424,7 +427,7 @@ impl RunningContainerInit<'_> {
                     }
                     Ok(Some(LauncherToInitMessage::Kill)) => events.push(InitProcessEvent::KillRequested),
                     Ok(Some(LauncherToInitMessage::Begin)) => {}
-                    // The launcher has exited, so the kernel is about to kill this process.
+                    // The parent vagga process has exited, so the kernel is about to kill this process.
                     _ => return Ok(exit::SETUP),
                 }
             }
@@ -478,8 +481,8 @@ impl RunningContainerInit<'_> {
     }
 
     fn execute(&self, action: InitProcessAction) -> Option<u8> {
-        // Errors are ignored: a failed kill means that the target has just exited, and a failed report means
-        // that the launcher has exited.
+        // Errors are ignored. A failed kill means that the target process has just exited. A failed report
+        // means that the parent vagga process has exited.
         match action {
             InitProcessAction::SignalGroup(signal) => drop(process::kill_group(self.command, signal)),
             InitProcessAction::SignalCommand(signal) => drop(process::kill(self.command, signal)),

@@ -1,8 +1,8 @@
 //! Implements `isolate-network` for a `!Supervise` command, whose containers share one private network
 //! namespace.
 //!
-//! The network namespace is owned by a user namespace that maps all IDs available to the user, so the ID maps
-//! of every container fit inside it.
+//! The network namespace is owned by a user namespace that maps all UIDs and GIDs available to the user. The
+//! user namespace of any container can therefore be nested inside it.
 
 use std::fs::{self, File};
 use std::io;
@@ -53,7 +53,8 @@ pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
     }
 }
 
-/// Configures the new namespaces from inside, then blocks until the launcher has opened them.
+/// Configures the new user and network namespaces from inside, then blocks until the parent vagga process has
+/// opened them.
 fn prepare(channel: &InitProcessChannel) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     match channel.receive_from_launcher()? {
@@ -66,8 +67,9 @@ fn prepare(channel: &InitProcessChannel) -> io::Result<()> {
     channel.receive_from_launcher().map(drop)
 }
 
-/// Allows unprivileged processes to bind low ports and to ping. The containers have their own user
-/// namespaces, so their root user has no capabilities in this network namespace.
+/// Allows unprivileged processes in the shared network namespace to bind low ports and to ping. This is
+/// needed because each container has its own user namespace, so even its root user has no capabilities in
+/// this network namespace.
 fn allow_low_ports_and_ping() {
     let map = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
     let last = map.lines().filter_map(|line| {

@@ -20,8 +20,9 @@ const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
 /// Name of the file from which the shell reads the oversized variables.
 const VARIABLES_FILE_NAME: &str = "variables";
 
-/// Moves oversized variables from `variables` to a file, and returns a version of `program` that reads that
-/// file first. Returns `None` if all variables fit. Must be called in the container's root.
+/// Moves the environment variables that exceed the execve(2) size limit from `variables` to a file. Returns a
+/// version of `program` that reads that file first, or `None` if all variables fit. Must be called after
+/// entering the container's root file system.
 ///
 /// Fails with exit code 124 if the program is not run by a shell.
 pub fn move_to_file(
@@ -57,7 +58,7 @@ fn write<'a>(file: &Path, variables: impl Iterator<Item = (&'a OsString, &'a OsS
     let lines: Vec<Vec<u8>> = variables.map(|(name, value)| assignment(name, value)).collect();
     fs::create_dir_all(GENERATED_FILES_DIR)?;
     fs::write(file, lines.concat())?;
-    // The command may run as another user.
+    // Make the file readable for all users, because the command may run as another user.
     fs::set_permissions(GENERATED_FILES_DIR, Permissions::from_mode(0o755))?;
     fs::set_permissions(file, Permissions::from_mode(0o644))
 }

@@ -17,14 +17,15 @@ use super::storage_task::StorageSetupTask;
 pub struct PreparedVolume {
     /// The directory to mount.
     pub dir: ConfinedStoragePath,
-    /// A task to run with the container's IDs before mounting.
+    /// A storage operation, such as creating the volume, to run in the container's user namespace before the
+    /// volume is mounted.
     pub setup_task: Option<StorageSetupTask>,
-    /// Set if this run initializes the volume.
+    /// Set if the current command is the volume's `init-command` and is about to initialize the volume.
     pub pending_init: Option<PendingVolumeInit>,
 }
 
-/// A volume that its init command is currently initializing. Dropping this value without committing it leaves
-/// the volume uninitialized.
+/// A persistent volume that its `init-command` is currently initializing. Dropping this value without calling
+/// `commit` leaves the volume uninitialized.
 #[derive(Debug)]
 pub struct PendingVolumeInit {
     volumes: ConfinedStoragePath,
@@ -34,7 +35,8 @@ pub struct PendingVolumeInit {
 }
 
 impl PendingVolumeInit {
-    /// Moves the volume to its final name. Call this after the init command has succeeded.
+    /// Marks the volume as initialized by renaming its temporary directory to the final name. Call this after
+    /// the volume's `init-command` has succeeded.
     pub fn commit(self) -> Result<(), VaggaError> {
         self.volumes
             .open()
@@ -50,8 +52,9 @@ impl PendingVolumeInit {
     }
 }
 
-/// Resolves a persistent volume for the top-level command `command`, which may be the volume's init command.
-/// If `seed` is given, a new volume starts with a copy of that path in that image.
+/// Resolves a persistent volume for the top-level command `command`, which may be the volume's
+/// `init-command`. `seed` is an image root and a path in that image. If it is given, a new volume starts with
+/// a copy of that directory.
 ///
 /// Fails with exit code 124 if the name is invalid, the volume is uninitialized, or another process is
 /// initializing it.
@@ -78,7 +81,8 @@ pub fn prepare(
             dir.full_path()
         ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            // The init command may mount the volume by name, without repeating `init-command`.
+            // The command that initializes a volume may mount it by name only, without repeating the
+            // `init-command` key. Therefore, look at all mounts of the volume.
             let mut init_commands = references::init_commands(&project.config, &volume.name);
             let is_init_command = command
                 .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));

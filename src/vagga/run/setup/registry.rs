@@ -4,11 +4,11 @@
 //! | File | Purpose |
 //! |---|---|
 //! | `lock` | Held while a process reads the registry, checks for conflicts and registers itself. |
-//! | `PID.json` | The record of one group. The group's process keeps it locked, so an unlocked file is stale and any reader removes it. |
+//! | `PID.json` | The record of one service group. The group's process keeps the file locked, so an unlocked file is stale and any reader removes it. |
 //!
-//! The control socket of a group is in a directory that containers cannot see, and is named after the device
-//! and inode of the registry file. The path is not stored in the file, because containers can write to the
-//! file and must not be able to redirect vagga into their namespaces.
+//! The control socket of a service group is in a directory that containers cannot see. The socket is named
+//! after the device and inode of the group's registry file. Its path is not stored in that file, because
+//! containers can write to the file and must not be able to redirect vagga into their namespaces.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -24,7 +24,7 @@ use crate::vagga::network::gateway::check_owner;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
 use crate::vagga::storage::ProjectStorage;
 
-/// Maximum number of bytes read from a registry file.
+/// Maximum number of bytes read from a service group's file in the registry of running groups.
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// The registry of running service groups, locked for exclusive access while this value exists.
@@ -37,26 +37,27 @@ pub struct ServiceGroupRegistry {
 /// A running service group or command that was found in the registry.
 #[derive(Debug)]
 pub struct RegisteredServiceGroup {
-    /// The contents of the group's registry file.
+    /// The contents of the service group's file in the registry of running groups.
     pub record: ServiceGroupRecord,
     file: PathBuf,
     socket: PathBuf,
 }
 
-/// The registry file of a group that this process runs. Dropping this value unregisters the group.
+/// The registry entry of a service group that this process runs. Dropping this value removes the group from
+/// the registry of running groups.
 #[derive(Debug)]
 pub struct ServiceGroupRegistration {
     file: PathBuf,
     socket: PathBuf,
-    /// The control socket for other vagga commands, or `None` if it could not be created.
+    /// The control socket to which other vagga commands connect, or `None` if it could not be created.
     pub listener: Option<UnixListener>,
     _lock: FileLock,
-    /// Locks that prevent `vagga _clean` from removing the group's volumes.
+    /// Locks that prevent `vagga _clean` from removing the service group's volumes.
     _volume_locks: Vec<FileLock>,
 }
 
 impl ServiceGroupRegistry {
-    /// Opens and locks the registry of a project.
+    /// Opens and locks the project's registry of running service groups.
     pub fn open(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, VaggaError> {
         ServiceGroupRegistry::open_with_wait_callback(storage, &|path| {
             crate::tell!(
@@ -65,7 +66,8 @@ impl ServiceGroupRegistry {
         })
     }
 
-    /// Opens and locks the registry of a project, calling `on_wait` if it has to wait for the lock.
+    /// Opens and locks the project's registry of running service groups. Calls `on_wait` if another process
+    /// holds the lock.
     pub fn open_with_wait_callback(
         storage: &ProjectStorage,
         on_wait: &dyn Fn(&Path),
@@ -81,7 +83,7 @@ impl ServiceGroupRegistry {
         Ok(ServiceGroupRegistry { dir, lock })
     }
 
-    /// Returns all running groups and commands.
+    /// Returns all running service groups and commands.
     pub fn list(&self) -> Result<Vec<RegisteredServiceGroup>, VaggaError> {
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.dir).with_path("list", &self.dir)? {
@@ -100,8 +102,8 @@ impl ServiceGroupRegistry {
         Ok(all)
     }
 
-    /// Registers a group or command that this process runs. On failure, logs the error and returns `None`, so
-    /// other commands will not find the group.
+    /// Registers a service group or command that this process runs. On failure, logs the error and returns
+    /// `None`. Other vagga commands then cannot find the group.
     pub fn register(self, record: &ServiceGroupRecord) -> Option<ServiceGroupRegistration> {
         let entry = self.write(record);
         let name = &record.command;
@@ -142,7 +144,7 @@ impl ServiceGroupRegistry {
         })
     }
 
-    /// Locks the volumes of a group, so that `vagga _clean` treats them as in use.
+    /// Locks the volumes of a service group, so that `vagga _clean` treats them as in use.
     fn lock_volumes(&self, record: &ServiceGroupRecord) -> Vec<FileLock> {
         let names = record.children.values().flat_map(|child| &child.volumes);
         let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
@@ -154,8 +156,8 @@ impl ServiceGroupRegistry {
         locks.flatten().collect()
     }
 
-    /// Creates a new registry file. Adds a counter to the name if a process in another PID namespace has the
-    /// same PID.
+    /// Creates the registry file `PID.json` for a service group. Adds a counter to the name if a process in
+    /// another PID namespace has the same PID.
     fn create_file(&self, pid: u32) -> io::Result<(PathBuf, File)> {
         let mut n = 0;
         loop {
@@ -177,16 +179,16 @@ impl ServiceGroupRegistry {
     }
 }
 
-/// Exposes the lock's file descriptor, which a forked process must keep open until it has registered its
-/// group.
+/// Exposes the file descriptor of the registry's lock. A forked process must keep it open until that process
+/// has registered its service group.
 impl AsFd for ServiceGroupRegistry {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.lock.as_fd()
     }
 }
 
-/// Returns the log level for a registration failure, which matters more for a group than for a single
-/// command.
+/// Returns the log level for a failure to register `record` as running. The failure matters more for a
+/// service group than for a single command.
 fn failure_log_level(record: &ServiceGroupRecord) -> log::Level {
     if record.single {
         log::Level::Info
@@ -195,7 +197,8 @@ fn failure_log_level(record: &ServiceGroupRecord) -> log::Level {
     }
 }
 
-/// Opens a registry file. Returns `None` if it has been removed.
+/// Opens a service group's file in the registry of running groups. Returns `None` if the file has been
+/// removed.
 fn open_entry(path: &Path) -> io::Result<Option<File>> {
     let options = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     match OpenOptions::new().read(true).custom_flags(options).open(path) {
@@ -204,7 +207,8 @@ fn open_entry(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Reads a registry file. If the file is not locked, removes it as stale and returns `None`.
+/// Reads a service group's file in the registry of running groups. An unlocked file is stale, because its
+/// process has exited. Such a file is removed, and `None` is returned.
 fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredServiceGroup>> {
     let Some(file) = open_entry(path)? else {
         return Ok(None);
@@ -225,7 +229,8 @@ fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredServiceGroup
 }
 
 impl RegisteredServiceGroup {
-    /// Returns whether the group's process still holds the lock on its registry file.
+    /// Returns whether the service group's process is still running, as shown by the lock that it holds on
+    /// its registry file.
     pub fn is_running(&self) -> io::Result<bool> {
         match open_entry(&self.file)? {
             Some(file) if socket_path(&file)? == self.socket => Ok(try_lock_file(file, false)?.is_none()),
@@ -246,17 +251,18 @@ impl Drop for ServiceGroupRegistration {
     }
 }
 
-/// Removes a registry file and its socket. The file is removed first, so that no process looks for the socket
-/// afterwards.
+/// Removes a service group's registry file and control socket. The file is removed first, so that no process
+/// finds the group and then looks for the missing socket.
 fn remove(file: &Path, socket: &Path) {
     let _ = fs::remove_file(file);
     let _ = fs::remove_file(socket);
-    // This fails, as intended, while the directory contains sockets of other groups.
+    // Removing the socket directory fails, as intended, while it contains the sockets of other service
+    // groups.
     let _ = socket.parent().map(fs::remove_dir);
 }
 
-/// Returns the control socket path for a registry file. The path does not depend on environment variables, so
-/// it is the same in all terminals of a user.
+/// Returns the path of the control socket for the service group whose registry file is `file`. The path does
+/// not depend on environment variables, so it is the same in all terminals of a user.
 fn socket_path(file: &File) -> io::Result<PathBuf> {
     let meta = file.metadata()?;
     let user = nix::unistd::geteuid();
@@ -276,7 +282,7 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
         let listener = check_owner(dir).and_then(|()| UnixListener::bind(socket));
         tries += 1;
         match listener {
-            // Another group has just exited and removed the empty directory, so retry.
+            // Another service group has just exited and removed the empty socket directory, so retry.
             Err(e) if e.kind() == io::ErrorKind::NotFound && tries < 10 => {}
             Err(e) => return Err(e),
             Ok(listener) => {

@@ -2,8 +2,8 @@
 //! owns it.
 //!
 //! Only file descriptors keep these namespaces alive. For each container, a short-lived *spawner* process
-//! enters them, forks the init process as a child of the launcher, and exits. Containers can therefore start
-//! and restart at any time without a long-running helper process.
+//! enters the namespaces, forks the container's init process as a child of the main vagga process, and exits.
+//! Containers can therefore start and restart at any time without a long-running helper process.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -62,8 +62,8 @@ pub fn start(
             let spawner_status =
                 process::wait(Some(spawner.pid), ChildWaitOptions::default()).map_err(spawn_error)?;
             match spawner_status {
-                // If the spawner failed after forking the init process, that process exits when its channel
-                // is closed.
+                // If the helper process failed after forking the container's init process, the init process
+                // exits when its channel is closed.
                 Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
                 _ => {
                     return Err(VaggaError::new(
@@ -83,8 +83,8 @@ pub fn start(
     }
 }
 
-/// Runs in the spawner process. Forks the init process, reports its PID, writes its ID maps and sends it the
-/// start message.
+/// Forks the container's init process, reports its PID, writes its UID and GID maps and sends it the start
+/// message. Runs in a short-lived helper process that enters the namespaces of `network`.
 fn spawn(
     network: &JoinableNetworkNamespaces,
     launcher: &RunningCommandEventLoop,

@@ -11,7 +11,8 @@ use crate::container::BindMountSource;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::storage::ProjectStorage;
 
-/// A path in the project's storage that is resolved beneath `anchor` and cannot escape from it.
+/// A path in the project's storage that is resolved beneath the trusted directory `anchor`. Symlinks cannot
+/// make the path escape from that directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfinedStoragePath {
     anchor: PathBuf,
@@ -19,9 +20,9 @@ pub struct ConfinedStoragePath {
 }
 
 impl ConfinedStoragePath {
-    /// Creates a confined path for `path`. The anchor directory, which the path cannot escape, is the project
-    /// directory if `path` is inside the project. Otherwise it is the storage directory. A path outside both
-    /// directories is its own anchor.
+    /// Creates a confined path for `path`, which symlinks cannot redirect outside a trusted base directory
+    /// (the anchor). The anchor is the project directory if `path` is inside the project, and otherwise the
+    /// storage directory. If `path` is outside both, the anchor is `path` itself.
     pub fn new(project: &Path, storage: &ProjectStorage, path: &Path) -> ConfinedStoragePath {
         for anchor in [project, &storage.base] {
             if let Ok(rest) = path.strip_prefix(anchor) {
@@ -37,7 +38,7 @@ impl ConfinedStoragePath {
         }
     }
 
-    /// Appends `name` to the path, keeping the same anchor.
+    /// Appends `name` to the path. The result is confined to the same base directory.
     pub fn join(&self, name: impl AsRef<Path>) -> ConfinedStoragePath {
         ConfinedStoragePath {
             anchor: self.anchor.clone(),
@@ -58,7 +59,8 @@ impl ConfinedStoragePath {
         }
     }
 
-    /// Returns the full host path without confinement, for example for error messages.
+    /// Returns the full host path, for example for error messages. Opening this path directly gives no
+    /// protection against symlinks.
     pub fn full_path(&self) -> PathBuf {
         self.anchor.join(&self.path)
     }

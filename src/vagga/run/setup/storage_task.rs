@@ -14,8 +14,8 @@ use crate::vagga::failure::{exit, VaggaError};
 
 use super::storage_path::ConfinedStoragePath;
 
-/// A storage operation to run before a container's root is built. All IDs are relative to the container's
-/// user namespace.
+/// A storage operation to run before a container's root file system is built. All UIDs and GIDs are those of
+/// the container's user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StorageSetupTask {
     /// Creates a volume unless it already exists.
@@ -28,7 +28,8 @@ pub enum StorageSetupTask {
         uid: u32,
         /// GID of the volume's group.
         gid: u32,
-        /// An image root and a path in it. The new volume starts with a copy of that directory.
+        /// The root directory of an image, and the path of a directory in that image. If set, the new volume
+        /// starts with a copy of that directory.
         seed: Option<(ConfinedStoragePath, PathBuf)>,
     },
     /// Creates an empty directory, replacing any existing one.
@@ -93,7 +94,8 @@ fn create_volume(
     seed: Option<&(ConfinedStoragePath, PathBuf)>,
 ) -> io::Result<()> {
     let root = volumes.open()?;
-    // Use a random name, because several services of a group may create the same volume concurrently.
+    // Use a random temporary name, because several services of a service group may create the same volume
+    // concurrently.
     let number = u64::from_ne_bytes(random::bytes()?);
     let temporary = PathBuf::from(format!(".tmp.{}.{number:x}.new", name.display()));
     recreate_empty(&root, &temporary, uid, gid)?;
@@ -124,7 +126,7 @@ fn seed_from_image(
         ignore_chown_errors: true,
         ..DirTreeCopyOptions::default()
     };
-    // `path` may be a symbolic link to the directory.
+    // Open `path` with `subroot`, because it may be a symlink to the directory that is to be copied.
     copy_tree(&image.subroot(path)?, "/", root, name, &options).map(drop)
 }
 
@@ -147,8 +149,8 @@ fn copy_permissions(dir: &ConfinedStoragePath, reference: &ConfinedStoragePath) 
     Ok(())
 }
 
-/// Changes the owner of `name`. If the IDs are not mapped, as in single-ID mode, logs a warning and keeps the
-/// current owner.
+/// Changes the owner of `name`. If the IDs are not mapped in the user namespace, for example because the user
+/// has no subordinate IDs, logs a warning and keeps the current owner.
 fn set_owner(root: &ConfinedRootDir, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     if (uid, gid) == (0, 0) {
         return Ok(());

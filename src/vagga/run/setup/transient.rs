@@ -32,8 +32,9 @@ pub struct TransientRootfs {
 }
 
 impl TransientRootfs {
-    /// Creates the directory `.transient/NAME.HASH8.PID`, or `NAME.HASH8.N.PID` if that name is taken. Also
-    /// removes the directories of processes that have exited.
+    /// Creates the directory `.transient/NAME.HASH8.PID` for a temporary writable root file system. `NAME` is
+    /// the container and `HASH8` is its abbreviated version hash. If that directory name is taken, uses
+    /// `NAME.HASH8.N.PID` with a counter `N`. Also removes the directories of processes that have exited.
     pub fn create(
         project: &Path,
         storage: &ProjectStorage,
@@ -59,7 +60,8 @@ impl TransientRootfs {
         Ok(transient)
     }
 
-    /// Returns the base mount for the container's root.
+    /// Returns the mount at the bottom of the container's root file system, on top of which all other mounts
+    /// are made.
     pub fn base(&self) -> RootfsBaseFilesystem {
         if self.overlay {
             RootfsBaseFilesystem::Overlay {
@@ -84,8 +86,8 @@ impl TransientRootfs {
         }
     }
 
-    /// Returns the base mount for the container's root if the image is copied instead of mounted as an
-    /// overlay. [`TransientRootfs::copy_image`] must be called first.
+    /// Returns the mount for the container's root file system when the image is copied instead of mounted as
+    /// an overlay. [`TransientRootfs::copy_image`] must be called first.
     pub fn copied_base(&self) -> RootfsBaseFilesystem {
         RootfsBaseFilesystem::Bind {
             source: self.copy_dir().source(),
@@ -93,13 +95,14 @@ impl TransientRootfs {
         }
     }
 
-    /// Returns whether the root is expected to be an overlay. Mounting the overlay can still fail.
+    /// Returns whether the writable root file system is expected to use overlayfs and not a copy of the
+    /// image. Mounting the overlay can still fail.
     pub fn is_overlay(&self) -> bool {
         self.overlay
     }
 
-    /// Copies the image into the transient directory. Must be called in the container's init process, which
-    /// has the container's IDs.
+    /// Copies the image into this temporary directory. Must be called in the container's init process, which
+    /// runs with the container's UID and GID maps.
     pub fn copy_image(&self) -> Result<(), VaggaError> {
         let copy = || {
             let (from, to) = (self.image.open()?, self.copy_dir().open()?);
@@ -135,8 +138,9 @@ impl TransientRootfs {
         self.dir().join("root")
     }
 
-    /// Creates the directories for both the overlay and the fallback copy. Returns whether the file system
-    /// supports the `user.*` extended attributes that an overlay needs.
+    /// Creates the directories for an overlayfs mount, and also those for a copy of the image in case the
+    /// mount fails. Returns whether the file system supports the `user.*` extended attributes that overlayfs
+    /// needs.
     fn create_layer_dirs(&self) -> io::Result<bool> {
         let dir = self.dir().open()?;
         for name in ["upper", "work", "root"] {
@@ -172,7 +176,7 @@ fn create_unique_dir(parent_dir: &ConfinedStoragePath, version: &str) -> io::Res
     }
 }
 
-/// Removes the transient directories left behind by killed processes.
+/// Removes the temporary writable root directories that killed processes have left behind.
 fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
     let Ok(entries) = parent_dir.open().and_then(|root| root.read_dir("/")) else {
         return;
@@ -184,7 +188,8 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
             pid.parse::<i32>().ok()
         });
         let alive = pid.is_none_or(|pid| process::kill(pid, 0).is_ok());
-        // Also check the lock, because the PID may belong to another PID namespace or may have been reused.
+        // Also check the directory's lock, because the PID in its name may belong to another PID namespace or
+        // may have been reused.
         if !alive && entry.kind == FileKind::Dir {
             if let Ok(Some(_held)) = lock(&parent_dir.join(&name).full_path(), true, false) {
                 remove(parent_dir, &name);
@@ -193,8 +198,8 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
     }
 }
 
-/// Removes a directory whose files may belong to any container ID. A failure is only logged, because `vagga
-/// _clean` can retry later.
+/// Removes a directory whose files may belong to any user of the container. A failure is only logged, because
+/// `vagga _clean` can retry later.
 fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
     let removed = parent_dir.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
@@ -207,8 +212,8 @@ fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
     }
 }
 
-/// Removes a directory from a child process that is root in a user namespace with all of the user's
-/// subordinate IDs.
+/// Removes a directory. The removal runs in a child process that is root in a user namespace with all of the
+/// user's subordinate IDs.
 fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Result<(), String> {
     let maps = ids::maximal_maps().map_err(|e| e.report())?;
     let (read, write) = process::pipe().map_err(|e| e.to_string())?;

@@ -1,9 +1,9 @@
 //! Runs a service group in the background as a prerequisite of other commands. A dependent command starts
 //! once all services are ready, and the group stops when its last dependent command exits.
 //!
-//! The group has its own launcher, which is forked into a new session so that terminal signals and input do
-//! not reach the services. Each dependent command holds a connection to the group's control socket. If one
-//! command exits or is killed, the services keep running for the others.
+//! The service group has its own supervisor process (the launcher), which is forked into a new session so
+//! that terminal signals and input do not reach the services. Each dependent command holds a connection to
+//! the group's control socket. If one command exits or is killed, the services keep running for the others.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -30,11 +30,12 @@ use super::control_socket::{ServiceGroupControlSocket, STILL_IN_USE_MESSAGE};
 use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
 
-/// Delay before printing a message while waiting for services that another terminal has started.
+/// Delay before printing a message while waiting for services that a vagga command in another terminal has
+/// started.
 const WAIT_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns whether `command` is a service group that can run in the background as a prerequisite. This
-/// requires that every service has a readiness check or is a job.
+/// requires that every service has a readiness check or is a job (runs once to completion).
 pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
     let all_ready = |group: &ServiceGroupConfig| {
         !group.children.is_empty()
@@ -50,7 +51,7 @@ pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
 #[derive(Debug)]
 pub struct BackgroundServiceGroupHandle {
     name: String,
-    /// PID of the vagga process that supervises the group, if another command started the group.
+    /// PID of the vagga process that supervises the service group, if another command started the group.
     external_pid: Option<u32>,
     connection: FdPassingSocket,
     network: Option<JoinableNetworkNamespaces>,
@@ -64,8 +65,8 @@ pub struct BackgroundServiceGroupHandle {
 pub enum BackgroundGroupStartResult {
     /// All services are ready.
     Ready(BackgroundServiceGroupHandle),
-    /// The group exited before it became ready, or vagga received a termination signal. Contains vagga's exit
-    /// code.
+    /// The service group exited before it became ready, or vagga received a termination signal. Contains
+    /// vagga's exit code.
     Exited(u8),
 }
 
@@ -74,7 +75,8 @@ pub enum BackgroundGroupStartResult {
 pub struct PrerequisiteServices<'a> {
     /// The background service groups that the command depends on.
     pub services: &'a [&'a BackgroundServiceGroupHandle],
-    /// The network that the command must join. If `None`, the command uses the host's network or its own.
+    /// The network that the command must join to reach its prerequisites. If `None`, the command uses the
+    /// host's network or its own isolated network.
     pub network: Option<&'a JoinableNetworkNamespaces>,
 }
 
@@ -85,8 +87,9 @@ enum ReadinessWaitEndReason {
     Signal(i32),
 }
 
-/// Forks a background launcher that calls `run` with the control socket of the group `name`, and waits until
-/// all services are ready. If `claim` is given, the group is registered so that other commands can share it.
+/// Starts the service group `name` in the background and waits until all services are ready. Forks a
+/// supervisor process that calls `run` with the group's control socket. If `claim` is given, the group is
+/// added to the registry of running groups so that other commands can share it.
 pub fn start(
     name: &str,
     claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
@@ -130,7 +133,7 @@ pub fn start(
     }
 }
 
-/// Joins a running group and waits until it is ready. Returns `None` if the group exits first.
+/// Connects to a running service group and waits until it is ready. Returns `None` if the group exits first.
 pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<BackgroundGroupStartResult>> {
     let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
     let services = BackgroundServiceGroupHandle {
@@ -145,7 +148,7 @@ pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<Bac
     Ok(services.await_startup(&signals)?.ok())
 }
 
-/// Runs the background launcher in the forked child and returns its exit code.
+/// Supervises a background service group in the forked child process, and returns that process's exit code.
 fn run_background_launcher(
     first_client: FdPassingSocket,
     claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
@@ -203,8 +206,8 @@ fn detach(streams: Option<ReplacementOutputStreams>) -> io::Result<()> {
 }
 
 impl BackgroundServiceGroupHandle {
-    /// Waits until all services are ready. If the group exits first, returns `Ok(Err(code))` with its exit
-    /// code.
+    /// Waits until all services are ready. If the service group exits first, returns `Ok(Err(code))` with its
+    /// exit code.
     fn await_startup(
         mut self,
         signals: &SignalReceiver,
@@ -252,12 +255,12 @@ impl BackgroundServiceGroupHandle {
         }
     }
 
-    /// Returns the name of the group in the configuration.
+    /// Returns the name of the service group in the configuration.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the PID of the group's launcher.
+    /// Returns the PID of the vagga process that supervises the service group.
     pub fn launcher_pid(&self) -> u32 {
         let child_pid = self.launcher.as_ref().map(|l| l.pid.unsigned_abs());
         self.external_pid.or(child_pid).unwrap_or_default()
@@ -289,18 +292,18 @@ impl BackgroundServiceGroupHandle {
         }
     }
 
-    /// Returns the connection to the group, which becomes readable when the group exits.
+    /// Returns the connection to the service group, which becomes readable when the group exits.
     pub fn connection_fd(&self) -> BorrowedFd<'_> {
         self.connection.as_fd()
     }
 
-    /// Disconnects from the group, and waits for it to exit unless other commands still use it. Returns the
-    /// group's exit code, or 0 if it is unknown.
+    /// Disconnects from the service group, and waits for it to exit unless other commands still use it.
+    /// Returns the group's exit code, or 0 if the code is unknown.
     fn disconnect(&mut self) -> io::Result<u8> {
         if std::mem::replace(&mut self.disconnected, true) {
             return Ok(0);
         }
-        // An error means that the group has already exited.
+        // An error means that the service group has already exited.
         let _ = shutdown(self.connection.as_fd().as_raw_fd(), Shutdown::Write);
         let mut still_in_use = false;
         while let (false, Ok(_)) = (still_in_use, poll::wait(&[self.connection.as_fd()], None)) {
@@ -320,7 +323,8 @@ impl BackgroundServiceGroupHandle {
     }
 }
 
-/// Waits for the launcher and returns its exit code, or 0 if it has already been reaped elsewhere.
+/// Waits for `launcher`, the process that supervises a background service group, and returns its exit code.
+/// Returns 0 if the process has already been reaped elsewhere.
 fn wait_for_exit(launcher: &ChildProcess) -> io::Result<u8> {
     match process::wait(Some(launcher.pid), ChildWaitOptions::default()) {
         Ok(found) => Ok(found.map_or(0, |(_, status): (i32, ChildWaitStatus)| status.exit_code())),
@@ -341,7 +345,8 @@ impl Drop for BackgroundServiceGroupHandle {
     }
 }
 
-/// Builds the network of a service group from the user and network namespaces that the group sent.
+/// Builds a `JoinableNetworkNamespaces` value from the file descriptors of the user and network namespaces that a
+/// service group sent over its control socket.
 fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<JoinableNetworkNamespaces>> {
     let mut namespaces = namespaces.into_iter();
     let (Some(user), Some(net)) = (namespaces.next(), namespaces.next()) else {
@@ -392,7 +397,8 @@ impl<'a> PrerequisiteServices<'a> {
     }
 }
 
-/// Returns the inode number that identifies the group's network namespace, or `None` for the host's network.
+/// Returns the inode number that identifies the service group's network namespace, or `None` for the host's
+/// network.
 fn network_id(services: &BackgroundServiceGroupHandle) -> io::Result<Option<u64>> {
     let inode = |network: &JoinableNetworkNamespaces| {
         Ok(std::fs::File::from(network.net.try_clone()?).metadata()?.ino())

@@ -2,8 +2,9 @@
 //! namespaces, user, environment and working directory as the container's command, but uses the caller's
 //! terminal.
 //!
-//! The program must not be more privileged than that command. It cannot mount unless the command can. It gets
-//! no host file descriptors, no access to the user's keyring and no way to inject terminal input.
+//! The program must not be more privileged than the container's command. It cannot mount file systems unless
+//! the command can. It gets no host file descriptors, no access to the user's keyring and no way to inject
+//! terminal input.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -46,8 +47,8 @@ const NAMESPACE_KINDS: [(&str, NamespaceFlags); 5] = [
     ("mnt", NamespaceFlags::MOUNT),
 ];
 
-/// The namespaces and attributes of the process that `vagga _exec` joins. They are opened before any
-/// namespace is entered.
+/// The namespaces and attributes of the process whose container `vagga _exec` enters. All of them are opened
+/// or read before any namespace is entered.
 struct ProcessNamespacesToJoin {
     /// The namespaces to enter, in order.
     namespaces: Vec<(OwnedFd, NamespaceFlags)>,
@@ -55,7 +56,7 @@ struct ProcessNamespacesToJoin {
     proc_dir: OwnedFd,
     work_dir: OwnedFd,
     environ: EnvironmentVariableMap,
-    /// Whether the process is not allowed to mount.
+    /// Whether the target process is forbidden to mount file systems.
     forbid_mounts: bool,
 }
 
@@ -116,7 +117,7 @@ impl ProcessNamespacesToJoin {
         let user = open("ns/user")?;
         by_depth.push((nesting_depth(&user)?, user, None));
         // Enter the outermost namespaces first. Entering a namespace requires capabilities in the user
-        // namespace that owns it, and those are lost on entering a nested user namespace.
+        // namespace that owns it. A process loses those capabilities when it enters a nested user namespace.
         by_depth.sort_by_key(|(depth, ..)| *depth);
         let mut namespaces: Vec<(OwnedFd, NamespaceFlags)> = Vec::new();
         let mut current_depth = 0;
@@ -143,7 +144,7 @@ impl ProcessNamespacesToJoin {
     }
 }
 
-/// Returns the nesting depth of the user namespace `user`, relative to our own.
+/// Returns how many levels the user namespace `user` is nested below this process's user namespace.
 fn nesting_depth(user: &File) -> io::Result<usize> {
     let own = namespace_id(&File::open("/proc/self/ns/user")?)?;
     let mut ancestor = user.try_clone()?;
@@ -170,8 +171,8 @@ fn parse_environ(text: &[u8]) -> EnvironmentVariableMap {
     all
 }
 
-/// Forks a short-lived spawner process that enters the namespaces and starts `program` as a child of this
-/// process.
+/// Forks a short-lived helper process that enters the namespaces of `target` and starts `program` as a child
+/// of this process.
 fn start(
     target: &ProcessNamespacesToJoin,
     program: &ProgramInvocation,
@@ -241,7 +242,8 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
     nix::unistd::fchdir(target.work_dir.as_fd())
         .map_err(io::Error::from)
         .with_action("enter the service's working directory")?;
-    // Read the status inside the user namespace, so that it shows the container's IDs.
+    // Read `/proc/PID/status` from inside the user namespace, so that it shows the UIDs and GIDs that the
+    // container sees.
     let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)
         .with_action("read the status of the service's process")?;
     let mut text = Vec::new();
@@ -254,8 +256,9 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
-    // If the target is root without mapped supplementary groups, keep the current groups. Any unmapped groups
-    // of the target are host groups that this process already has.
+    // If the target process is root and has no supplementary groups that are mapped in the container, keep
+    // this process's groups. Any unmapped groups of the target are host groups, which this process already
+    // has.
     let keep_groups = uid == 0 && groups.is_empty();
     if target.forbid_mounts {
         capability::forbid_mounting().with_action("drop the capability to mount")?;

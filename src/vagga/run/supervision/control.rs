@@ -1,8 +1,8 @@
 //! The control protocol that `_ps`, `_logs`, `_restart` and `_stop` use to talk to a running service group.
 //!
-//! Clients connect to the same control socket as dependent commands, but send a JSON request. The group sends
-//! one JSON response and closes the connection. Newer releases may add fields and requests, so unknown fields
-//! are ignored.
+//! Clients connect to the same control socket as the commands that depend on the services, but send a JSON
+//! request. The service group sends one JSON response and closes the connection. Newer vagga releases may add
+//! fields and requests, so unknown fields are ignored.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -32,7 +32,7 @@ pub enum ServiceGroupControlRequest {
     Stop(String),
     /// Restarts the named service. The response is sent once the service is ready or has exited.
     Restart(String),
-    /// Stops the whole group. There is no response: the connection closes when the group exits.
+    /// Stops the whole service group. There is no response. The connection closes when the group exits.
     End,
 }
 
@@ -88,7 +88,7 @@ mod unix_seconds {
 pub struct PendingControlRequest {
     stream: UnixStream,
     request: Option<ServiceGroupControlRequest>,
-    /// Whether the requested action has already been triggered.
+    /// Whether the stop or restart that the client requested has already been triggered.
     triggered: bool,
 }
 
@@ -101,7 +101,7 @@ pub enum ControlRequestAction {
     Respond(ServiceGroupControlResponse),
     /// Stop or restart the service with this index.
     ControlService(usize, ServiceControlRequest),
-    /// Stop the whole group.
+    /// Stop the whole service group.
     StopGroup,
 }
 
@@ -125,8 +125,9 @@ impl PendingControlRequest {
         !matches!((&self.stream).read(&mut [0]), Err(e) if e.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Returns the next step for this request, given the current state of `group`. A stop or restart action
-    /// is returned only once. `log` is `None` for a single command.
+    /// Returns the next step in handling this request, given the current state of the service group `group`.
+    /// A stop or restart action is returned only once. `log` is the buffered service output, or `None` for a
+    /// single command.
     pub fn next_action(
         &mut self,
         group: &ServiceGroupStateMachine,
@@ -216,20 +217,21 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
     }
 }
 
-/// Sends `request` to a running group.
+/// Sends `request` to a running service group.
 pub fn send(mut stream: &UnixStream, request: &ServiceGroupControlRequest) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(request)?)
 }
 
-/// Waits for the response to a request. Returns `None` if the group exited without responding.
+/// Waits for the response to a control request. Returns `None` if the service group exited without
+/// responding.
 pub fn receive(mut stream: UnixStream) -> io::Result<Option<ServiceGroupControlResponse>> {
     let mut text = Vec::new();
     match stream.read_to_end(&mut text) {
         Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),
         _ => {}
     }
-    // Skip any data before the JSON. Before the group read this client's request, it may have mistaken the
-    // client for a dependent command and sent the byte that signals readiness.
+    // Skip any data before the JSON. Until the service group reads a client's request, it treats the client
+    // as a command that waits for the services. It may therefore have sent the byte that signals readiness.
     let json_start = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
     match text.get(json_start..) {
         None | Some([]) => Ok(None),

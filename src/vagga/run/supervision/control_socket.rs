@@ -1,4 +1,4 @@
-//! The launcher's side of a service group's control socket, through which other commands use the group.
+//! The server side of a service group's control socket, through which other vagga commands use the group.
 //!
 //! Each dependent command keeps a connection open while it needs the services, so the kernel reports its exit
 //! even if it is killed. The protocol is:
@@ -23,24 +23,24 @@ use crate::vagga::run::setup::registry::ServiceGroupRegistration;
 
 use super::control::PendingControlRequest;
 
-/// Sent to a dependent command when all services are ready.
+/// Sent to each command that depends on the service group, once all services are ready.
 pub const READY_MESSAGE: u8 = b'r';
-/// Sent to a dependent command that is disconnecting, if the service group keeps running after it.
+/// Sent to a disconnecting command if the service group that it depended on keeps running for other clients.
 pub const STILL_IN_USE_MESSAGE: u8 = b's';
 
 /// The control socket of a service group, with its client connections.
 #[derive(Debug)]
 pub struct ServiceGroupControlSocket {
-    /// The group's registration. This field is dropped first, so that a client whose connection closes no
-    /// longer finds the group in the registry.
+    /// The service group's entry in the registry of running groups. This field is dropped first, so that a
+    /// client whose connection closes no longer finds the group in the registry.
     registration: Option<ServiceGroupRegistration>,
     clients: Vec<DependentCommandConnection>,
     /// Control requests that have not been answered yet.
     pub pending_requests: Vec<PendingControlRequest>,
-    /// The last clients that stopped using the services. Their connections stay open until the group exits,
-    /// so that they can wait for the exit.
+    /// The clients whose disconnect left the services unused. Their connections stay open until the service
+    /// group exits, so that these clients can wait for the exit.
     waiting_for_exit: Vec<DependentCommandConnection>,
-    /// Whether the group keeps running when it has no clients.
+    /// Whether the service group keeps running when it has no clients.
     standalone: bool,
     /// The user and network namespaces of the services.
     network: Option<(OwnedFd, OwnedFd)>,
@@ -53,7 +53,7 @@ struct DependentCommandConnection {
 }
 
 impl ServiceGroupControlSocket {
-    /// Creates the control socket of a group or command that the user started directly.
+    /// Creates the control socket of a service group or command that the user started directly.
     pub fn for_standalone(registration: ServiceGroupRegistration) -> ServiceGroupControlSocket {
         ServiceGroupControlSocket {
             registration: Some(registration),
@@ -65,8 +65,9 @@ impl ServiceGroupControlSocket {
         }
     }
 
-    /// Creates the control socket of a prerequisite group, which stops when its last client disconnects.
-    /// Without a `registration`, no other clients can connect.
+    /// Creates the control socket of a service group that runs as a prerequisite, and that stops when its
+    /// last client disconnects. Without a `registration` in the registry of running groups, only
+    /// `first_client` is connected.
     pub fn for_prerequisite(
         first_client: FdPassingSocket,
         registration: Option<ServiceGroupRegistration>,
@@ -84,12 +85,12 @@ impl ServiceGroupControlSocket {
         }
     }
 
-    /// Returns whether the group runs only as a prerequisite of other commands.
+    /// Returns whether the service group runs only as a prerequisite of other commands.
     pub fn is_prerequisite(&self) -> bool {
         !self.standalone
     }
 
-    /// Sets the network that dependent commands must join.
+    /// Sets the network that commands must join if they depend on this service group.
     pub fn set_network(&mut self, namespaces: &JoinableNetworkNamespaces) -> io::Result<()> {
         if let Some(user) = &namespaces.user {
             self.network = Some((user.try_clone()?, namespaces.net.try_clone()?));
@@ -112,7 +113,7 @@ impl ServiceGroupControlSocket {
     /// Accepts new connections and processes client messages. `ready` indicates whether all services are
     /// ready.
     ///
-    /// Returns `true` once a prerequisite group has no clients left.
+    /// Returns `true` if the service group runs only as a prerequisite and has no clients left.
     pub fn process_clients(&mut self, ready: bool) -> bool {
         while let Some(stream) = self.accept() {
             // Ignore errors, because a client that has already disconnected needs no response.

@@ -58,9 +58,10 @@ fn watch_ancestors(path: &Path) -> io::Result<Option<InotifyWatcher>> {
     for ancestor in ancestors {
         match ancestor.symlink_metadata() {
             Ok(meta) if meta.is_dir() => {}
-            // The target of a symlink would not be watched.
+            // Give up on inotify, because changes to the target of a symlink would not be reported.
             Ok(meta) if meta.is_symlink() => return Ok(None),
-            // This is the file itself, or a non-directory that must be removed before the file can appear.
+            // This path component is the awaited file itself, or a non-directory that must be removed before
+            // the file can appear.
             Ok(_) => break,
             Err(e) if e.kind() == io::ErrorKind::NotFound => break,
             Err(e) => return Err(e),

@@ -1,5 +1,5 @@
-//! The protocol between the launcher and a container's init process. It runs over a socket pair, so each side
-//! notices when the other exits.
+//! The protocol between the launcher (the vagga process that supervises containers) and a container's init
+//! process. It runs over a socket pair, so each side detects when the other exits.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -7,13 +7,13 @@ use std::os::unix::net::UnixStream;
 
 use crate::sys::process::ChildWaitStatus;
 
-/// Size of every message: one byte for the kind and one for the argument.
+/// Size of every message: one byte for the message type and one for its argument.
 const MESSAGE_BYTES: usize = 2;
 
-/// A message from the launcher to a container's init process.
+/// A message from the launcher (the supervising vagga process) to a container's init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LauncherToInitMessage {
-    /// The ID maps have been written, so the container setup can start.
+    /// The container's UID and GID maps have been written, so the container setup can start.
     Begin,
     /// Give the terminal to the command and resume it.
     GrantTerminal,
@@ -21,7 +21,7 @@ pub enum LauncherToInitMessage {
     Kill,
 }
 
-/// A message from a container's init process to the launcher.
+/// A message from a container's init process to the launcher (the supervising vagga process).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InitToLauncherMessage {
     /// The command passed its readiness check.
@@ -34,7 +34,8 @@ pub enum InitToLauncherMessage {
     Exited(ChildWaitStatus),
 }
 
-/// One end of the socket pair between the launcher and a container's init process.
+/// One end of the socket pair between the launcher (the supervising vagga process) and a container's init
+/// process.
 #[derive(Debug)]
 pub struct InitProcessChannel(UnixStream);
 
@@ -61,7 +62,7 @@ impl InitProcessChannel {
         self.send([kind, 0])
     }
 
-    /// Sends a message to the launcher.
+    /// Sends a message from the container's init process to the launcher (the supervising vagga process).
     pub fn send_to_launcher(&self, send_to_launcher: InitToLauncherMessage) -> io::Result<()> {
         self.send(match send_to_launcher {
             InitToLauncherMessage::Ready => [b'r', 0],
@@ -72,7 +73,8 @@ impl InitProcessChannel {
         })
     }
 
-    /// Waits for a message from the launcher. Returns `None` if the launcher has exited.
+    /// Waits for a message from the launcher (the supervising vagga process). Returns `None` if the launcher
+    /// has exited.
     pub fn receive_from_launcher(&self) -> io::Result<Option<LauncherToInitMessage>> {
         match self.receive()? {
             None => Ok(None),

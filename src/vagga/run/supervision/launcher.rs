@@ -1,5 +1,6 @@
-//! The launcher starts the init process of each container and performs the actions of the group state machine
-//! until all containers have exited. It uses a single poll loop that only wakes up for events and deadlines.
+//! The launcher: the event loop that starts the init process of each container and supervises it. The
+//! launcher performs the actions of `ServiceGroupStateMachine` until all containers have exited. It uses a
+//! single poll loop that wakes up only for events and deadlines.
 
 use std::cell::RefCell;
 use std::io;
@@ -29,14 +30,14 @@ use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::setup::init_process;
 
-/// Signals that terminate vagga. It exits only after its child processes have exited.
+/// Signals that terminate vagga. vagga exits only after its child processes have exited.
 const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 
 /// A callback that starts the service with the given index.
 pub type ServiceStartCallback<'a> =
     dyn FnMut(&RunningCommandEventLoop, usize) -> Result<ContainerProcessHandle, VaggaError> + 'a;
 
-/// The processes of a group's services, by service index, and the callback that starts them.
+/// The processes of a service group's services, by service index, and the callback that starts them.
 pub struct ServiceProcessTable<'a> {
     starter: &'a mut ServiceStartCallback<'a>,
     running: Vec<ContainerProcessHandle>,
@@ -59,30 +60,31 @@ impl<'a> ServiceProcessTable<'a> {
 pub struct RunningCommandEventLoop {
     signals: SignalReceiver,
     terminal: ControllingTerminal,
-    /// Banners that have not been printed yet, with their due times.
+    /// The messages from the commands' `banner` keys that have not been printed yet, with their due times.
     banners: Vec<(Instant, String)>,
     fatal_signal: Option<i32>,
     /// The socket through which other commands use or control the services.
     control_socket: Option<ServiceGroupControlSocket>,
-    /// The connection to each prerequisite group, and the message to print if that group exits.
+    /// The connection to each prerequisite service group, and the message to print if that group exits.
     prerequisites: Vec<(OwnedFd, String)>,
     /// The status display at the bottom of the terminal.
     status_block: RefCell<Option<Block>>,
-    /// The captured output of the services. If `None`, they write directly to vagga's streams.
+    /// Captures and forwards the output of the services. If `None`, the services write directly to vagga's
+    /// stdout and stderr.
     output: RefCell<Option<ServiceOutputForwarder>>,
     /// The stdout and stderr of the service that is about to start.
     streams: RefCell<ReplacementOutputStreams>,
 }
 
 impl RunningCommandEventLoop {
-    /// Creates a launcher and starts collecting signals. If given, `status_block` displays the state of the
-    /// services and `output` captures their output.
+    /// Creates the event loop for a command and starts receiving signals. If `status_block` is given, it
+    /// displays the state of the services in the terminal. If `output` is given, it captures their output.
     pub fn new(
         status_block: Option<Block>,
         output: Option<ServiceOutputForwarder>,
     ) -> Result<RunningCommandEventLoop, VaggaError> {
         let mut signals = HANDLED_SIGNALS.to_vec();
-        // Under nohup(1), SIGHUP is ignored and is therefore not collected.
+        // SIGHUP is not received if vagga runs under nohup(1), which sets that signal to be ignored.
         signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
         signals.extend(output.is_some().then_some(libc::SIGWINCH));
         let signals = SignalReceiver::new(&signals).map_err(|e| {
@@ -114,7 +116,7 @@ impl RunningCommandEventLoop {
         self.control_socket = control_socket;
     }
 
-    /// Monitors the prerequisite groups `services`, and prints a message if one of them exits.
+    /// Monitors the prerequisite service groups `services`, and prints a message if one of them exits.
     pub fn set_prerequisites(&mut self, services: &[&BackgroundServiceGroupHandle]) {
         let to_entry = |group: &&BackgroundServiceGroupHandle| {
             Some((
@@ -127,8 +129,8 @@ impl RunningCommandEventLoop {
 
     /// Lets a single command start as the terminal's foreground process group, if possible.
     pub fn lend_terminal(&self, process: &VaggaProcessSpec, group: &mut ServiceGroupStateMachine) {
-        // With `wait-all-children`, terminal signals must reach all processes of the container, so vagga
-        // keeps the terminal.
+        // With `pid1mode: wait-all-children`, terminal signals must reach all processes of the container, so
+        // vagga stays in the terminal's foreground and forwards them.
         if process.pid1 == Pid1Mode::wait && self.terminal.lend() {
             group.lend_terminal(0);
         }
@@ -173,8 +175,8 @@ impl RunningCommandEventLoop {
         Ok(ContainerProcessHandle::new(process, child, ours))
     }
 
-    /// Runs the container's init process in a forked child. Never returns to the launcher's code, even on a
-    /// panic.
+    /// Runs the container's init process in a forked child. This function never returns, even on a panic, so
+    /// that the child cannot continue in the parent's code.
     pub fn run_init_process(&self, process: &VaggaProcessSpec, channel: InitProcessChannel) -> ! {
         for (stream, numbers) in self.streams.borrow().iter() {
             for number in numbers {
@@ -188,7 +190,8 @@ impl RunningCommandEventLoop {
         process::exit_now(code.unwrap_or(exit::SETUP).into())
     }
 
-    /// Starts and supervises the services of `group` until all have exited. Returns the exit code for vagga.
+    /// Starts and supervises the services of the service group `group` until all have exited. Returns the
+    /// exit code for vagga.
     pub fn supervise(
         &mut self,
         group: &mut ServiceGroupStateMachine,
@@ -206,8 +209,8 @@ impl RunningCommandEventLoop {
             && processes.running.len() == 1
             && self.terminal.is_foreground()
         {
-            // The kernel does not suspend a PID 1 that reads from the terminal in the background, so the
-            // process must own the terminal from the start.
+            // The command runs as PID 1. The kernel does not suspend a PID 1 that reads from the terminal in
+            // the background, so the command must own the terminal from the start.
             self.execute(group, processes, vec![ServiceGroupAction::GiveTerminal(0)]);
         }
         loop {
@@ -288,8 +291,9 @@ impl RunningCommandEventLoop {
         }
     }
 
-    /// Handles the clients of the control socket. If the group runs only as a prerequisite and has no clients
-    /// left, starts its shutdown. That shutdown does not print the usual message about a received signal.
+    /// Handles the clients of the control socket. If the service group runs only as a prerequisite and has no
+    /// clients left, starts its shutdown. That shutdown does not print the usual message about a received
+    /// signal.
     fn serve_control_socket(
         &mut self,
         group: &mut ServiceGroupStateMachine,
@@ -306,7 +310,7 @@ impl RunningCommandEventLoop {
         self.handle_control_requests(group, processes);
     }
 
-    /// Handles the pending control requests from other terminals.
+    /// Handles the pending requests from commands such as `vagga _stop` and `vagga _logs` in other terminals.
     fn handle_control_requests(
         &mut self,
         group: &mut ServiceGroupStateMachine,
@@ -365,7 +369,8 @@ impl RunningCommandEventLoop {
         }
     }
 
-    /// Handles the pending reports from the containers' init processes.
+    /// Handles the pending messages from the containers' init processes, such as readiness and exit
+    /// notifications.
     fn handle_reports(&self, group: &mut ServiceGroupStateMachine, processes: &mut ServiceProcessTable<'_>) {
         for index in 0..processes.running.len() {
             while let Some(report) = next_report(processes.running.get_mut(index)) {
@@ -389,8 +394,8 @@ impl RunningCommandEventLoop {
         }
     }
 
-    /// Reaps the containers' init processes that have exited. If a command runs as PID 1 itself, also reports
-    /// to the group when that command is suspended.
+    /// Reaps the containers' init processes that have exited. If a command runs as PID 1 itself, also
+    /// notifies the state machine `group` when that command is suspended.
     fn reap(
         &self,
         group: &mut ServiceGroupStateMachine,
@@ -419,7 +424,7 @@ impl RunningCommandEventLoop {
                 }
                 ChildWaitStatus::Continued => {}
                 init_status => {
-                    // Forward the remaining output and reports before handling the exit.
+                    // Process the container's remaining output and messages before handling its exit.
                     if let Some(output) = self.output.borrow_mut().as_mut() {
                         output.finish(index, group.terminal_owner());
                     }
@@ -438,7 +443,7 @@ impl RunningCommandEventLoop {
         }
     }
 
-    /// Passes `event` to the group and performs the resulting actions.
+    /// Passes `event` to the service group's state machine and performs the resulting actions.
     fn dispatch(
         &self,
         group: &mut ServiceGroupStateMachine,
@@ -534,7 +539,8 @@ impl RunningCommandEventLoop {
                 .unwrap_or_default();
         }
         let started = (processes.starter)(self, index);
-        // Close our copies of the write ends, so that we see EOF when the service exits.
+        // Close vagga's copies of the write ends of the service's output streams, so that reading returns EOF
+        // when the service exits.
         self.streams.borrow_mut().clear();
         let event = match started {
             Ok(running) => {
@@ -574,7 +580,8 @@ impl RunningCommandEventLoop {
         }
     }
 
-    /// Returns the fatal signal that vagga received, if any. The caller must clean up and then exit.
+    /// Returns the signal from `FATAL_SIGNALS` that vagga received, if any. The caller must then clean up and
+    /// exit.
     pub fn fatal_signal(&self) -> Option<i32> {
         self.fatal_signal
     }

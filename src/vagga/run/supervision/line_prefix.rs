@@ -18,7 +18,8 @@ enum CursorLinePosition {
     LineStart,
     /// The cursor is in an unfinished line of the service with this index.
     MidLine(usize),
-    /// A carriage return has moved the cursor to the start of a line that this service may overwrite.
+    /// A carriage return has moved the cursor to the start of a line, which the service with this index may
+    /// overwrite.
     AfterCarriageReturn(usize),
 }
 
@@ -77,7 +78,8 @@ impl ServiceLinePrefixer {
         std::mem::replace(&mut self.cursor, CursorLinePosition::LineStart) != CursorLinePosition::LineStart
     }
 
-    /// Updates the cursor state for `text` that was written without labels.
+    /// Updates the tracked cursor position for `text`, which the service `child` wrote without a service name
+    /// prefix.
     pub fn track_unprefixed(&mut self, child: usize, text: &[u8]) {
         self.cursor = match text.last() {
             Some(b'\n') => CursorLinePosition::LineStart,

@@ -1,5 +1,5 @@
-//! An in-memory buffer of the recent output of each service in a group. The output is never written to disk,
-//! because it may contain passwords and would outlive the group there.
+//! An in-memory buffer of the recent output of each service in a service group. The output is never written
+//! to disk, because it may contain passwords and would remain there after the services have stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ const MAX_BYTES_PER_SERVICE: usize = 256 << 10;
 const MAX_LINE_BYTES: usize = 8 << 10;
 /// Estimated memory overhead of a line, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// Approximate maximum size of the lines in one response.
+/// Approximate maximum total size of the log lines in one response to `vagga _logs`.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// A query for the buffered output lines of services.
@@ -39,7 +39,7 @@ pub struct ServiceLogLine {
     pub text: String,
 }
 
-/// The recent output lines of all services in a group.
+/// The recent output lines of all services in a service group.
 #[derive(Debug)]
 pub struct ServiceGroupLog {
     children: Vec<ServiceLogBuffer>,
@@ -109,7 +109,7 @@ impl ServiceGroupLog {
         }
     }
 
-    /// Returns the lines that match `query`, oldest first, limited to the size of one response.
+    /// Returns the lines that match `query`, oldest first, up to a total size of about `MAX_RESPONSE_BYTES`.
     pub fn lines(&self, query: &ServiceLogQuery) -> Vec<ServiceLogLine> {
         let is_selected =
             |buffer: &&ServiceLogBuffer| query.children.is_empty() || query.children.contains(&buffer.name);

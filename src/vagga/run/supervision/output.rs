@@ -1,9 +1,10 @@
-//! Captures the output of a group's services and forwards it to vagga's stdout and stderr. On a terminal,
-//! each line is prefixed with its service's name. Recent lines are buffered for `vagga _logs`.
+//! Captures the output of the services in a service group and forwards it to vagga's stdout and stderr. On a
+//! terminal, each line is prefixed with its service's name. Recent lines are buffered for `vagga _logs`.
 //!
-//! A service gets a pseudo-terminal if vagga's stream is a terminal, and a pipe otherwise. Output is only
-//! read when it can be written, so a slow reader blocks the service as it would without vagga. Output of the
-//! service that owns the terminal is not prefixed.
+//! A service writes to a pseudo-terminal if vagga's corresponding stream is a terminal, and to a pipe
+//! otherwise. vagga reads a service's output only when it can forward that output. A slow reader therefore
+//! blocks the service, as it would without vagga. The output of the service that owns the terminal is not
+//! prefixed.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -18,12 +19,12 @@ use super::relay::{create_streams, ForwardedOutputStream, ReplacementOutputStrea
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF`).
 const CHUNK_BYTES: usize = 4096;
-/// Maximum time to drain the output of an exited service. Its own output is available immediately, so a
-/// longer wait means that other processes still hold the stream open.
+/// Maximum time to read the remaining output of a service that has exited. The service's own output is
+/// available immediately, so a longer wait means that other processes still hold the stream open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STDOUT_FD: i32 = 1;
 
-/// Forwards and buffers the output of all services in a group.
+/// Forwards and buffers the output of all services in a service group.
 #[derive(Debug)]
 pub struct ServiceOutputForwarder {
     sources: Vec<(usize, ForwardedOutputStream)>,
@@ -61,7 +62,8 @@ impl ServiceOutputForwarder {
         Ok(streams)
     }
 
-    /// Returns the service streams to poll for reading, which are those whose destination is writable.
+    /// Returns the service output streams to poll for reading. A stream is included only if its destination
+    /// (vagga's stdout or stderr) is writable.
     pub fn readable(&self) -> Vec<BorrowedFd<'_>> {
         let unblocked = self
             .sources
@@ -70,14 +72,14 @@ impl ServiceOutputForwarder {
         unblocked.map(|(_, s)| s.from.as_fd()).collect()
     }
 
-    /// Returns the destination streams that are currently not writable.
+    /// Returns whichever of vagga's stdout and stderr cannot accept more service output at the moment.
     pub fn blocked(&self) -> Vec<BorrowedFd<'_>> {
         let to = self.sources.iter().map(|(_, s)| s.to.as_fd());
         to.filter(|to| !poll::is_writable(*to)).collect()
     }
 
-    /// Prepares for giving the terminal to `child`. Full-screen programs configure their pseudo-terminal, so
-    /// its settings are copied to the real terminal.
+    /// Prepares for giving the terminal to the service `child`. Full-screen programs change the settings of
+    /// their pseudo-terminal, so those settings are copied to the real terminal.
     pub fn lend_terminal(&mut self, child: usize) {
         self.forward(None);
         for (_, source) in self.sources.iter().filter(|(index, _)| *index == child) {
@@ -87,8 +89,8 @@ impl ServiceOutputForwarder {
         }
     }
 
-    /// Returns the newline to write before vagga's own message if a service has left an unfinished line on
-    /// `to`, or else an empty string.
+    /// Returns a newline if a service has left an unfinished line on the stream `to`, and otherwise an empty
+    /// string. vagga writes the result before its own messages.
     pub fn pending_newline(&mut self, to: BorrowedFd<'_>) -> &'static str {
         let mid_line = if tty::is_terminal(to) {
             self.prefixer.end_line()
@@ -106,7 +108,7 @@ impl ServiceOutputForwarder {
     pub fn resize(&self) {
         for (_, source) in &self.sources {
             if let Some(size) = tty::size(source.to.as_fd()) {
-                // This fails for pipes, which have no size.
+                // Ignore errors, because setting the window size fails for pipes.
                 let _ = tty::set_size(source.from.as_fd(), size);
             }
         }

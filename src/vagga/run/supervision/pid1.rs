@@ -1,4 +1,6 @@
-//! The state machine of a container's init process. It does no I/O.
+//! The state machine of a container's init process. It does no I/O. The table shows the reaction to each
+//! event for two values of the `pid1mode` key. The launcher is the vagga process that supervises the
+//! container from outside.
 //!
 //! | Event | `wait` | `wait-all-children` |
 //! |---|---|---|
@@ -6,7 +8,7 @@
 //! | `TERM` | forward to the command | forward to all processes |
 //! | `TSTP`, `TTIN`, `TTOU` | send `TSTP` to the command's process group | same |
 //! | `CONT` | forward to the command's process group | same |
-//! | command is suspended | report to the launcher, unless it requested the suspension | same |
+//! | command is suspended | report to the launcher, unless the launcher requested the suspension | same |
 //! | launcher's grace period expires | send `KILL` to the command | |
 //! | command exits | send `TERM` to the remaining processes | wait for the remaining processes |
 //! | no processes remain | exit with the command's status | same |
@@ -30,11 +32,12 @@ pub enum InitProcessEvent {
     Exited(ChildWaitStatus),
     /// No process is left in the container.
     NoProcessesLeft,
-    /// The launcher requested that the command be killed, because its grace period has expired.
+    /// The supervising vagga process requested that the command be killed, because the command's grace period
+    /// has expired.
     KillRequested,
     /// The grace period of the processes that outlived the command has expired.
     Deadline,
-    /// The launcher granted the terminal to the command.
+    /// The supervising vagga process allows the command to move to the terminal's foreground.
     TerminalGranted,
 }
 
@@ -51,9 +54,9 @@ pub enum InitProcessAction {
     TerminateRemaining,
     /// Make the command's process group the terminal's foreground group.
     TakeTerminal,
-    /// Report to the launcher that the command was suspended by this signal.
+    /// Report to the supervising vagga process that the command was suspended by this signal.
     ReportStop(i32),
-    /// Report the command's exit status to the launcher.
+    /// Report the command's exit status to the supervising vagga process.
     ReportExit(ChildWaitStatus),
     /// Exit with this code.
     Exit(u8),
@@ -66,7 +69,7 @@ pub struct ContainerInitStateMachine {
     wait_for_all: bool,
     /// The command's exit status, once it has exited.
     exit_status: Option<ChildWaitStatus>,
-    /// Whether the launcher requested that the command be suspended.
+    /// Whether the supervising vagga process requested that the command be suspended.
     suspend_requested: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Runs readiness checks inside a container.
 //!
-//! The prober is a separate process in the command's namespaces. It retries the check until it passes,
-//! reports to the launcher and exits. The launcher does not poll in the meantime, and file checks use inotify
-//! where possible.
+//! The check runs in a separate process (the prober) in the command's namespaces. The prober retries the
+//! check until it passes, reports to the supervising vagga process and exits. The supervising process does
+//! not poll in the meantime, and file checks use inotify where possible.
 //!
 //! Timeouts and the consequences of readiness are handled by [`super::group`].
 
@@ -87,8 +87,8 @@ impl ReadinessProbe {
     }
 }
 
-/// Forks the prober process, with its standard streams redirected to `/dev/null`. The `start` callback starts
-/// a check program with the same settings as the container's command.
+/// Forks the process that runs the readiness check, with its standard streams redirected to `/dev/null`. The
+/// `start` callback starts a check program with the same settings as the container's command.
 pub fn start(
     probe: &ReadinessProbe,
     channel: &InitProcessChannel,
@@ -120,8 +120,8 @@ fn silence_output() -> io::Result<()> {
     (0..3).try_for_each(|fd| process::dup_to(null.as_fd(), fd))
 }
 
-/// Retries the check until it passes or this process is killed. `stale_socket` is a socket that a killed
-/// server left at the checked path.
+/// Retries the readiness check until it passes or this process is killed. `stale_socket` describes a socket
+/// that a killed server left at the checked path. That socket does not count as a sign of readiness.
 fn probe_until_ready(
     probe: &ReadinessProbe,
     stale_socket: Option<FileStatMetadata>,
@@ -181,14 +181,15 @@ fn socket_stat(path: &Path) -> Option<FileStatMetadata> {
     })
 }
 
-/// Returns whether another program on the host is listening on the checked port, such as another instance of
-/// the same server.
+/// Returns whether another program on the host, such as another instance of the same server, is listening on
+/// the port of the readiness check.
 fn is_port_in_use(condition: &ReadinessProbeCondition) -> bool {
     matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenerOwnerCheckResult::Other))
 }
 
-/// Returns whether the container is listening on `address`. Falls back to a connection attempt if the
-/// listener's owner is unknown, or if a non-loopback address has no local listener.
+/// Returns whether a process in the container is listening on `address`. Falls back to a connection attempt
+/// if the owner of the listening socket is unknown, or if `address` is not a loopback address and has no
+/// local listener.
 fn is_listening(address: &SocketAddr) -> bool {
     match listener_owner(address) {
         ListenerOwnerCheckResult::Candidate => true,

@@ -1,4 +1,5 @@
-//! The launcher's handle to a started container, used to send signals and receive reports.
+//! The handle with which vagga sends signals to a started container and receives messages from its init
+//! process.
 
 use std::cell::Cell;
 use std::io;
@@ -12,7 +13,7 @@ use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;
 
-/// The launcher's handle to the init process of a started container.
+/// The supervising vagga process's handle to the init process of a started container.
 #[derive(Debug)]
 pub struct ContainerProcessHandle {
     child: ChildProcess,
@@ -20,7 +21,7 @@ pub struct ContainerProcessHandle {
     pub(super) channel: Option<InitProcessChannel>,
     /// Exit status of the command, which may differ from that of the init process.
     pub(super) status: Option<ChildWaitStatus>,
-    /// Whether this process is the command itself, without a separate init process.
+    /// Whether the container's PID 1 is the command itself, without a separate init process.
     pub(super) is_command: bool,
     /// Whether the next SIGKILL targets the whole container instead of only the command. This is set once the
     /// command's descendants have also been asked to exit with SIGTERM.
@@ -39,12 +40,13 @@ impl ContainerProcessHandle {
             channel: Some(channel),
             status: None,
             is_command: process.pid1 == Pid1Mode::exec,
-            // With `wait-all-children`, the first SIGTERM already reaches all processes.
+            // With `pid1mode: wait-all-children`, the first SIGTERM already reaches all processes, so the
+            // first SIGKILL can target the whole container.
             escalated: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
         }
     }
 
-    /// Creates a handle for a process that is the command itself.
+    /// Creates a handle for a command that runs without a separate init process.
     pub fn without_init(child: ChildProcess) -> ContainerProcessHandle {
         ContainerProcessHandle {
             child,
@@ -69,16 +71,16 @@ impl ContainerProcessHandle {
         self.child.pid
     }
 
-    /// Sends a signal to the container. The first SIGKILL targets the command, and the second targets the
-    /// whole container.
+    /// Sends a signal to the container. The first SIGKILL targets only the command. A second SIGKILL targets
+    /// every process in the container.
     pub fn signal(&self, signal: i32) {
         if self.child.pid == 0 {
             return;
         }
         if signal == libc::SIGKILL && !self.escalated.replace(true) {
             let result = match &self.channel {
-                // The command is PID 1 and may be a shell, which does not receive signals that it has no
-                // handler for. Send SIGTERM directly to the other processes in the container.
+                // The command is PID 1, so the kernel does not deliver signals for which it has no handler,
+                // as is typical of a shell. Send SIGTERM directly to the other processes in the container.
                 _ if self.is_command => process::kill_all_except_init(self.child.pid, libc::SIGTERM),
                 Some(channel) => channel.message(LauncherToInitMessage::Kill),
                 None => Err(io::ErrorKind::NotConnected.into()),
@@ -87,7 +89,7 @@ impl ContainerProcessHandle {
                 return;
             }
         }
-        // An error means that the process has just exited.
+        // Ignore errors from sending the signal, because they mean that the process has just exited.
         let to_group = self.is_command && signal != libc::SIGTERM && signal != libc::SIGKILL;
         let _ = if to_group {
             process::kill_group(self.child.pid, signal)
@@ -110,7 +112,8 @@ impl ContainerProcessHandle {
     }
 }
 
-/// Returns the next report from the init process without blocking. Drops the channel if it has been closed.
+/// Returns the next message from the container's init process without blocking. Drops the channel if it has
+/// been closed.
 pub fn next_report(running: Option<&mut ContainerProcessHandle>) -> Option<InitToLauncherMessage> {
     let running = running?;
     let channel = running.channel.as_ref()?;

@@ -23,12 +23,14 @@ use crate::sys::{descriptors, poll, tty};
 
 /// Number of bytes copied at a time, equal to the capacity of a pipe.
 const CHUNK_BYTES: usize = 1 << 16;
-/// Maximum number of chunks copied after the command exits, in case the services keep writing.
+/// Maximum number of chunks of service output that are copied after the command that started the services
+/// exits. The limit is needed in case the services keep writing.
 const MAX_FINAL_CHUNKS: usize = 64;
-/// Maximum time to wait for the relay to copy the remaining output.
+/// Maximum time to wait for the relay process to copy the remaining output of the background services.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A handle to the relay process. Output is forwarded until the handle is dropped.
+/// A handle to the relay process, which copies the output of background services to vagga's stdout and
+/// stderr. Output is forwarded until the handle is dropped.
 #[derive(Debug)]
 pub struct OutputRelayProcessHandle(UnixStream);
 
@@ -50,7 +52,8 @@ pub struct ForwardedOutputStream {
 }
 
 impl OutputRelayProcessHandle {
-    /// Forks the relay process. Returns its handle and the streams to give to the services.
+    /// Forks the relay process, which copies the output of background services to vagga's stdout and stderr.
+    /// Returns its handle and the streams to give to the services.
     pub fn start() -> io::Result<(OutputRelayProcessHandle, ReplacementOutputStreams)> {
         let (ours, theirs) = UnixStream::pair()?;
         let (streams, sources) = create_streams(false)?;
@@ -73,10 +76,11 @@ impl OutputRelayProcessHandle {
     }
 }
 
-/// Creates replacements for stdout and stderr, and returns their write and read ends.
+/// Creates the pipes or pseudo-terminals that services write to instead of vagga's stdout and stderr. Returns
+/// their write ends and read ends.
 ///
-/// If stdout and stderr are the same file, they share one replacement, which preserves the order of lines.
-/// Regular files are only replaced if `include_files` is true.
+/// If stdout and stderr are the same file, they share one pipe or pseudo-terminal, which preserves the order
+/// of lines. If a stream is a regular file, services write to it directly unless `include_files` is true.
 pub fn create_streams(
     include_files: bool,
 ) -> io::Result<(ReplacementOutputStreams, Vec<ForwardedOutputStream>)> {
@@ -107,8 +111,8 @@ pub fn create_streams(
     Ok((streams, sources))
 }
 
-/// Returns the read and write ends of a replacement for the stream `fd`, or `None` if the stream can be used
-/// directly.
+/// Returns the read and write ends of a pipe or pseudo-terminal that services write to instead of the stream
+/// `fd`. Returns `None` if services can write to `fd` directly.
 fn create_replacement(
     fd: BorrowedFd<'_>,
     mode: SFlag,
@@ -142,7 +146,8 @@ fn open_matching_pty(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
     Ok((pair.master.into(), pair.slave))
 }
 
-/// Copies output until all services have exited. Output is discarded after the command has exited.
+/// Copies the services' output until all services have exited. Once the command that started the services has
+/// exited, the output is discarded.
 fn run_relay(command: UnixStream, mut sources: Vec<ForwardedOutputStream>) -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;

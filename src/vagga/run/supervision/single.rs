@@ -1,4 +1,5 @@
-//! Runs a single command. Also contains the banner and cleanup code that is shared with service groups.
+//! Runs a single command. Also contains code that is shared with service groups: printing the command's
+//! `banner` message, and cleaning up after exit.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,8 @@ use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
 
-/// Runs `process` and returns its exit code. `register` is called after the start, and returns the control
-/// socket through which other terminals reach the command.
+/// Runs `process` and returns its exit code. `register` is called after the process has started. It returns
+/// the control socket through which vagga commands in other terminals, such as `_stop`, reach the command.
 pub fn run(
     mut process: VaggaProcessSpec,
     common: &CommonCommandOptions,
@@ -24,7 +25,8 @@ pub fn run(
 ) -> Result<u8, VaggaError> {
     let mut launcher = RunningCommandEventLoop::new(None, None)?;
     launcher.set_prerequisites(prerequisites.services);
-    // When joining the network of a prerequisite, do not create another one.
+    // If the command joins the network of a prerequisite service group, do not create another isolated
+    // network.
     process.isolate_network &= prerequisites.network.is_none();
     if !prerequisites.services.is_empty() {
         process.environ.bypass_proxy_for(&LOOPBACK_HOSTS);
@@ -36,7 +38,7 @@ pub fn run(
         Some(network) => spawner::start(network, &launcher, &process)?,
         None => launcher.start(&process)?,
     });
-    // Close our copy of the socket, now that the command has inherited it.
+    // Close vagga's copy of the `pass-tcp-socket` listening socket, now that the command has inherited it.
     process.socket = None;
     set_banner(&mut launcher, common);
     launcher.set_control_socket(register());
@@ -50,7 +52,7 @@ pub fn run(
     finish(&launcher, vec![process], result)
 }
 
-/// Schedules the command's banner, which is printed `banner-delay` seconds from now.
+/// Schedules the message in the command's `banner` key to be printed `banner-delay` seconds from now.
 pub fn set_banner(launcher: &mut RunningCommandEventLoop, common: &CommonCommandOptions) {
     if let Some(text) = &common.banner {
         let delay = Duration::from_secs(common.banner_delay.unwrap_or(0).into());
@@ -58,11 +60,11 @@ pub fn set_banner(launcher: &mut RunningCommandEventLoop, common: &CommonCommand
     }
 }
 
-/// Cleans up after all processes have exited. Removes transient roots, and commits initialized volumes if the
-/// command succeeded.
+/// Cleans up after all processes have exited. Removes temporary writable root file systems. If the command
+/// succeeded, marks the volumes that it has set up as initialized.
 ///
-/// A fatal signal is returned as an exit code rather than raised, so that the caller can also stop the
-/// prerequisite services.
+/// If vagga received a fatal signal, the signal is returned as an exit code and not raised again. The caller
+/// can then still stop the prerequisite services.
 pub fn finish(
     launcher: &RunningCommandEventLoop,
     processes: Vec<VaggaProcessSpec>,
@@ -70,7 +72,7 @@ pub fn finish(
 ) -> Result<u8, VaggaError> {
     let mut pending_volumes = Vec::new();
     for process in processes {
-        // Dropping the rest of `process` removes its transient root.
+        // Dropping the rest of `process` removes its temporary writable root file system.
         pending_volumes.extend(process.pending_volumes);
     }
     if let Some(signal) = launcher.fatal_signal() {

@@ -44,8 +44,8 @@ pub fn run(
     let mut processes = plan_services(context, name, &children, network.as_ref(), &args.variables)?;
     let grace = Duration::from_secs(info.kill_unresponsive_after.into());
     processes.iter_mut().for_each(|process| process.grace = grace);
-    // If services define their own networks, the group uses those instead of joining the network of its
-    // prerequisites.
+    // If services define their own networks, the service group uses those instead of joining the network of
+    // its prerequisites.
     let joined = prerequisites.network.filter(|_| network.is_none());
     let own = if isolate && joined.is_none() {
         Some(isolated_network::create()?)
@@ -75,7 +75,7 @@ pub fn run(
         }
         None => (Vec::new(), None),
     };
-    // A prerequisite group leaves the terminal to the command that depends on it.
+    // A service group that runs as a prerequisite leaves the terminal to the command that depends on it.
     let is_prerequisite = control_socket
         .as_ref()
         .is_some_and(ServiceGroupControlSocket::is_prerequisite);
@@ -101,8 +101,8 @@ pub fn run(
         let service_network = service_namespaces.get(index).and_then(Option::as_ref);
         let common = children.get(index).map(|(_, child)| &child.info().common);
         if let (None, Some(address)) = (&process.socket, common.and_then(|c| c.pass_tcp_socket.as_ref())) {
-            // The `pass-tcp-socket` socket of a service without a restart policy is closed after the first
-            // start. The user can still request a restart, so open the socket again.
+            // For a service without a restart policy, vagga closes the `pass-tcp-socket` listening socket
+            // after the first start. The user can still request a restart, so open the socket again.
             process.socket = Some(socket::listen(address)?);
         }
         let running = match service_network.or(shared) {
@@ -113,7 +113,8 @@ pub fn run(
             .get(index)
             .is_none_or(|(_, c)| c.info().restart == ServiceRestartPolicy::never);
         if never_restarts {
-            // Close our copy of the socket, now that the service has inherited it.
+            // Close vagga's copy of the `pass-tcp-socket` listening socket, now that the service has
+            // inherited it.
             process.socket = None;
         }
         running
@@ -123,7 +124,8 @@ pub fn run(
     finish(&launcher, processes, result)
 }
 
-/// Builds the process spec of each service, including its name resolution for the group's network.
+/// Builds the process spec of each service, including the `/etc/hosts` and `/etc/resolv.conf` files for the
+/// service group's network.
 fn plan_services(
     context: &InvocationWideSettings<'_>,
     name: &str,
@@ -147,7 +149,7 @@ fn plan_services(
         }
         .plan_process(&effective_config(command), &[], &fixed)?;
         process.environ.bypass_proxy_for(&no_proxy_hosts);
-        // Network isolation applies to the group as a whole, not to individual services.
+        // Network isolation applies to the service group as a whole, not to individual services.
         Ok(VaggaProcessSpec {
             isolate_network: false,
             ..process
@@ -196,8 +198,8 @@ fn build_group(
     group
 }
 
-/// Returns the supervision rules of a service. Dependencies that are not among the selected services are
-/// ignored.
+/// Returns the supervision rules of a service. Dependencies on services that are not in `children`, for
+/// example because of `--only`, are ignored.
 fn supervision_rules(
     info: &ContainerCommandConfig,
     children: &[(&str, &ServiceCommandConfig)],
@@ -233,8 +235,8 @@ pub fn select_services<'a>(
         .collect()
 }
 
-/// Returns the variables of the parsed options, followed by `VAGGA_COMMAND` (the group) and
-/// `VAGGA_SUBCOMMAND` (the service).
+/// Returns the environment variables for a service: the variables for the parsed command-line options,
+/// followed by `VAGGA_COMMAND` (the service group's name) and `VAGGA_SUBCOMMAND` (the service's name).
 fn service_variables(name: &str, child: &str, options: &[(String, String)]) -> Vec<(String, String)> {
     let mut variables = options.to_vec();
     variables.push(("VAGGA_COMMAND".into(), name.into()));

@@ -1,4 +1,5 @@
-//! Job control on the controlling terminal, used by the launcher and by each container's init process.
+//! Job control on the controlling terminal, used by the supervising vagga process and by each container's
+//! init process.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -8,8 +9,8 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use crate::sys::{poll, process, tty};
 
-/// The signals that both the launcher and a container's init process handle. Both monitor their children and
-/// forward signals from the terminal or the user.
+/// The signals that both the supervising vagga process and a container's init process handle. Both processes
+/// monitor their children and forward signals from the terminal or the user.
 pub const HANDLED_SIGNALS: [i32; 9] = [
     libc::SIGCHLD,
     libc::SIGHUP,
@@ -51,8 +52,9 @@ impl ControllingTerminal {
     /// vagga leads the foreground process group and that stdin and stdout are terminals. Returns whether
     /// these conditions are met.
     ///
-    /// A command that starts in the background is suspended on its first terminal access. It is then given
-    /// the terminal and resumed. Some programs, such as the Python REPL, cannot handle that during startup.
+    /// Otherwise the command starts in the background and is suspended on its first terminal access. vagga
+    /// then gives it the terminal and resumes it. Some programs, such as the Python REPL, cannot handle such
+    /// a suspension during startup.
     pub fn lend(&self) -> bool {
         let is_leader = i32::try_from(std::process::id()) == Ok(self.process_group);
         let interactive = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
@@ -60,16 +62,17 @@ impl ControllingTerminal {
         self.lent.get()
     }
 
-    /// Cancels the effect of `lend` if the user has suspended vagga since that call. The command then does
-    /// not start in the terminal's foreground. The init process calls this just before it starts the command.
+    /// Cancels the decision of `lend` to start the command in the terminal's foreground, if the user has
+    /// suspended vagga since that call. The container's init process calls this just before it starts the
+    /// command.
     pub fn cancel_lend_if_suspended(&self) {
         if self.lent.get() && poll::is_pending(&[libc::SIGTSTP]) {
             self.lent.set(false);
         }
     }
 
-    /// Moves the calling process's group to the terminal's foreground if `lend` has arranged that. The
-    /// command's process calls this after becoming a process group leader.
+    /// Moves the calling process's group to the terminal's foreground if an earlier call to `lend` chose to
+    /// start the command there. The command's process calls this after becoming a process group leader.
     pub fn take_lent(&self) {
         if self.lent.get() {
             self.give(tty::current_process_group());

@@ -5,21 +5,22 @@ use std::time::Duration;
 
 use crate::sys::time::MonotonicTime;
 
-/// The desired or actual state of a role on this node.
+/// The desired or actual state of a role (application) on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoleRenderedOrRemoved {
-    /// The role is rendered from the inputs that have this fingerprint.
+    /// The role (application) is rendered. The string is a digest of the variables and templates that it is
+    /// rendered from.
     Rendered(String),
     /// The role is removed from this node.
     Removed,
 }
 
-/// A failed render or removal of a role.
+/// A failure to render the templates of a role (application), or to remove the role from this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleRenderFailure {
     /// The error message for the operator.
     pub message: String,
-    /// Whether the role's commands may have run before the failure.
+    /// Whether some commands that apply the role (application) may have run before the failure.
     pub may_have_side_effects: bool,
 }
 
@@ -48,7 +49,7 @@ impl Default for RenderQueueLimits {
 /// A render that takes longer than this no longer counts against the concurrency limit.
 const SLOW_RENDER_THRESHOLD: Duration = Duration::from_secs(60);
 
-/// The render state of a role, as shown to the operator.
+/// The progress of applying a role (application) on this node, as shown to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleRenderPhase {
@@ -56,13 +57,13 @@ pub enum RoleRenderPhase {
     Waiting,
     /// The role is being rendered or removed.
     Working,
-    /// The role matches the schedule.
+    /// The role (application) is applied on this node as the schedule requires.
     Applied,
     /// The last attempt failed and will be retried.
     Failed,
 }
 
-/// The render queue's bookkeeping for one role.
+/// The state that the render queue tracks for one role (application).
 #[derive(Debug, Clone, Default)]
 pub struct RoleRenderQueueRecord {
     /// The desired state, or `None` if no schedule has arrived since the daemon started.
@@ -72,7 +73,8 @@ pub struct RoleRenderQueueRecord {
     /// Whether files or processes of the role may exist on this node.
     may_be_present: bool,
     is_forced: bool,
-    /// Whether the role belongs to a deployment and is waiting for a free render slot.
+    /// Whether the role (application) has been assigned to a batch of renders, and is waiting because of the
+    /// limit on parallel renders.
     is_queued: bool,
     not_before: MonotonicTime,
     /// The number of consecutive failures.
@@ -81,7 +83,7 @@ pub struct RoleRenderQueueRecord {
     pub error: Option<String>,
     /// The time at which the role entered its current state.
     pub since: MonotonicTime,
-    /// The ID of the last deployment that included the role.
+    /// The ID of the last deployment (batch of renders) that included this role (application).
     pub deployment: Option<String>,
 }
 
@@ -103,7 +105,8 @@ impl RoleRenderQueueRecord {
         }
     }
 
-    /// Returns whether the role has left the schedule but has not been removed from this node yet.
+    /// Returns whether the role (application) is no longer scheduled on this node, but has not been removed
+    /// from the node yet.
     pub fn is_leaving(&self) -> bool {
         self.goal == Some(RoleRenderedOrRemoved::Removed)
     }
@@ -132,7 +135,7 @@ impl RoleRenderQueueRecord {
     }
 }
 
-/// The render queue, which tracks all roles on this node.
+/// The queue that decides when each role (application) on this node is rendered or removed.
 #[derive(Debug, Clone, Default)]
 pub struct RoleRenderQueue {
     limits: RenderQueueLimits,
@@ -198,7 +201,8 @@ impl RoleRenderQueue {
             .any(|role| role.is_due(now) && !role.is_queued)
     }
 
-    /// Assigns all roles that are due to `deployment`.
+    /// Assigns all roles (applications) that are due to be rendered or removed to the batch of renders with
+    /// the ID `deployment`.
     pub fn open_deployment(&mut self, deployment: &str, now: MonotonicTime) {
         for role in self.roles.values_mut().filter(|role| role.is_due(now)) {
             role.is_queued = true;
@@ -206,7 +210,7 @@ impl RoleRenderQueue {
         }
     }
 
-    /// Returns whether `deployment` still has queued or running roles.
+    /// Returns whether the batch of renders with the ID `deployment` still has queued or running renders.
     pub fn is_open(&self, deployment: &str) -> bool {
         let mut members = self
             .roles
@@ -215,7 +219,8 @@ impl RoleRenderQueue {
         members.any(|role| role.is_queued || role.in_progress.is_some())
     }
 
-    /// Marks the next queued role as running and returns it, if a render slot is free.
+    /// Marks the next queued role (application) as running, and returns its name and target state. Returns
+    /// `None` if no role is queued or the limit on parallel renders is reached.
     pub fn start_next(&mut self, now: MonotonicTime) -> Option<(String, RoleRenderedOrRemoved)> {
         let used_slots = self.slot_expiry_times().filter(|end| now < *end).count();
         if used_slots >= self.limits.max_parallel.max(1) {

@@ -93,7 +93,8 @@ impl RenderQueueTestModel {
         }
     }
 
-    /// Lets every further render succeed, then checks that only role `a` remains and the queue is idle.
+    /// Lets every further render succeed. Then checks that the simulated node has only the role (application)
+    /// `a`, and that the queue is idle.
     fn settle(mut self) {
         self.handle(RenderQueueTestEvent::SetGoals(&[("a", "9")]));
         self.queue.force_all(self.now);

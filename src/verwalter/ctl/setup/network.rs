@@ -1,11 +1,13 @@
-//! Checks `--network` against this node's addresses, and picks the address that other nodes should join.
+//! Checks the `--network` option against this node's IP addresses, and picks the address that other nodes
+//! should use to join this node.
 
 use std::net::IpAddr;
 
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::sys::interfaces;
 
-/// Name prefixes of the bridges that container and VM managers create. Other nodes cannot reach their private addresses.
+/// Name prefixes of the bridge interfaces that container and VM managers create. Other nodes cannot reach the
+/// private addresses of these interfaces.
 const HOST_ONLY_INTERFACES: [&str; 8] = [
     "docker", "br-", "podman", "cni", "lxcbr", "lxdbr", "incusbr", "virbr",
 ];

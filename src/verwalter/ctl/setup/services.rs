@@ -1,4 +1,5 @@
-//! Prepares the files that lithos needs, starts the three systemd units and verifies that they run.
+//! Creates the files that lithos needs, starts the systemd units of cantal, lithos and verwalter, and
+//! verifies that the units are running.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -56,7 +57,8 @@ fn create_devices() -> Result<(), String> {
     }
 }
 
-/// Enables and starts the units. Returns false if the system has no systemctl.
+/// Enables and starts the systemd units of cantal, lithos and verwalter. Returns `false` if the system has no
+/// `systemctl`.
 pub fn start(options_changed: bool) -> Result<bool, String> {
     let restart = options_changed.then(|| vec!["try-restart", "cantal", "verwalter"]);
     let enable = [&["enable", "--now"][..], &UNITS].concat();

@@ -54,7 +54,8 @@ const REDACTED_MESSAGE: &str = "the details require the cluster key (for a brows
 
 /// Returns whether the route's response can contain secrets and has no redacted form.
 fn has_secrets(route: VerwalterEndpoint) -> bool {
-    // There is no wildcard arm, so that every new route has to be classified.
+    // This `match` has no wildcard arm, so that the author of a new route must decide whether its response
+    // can contain secrets.
     match route {
         VerwalterEndpoint::Backup
         | VerwalterEndpoint::ContainerLog
@@ -67,7 +68,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::SchedulerOutput
         | VerwalterEndpoint::RoleLog
         | VerwalterEndpoint::Roles => true,
-        // These routes use POST, which always requires the key.
+        // These routes use POST, and every POST request already requires the cluster key.
         VerwalterEndpoint::Action
         | VerwalterEndpoint::ForceRenderAll
         | VerwalterEndpoint::Query
@@ -76,7 +77,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::Rollback
         | VerwalterEndpoint::TryAction
         | VerwalterEndpoint::WaitAction => true,
-        // The handlers of these routes remove secrets for clients without the key.
+        // The handlers of these routes remove the secrets themselves if the client lacks the cluster key.
         VerwalterEndpoint::Graphql
         | VerwalterEndpoint::Peer
         | VerwalterEndpoint::Schedule
@@ -177,7 +178,8 @@ pub fn redacted_status(mut redacted_status: Value) -> Value {
     redacted_status
 }
 
-/// Returns the public part of `schedule` with its timestamp, hash and origin.
+/// Returns the part of `schedule` that unauthenticated clients may read, together with the schedule's
+/// timestamp, its hash and the ID of the leader that computed it.
 pub fn redacted_schedule(schedule: &ClusterSchedule) -> Value {
     let stamp = schedule.stamp();
     json!({
@@ -189,7 +191,8 @@ pub fn redacted_schedule(schedule: &ClusterSchedule) -> Value {
     })
 }
 
-/// Returns the public part of the schedule's data, without metadata.
+/// Returns the part of the schedule's data that unauthenticated clients may read, without the schedule's
+/// timestamp, hash and origin.
 pub fn redacted_data(schedule: &ClusterSchedule) -> Value {
     select_paths(schedule.data(), &PUBLIC_SCHEDULE_PATHS)
 }
@@ -214,9 +217,10 @@ fn select_paths(object: &Map<String, Value>, paths: &[&[&str]]) -> Value {
     Value::Object(selected.collect())
 }
 
-/// Returns a warning if, on this node, verwalter has the cluster key and cantal does not, or the reverse.
+/// Returns a warning if only one of the two daemons on this node, verwalter and cantal, is configured with
+/// the cluster key.
 ///
-/// An attacker could then control the cluster through whichever daemon has no key.
+/// An attacker could then control the cluster through the daemon that has no key.
 pub fn missing_key_warning(daemon: &VerwalterDaemon) -> Option<String> {
     let has_key = !daemon.options.keys.all().is_empty();
     match (has_key, daemon.network.agent_has_key()?) {

@@ -1,9 +1,9 @@
-//! Queries cantal for the charts of a role. The daemon proxies the query, because browsers may only contact
-//! the origin of the web UI.
+//! Queries the monitoring agent cantal for the charts of a role (application). The daemon proxies the query,
+//! because browsers may only contact the origin of the web UI.
 //!
-//! The daemon builds the query itself, so that a browser cannot request an expensive one. It covers the
-//! schedule's `query_metrics` rules named `ROLE.…`, and the resource usage of the lithos sandbox that is
-//! named after the role.
+//! The daemon builds the query itself, so that a browser cannot request an expensive one. The query covers
+//! the schedule's `query_metrics` rules named `ROLE.…`, and the resource usage of the role's containers (the
+//! lithos sandbox with the role's name).
 
 use std::net::SocketAddr;
 use std::time::Duration;

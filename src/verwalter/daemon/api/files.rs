@@ -1,4 +1,5 @@
-//! Implements `/v1/files`, which lists digests of this node's scheduler, template and runtime files.
+//! Implements `/v1/files`, which lists the digests of this node's scheduler code, templates and application
+//! metadata (the `runtime/` directory).
 //!
 //! All nodes should have the same files, but verwalter does not enforce this.
 
@@ -18,9 +19,10 @@ const LISTED_DIRECTORIES: [&str; 3] = ["runtime", "scheduler", "templates"];
 const MAX_FILES: usize = 5000;
 const MAX_TOTAL_BYTES: usize = 32 << 20;
 
-/// Maps the path of each file to its SHA-1 digest, or to an error message if the file is unreadable.
+/// Maps the path of each scheduler, template and metadata file under `config` to its SHA-1 digest, or to an
+/// error message if the file is unreadable.
 ///
-/// Fails if the limits are exceeded or a directory cannot be read.
+/// Fails if the files exceed the limits for hashing, or if a directory cannot be read.
 pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
     let (mut all, mut bytes) = (BTreeMap::new(), 0);
     for name in LISTED_DIRECTORIES {

@@ -12,13 +12,14 @@ use sha2::{Digest, Sha256};
 use crate::http::{HttpRequest, HttpResponse};
 use crate::sys::path::ConfinedRootDir;
 
-/// Subdirectories of a frontend whose files are served directly. All other paths return `index.html`, for
-/// client-side routing.
+/// The subdirectories of a custom web UI whose files are served as static assets. All other paths return
+/// `index.html`, for client-side routing.
 const ASSET_DIRECTORIES: [&str; 5] = ["js", "css", "fonts", "img", "files"];
 /// Maximum length of the part of an HTML page that is scanned for inline scripts.
 const MAX_SCANNED_HTML_BYTES: u64 = 4 << 20;
 
-/// Serves `/~NAME/…` and `/common/…`. Returns `None` for any other path.
+/// Serves the files of the operator's custom web UIs, at `/~NAME/…` and `/common/…`. Returns `None` for any
+/// other path.
 pub fn serve(config: &Path, request: &HttpRequest) -> Option<HttpResponse> {
     if !request.method.is_safe() {
         return None;
@@ -42,7 +43,7 @@ pub fn serve(config: &Path, request: &HttpRequest) -> Option<HttpResponse> {
     })
 }
 
-/// Serves the `index.html` of the frontend `name`.
+/// Serves the `index.html` of the operator's custom web UI called `name`.
 pub fn index(config: &Path, name: &str) -> HttpResponse {
     serve_file(config, name, "index.html")
 }

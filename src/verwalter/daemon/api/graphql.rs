@@ -23,7 +23,7 @@ pub static SCHEMA: LazyLock<GraphqlSchema> =
 /// Interval between checks for changes while a client has a subscription.
 const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The name of the default frontend in older verwalter versions.
+/// The name of the default web UI in older verwalter versions.
 const LEGACY_DEFAULT_FRONTEND: &str = "common";
 
 /// A snapshot of the daemon's state from which GraphQL queries are resolved.
@@ -126,7 +126,7 @@ fn peers_with_errors(peers: Value) -> Vec<Value> {
     failing
 }
 
-/// Returns the snapshot that all subscribers share.
+/// Returns the snapshot of the daemon's state that is sent to all GraphQL subscribers.
 ///
 /// Browsers cannot authenticate a WebSocket, so the snapshot excludes secrets if the cluster has a key.
 fn subscriber_snapshot(daemon: &VerwalterDaemon, now: ClockReading) -> GraphqlStatusSnapshot {

@@ -241,8 +241,8 @@ fn log_source(stream: &str) -> Result<RequestedLogStream<'static>, HttpResponse>
     }
 }
 
-/// Serves the operator's custom web UI. With `--default-frontend`, it also handles `/` and unknown paths
-/// outside `/v1/`.
+/// Serves the operator's custom web UI. If the daemon runs with `--default-frontend`, the custom UI is also
+/// served for `/` and for unknown paths outside `/v1/`.
 fn custom_frontend(daemon: &VerwalterDaemon, request: &HttpRequest, has_route: bool) -> Option<HttpResponse> {
     let config = &daemon.options.config;
     let is_unrouted = request.path == "/" || !has_route && !request.path.starts_with("/v1/");
@@ -251,8 +251,8 @@ fn custom_frontend(daemon: &VerwalterDaemon, request: &HttpRequest, has_route: b
     frontend::serve(config, request).or_else(|| Some(frontend::index(config, default_frontend?)))
 }
 
-/// Returns the JSON value for a route that simply returns data, which the caller can convert to any output
-/// format. Returns `None` for all other routes.
+/// Returns the response as a JSON value if `route` only returns data. The caller can convert the value to any
+/// output format. Returns `None` for all other routes.
 fn route_value(
     daemon: &VerwalterDaemon,
     route: VerwalterEndpoint,
@@ -448,7 +448,8 @@ fn serve_log(
     })
 }
 
-/// Serves the stderr log of a role's containers from lithos's default log directory.
+/// Serves the stderr log of the containers of `role` (an application), from the default log directory of
+/// lithos.
 fn serve_container_log(role: &str) -> Result<HttpResponse, HttpResponse> {
     let file =
         ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR).and_then(|root| root.open_read(format!("{role}.log")));

@@ -86,8 +86,8 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     })
 }
 
-/// Returns the warnings for `/v1/status`, by subject. A warning describes a limitation or risk that does not
-/// stop the node from working.
+/// Returns the warnings for `/v1/status`, indexed by topic. A warning describes a limitation or risk that
+/// does not stop the node from working.
 fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
     let all = [
         ("cluster-key", access::missing_key_warning(daemon)),
@@ -103,11 +103,11 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         .collect()
 }
 
-/// Returns a warning that names the roles whose rollout state in the schedule cannot be decoded. A deployment
-/// cannot follow the progress of such a role.
+/// Returns a warning that names the roles (applications) whose rollout state in the schedule cannot be
+/// decoded. The `deploy` command cannot follow the progress of such a role.
 ///
-/// The warning omits the decoding errors. They quote the schedule, and clients without the cluster key can
-/// read warnings.
+/// The warning omits the decoding errors, because they quote the schedule and clients without the cluster key
+/// can read warnings.
 fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
     let invalid = RoleRolloutProgress::all(schedule.data()).filter(|(_, state)| state.is_err());
@@ -121,15 +121,16 @@ fn invalid_rollout_states(daemon: &VerwalterDaemon) -> Option<String> {
     ))
 }
 
-/// Returns one error, with its subject, for each zone other than this node's zone in which every node is
-/// unreachable. The likely cause is a failed network link to that zone, and not a failure of every node.
+/// Returns an error for each remote availability zone in which every node is unreachable. Each error is a
+/// pair of a key and a message. The likely cause is a failed network link to that zone, and not a failure of
+/// every node.
 fn unreachable_zones(daemon: &VerwalterDaemon, now: ClockReading) -> Vec<(String, String)> {
     let network = &daemon.network;
     let unreachable = daemon.instances.unreachable_nodes(network, now.monotonic);
     let mut zones: BTreeMap<String, Vec<bool>> = BTreeMap::new();
     for (id, peer) in network.peers().iter().filter(|_| !unreachable.is_empty()) {
-        // Prefer the zone that image distribution has received. Election packets also carry the zone, but a
-        // follower may never have received one from another follower.
+        // Look up the peer's availability zone in the data of the image distribution process first. Election
+        // packets also carry the zone, but a follower may never have received a packet from another follower.
         let zone = daemon
             .distribution
             .zone(&peer.hostname)

@@ -1,4 +1,5 @@
-//! Watches the scheduler and the roles after a configuration is installed, for `verwalter_ctl deploy --configuration`.
+//! Checks whether the scheduler and the roles (applications) still work after a new configuration is
+//! installed. `verwalter_ctl deploy --configuration` reports the result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,14 +21,16 @@ const REPORT_PERIOD: Duration = Duration::from_secs(300);
 /// single failure is normal if the new schedule reaches a node before the new files do.
 const FAILURES_TO_REPORT: u32 = 2;
 
-/// Tracks the effects of the configuration that this node installed most recently.
+/// Tracks whether the scheduler and the roles (applications) work with the configuration that this node
+/// installed most recently.
 pub struct ConfigActivationTracker {
     pub version: String,
     installed_at: MonotonicTime,
     /// Roles that were already failing for other reasons when the configuration was installed.
     already_failing: BTreeSet<String>,
-    /// Roles that started to fail because of this or an earlier configuration. A repeated deployment must
-    /// still report them as failures, and not as warnings about roles that were already failing.
+    /// The roles (applications) that started to fail because of this or an earlier configuration. If the
+    /// operator deploys a configuration again, these roles must still be reported as failures. They must not
+    /// be downgraded to warnings about pre-existing problems.
     broken_roles: BTreeSet<String>,
 }
 
@@ -61,7 +64,9 @@ impl ConfigActivationTracker {
         now < self.installed_at + FIRST_REPORT_DELAY
     }
 
-    /// Reports the current effects of the configuration. Returns `None` outside of the reporting period.
+    /// Reports whether the scheduler and the roles (applications) work with the newly installed
+    /// configuration. Returns `None` if the installation is too recent to judge, or older than
+    /// `REPORT_PERIOD_MS`.
     pub fn report(
         &mut self,
         network: &ClusterProtocolDriver,

@@ -1,4 +1,5 @@
-//! Applies the most recently confirmed schedule on this node: saves it to disk and renders its roles.
+//! Applies the latest schedule from the cluster leader on this node: saves the schedule to disk and renders
+//! the templates of its roles (applications).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,15 +35,17 @@ pub struct ActiveScheduleManager {
     dry_run: bool,
     /// Hash of the active schedule.
     hash: Option<String>,
-    /// A new schedule and its scheduler log, which are applied in the next iteration of the event loop. The
-    /// work is split because parsing and saving several megabytes in one iteration would delay a heartbeat.
+    /// A new schedule and the scheduler's log output, which are applied in the next iteration of the event
+    /// loop. The schedule is not applied at once, because parsing and saving several megabytes in one
+    /// iteration would delay an election heartbeat.
     pending: Option<(Rc<ClusterSchedule>, Option<String>)>,
     /// Whether the daemon has learned which images are complete on this node. No new schedule is applied
     /// until then.
     has_image_status: bool,
     unsaved: Option<UnsavedSchedule>,
     query_module: WasmQueryModule,
-    /// The result of `query.wasm` for the active schedule. `None` if there is no query module.
+    /// The roles (applications) that the operator's `query.wasm` module has derived from the active schedule,
+    /// or its error. `None` if there is no such module.
     query_result: Option<Result<WasmQueryAssignedRoles, String>>,
     /// Time at which a failed `query.wasm` is retried.
     query_retry_at: Option<MonotonicTime>,
@@ -146,7 +149,8 @@ impl ActiveScheduleManager {
         self.query_module.start_query(client, schedule, path, body, now)
     }
 
-    /// Applies the roles that `query.wasm` returned. After an error, nothing is rendered for the schedule.
+    /// Applies the roles (applications) that the operator's `query.wasm` module has derived from `schedule`.
+    /// If the module has failed, nothing is rendered for this schedule.
     fn handle_query_result(
         &mut self,
         schedule: Rc<ClusterSchedule>,
@@ -223,8 +227,9 @@ impl ActiveScheduleManager {
         );
     }
 
-    /// Returns two maps from role name to variables. The first has the variables that the schedule assigns to
-    /// this node. The second has the variables in use, which are older while a role waits for its image.
+    /// Returns two maps from the name of a role (application) to its template variables. The first map has
+    /// the variables that the schedule assigns to this node. The second map has the variables in use, which
+    /// are the previous ones while a role waits for its image to arrive.
     pub fn variables(&self) -> Option<[&BTreeMap<String, RoleTemplateVariables>; 2]> {
         self.apply.roles()
     }
@@ -247,7 +252,9 @@ impl ActiveScheduleManager {
         self.apply.restore_previous(role, now)
     }
 
-    /// Advances saving, role queries and rendering. Returns the responses to requests from `submit_query`.
+    /// Performs the pending work of one event loop iteration: saves the schedule, polls `query.wasm` and
+    /// advances template rendering. Returns the responses to the HTTP requests that were passed to
+    /// `submit_query`.
     pub fn turn(&mut self, now: MonotonicTime) -> Vec<(HttpConnectionId, HttpResponse)> {
         if let Some((schedule, scheduler_log)) = self.pending.take_if(|_| self.has_image_status) {
             self.start_applying(&schedule, scheduler_log, now);
@@ -337,8 +344,8 @@ impl ActiveScheduleManager {
             && self.query_retry_at.is_none()
     }
 
-    /// Returns the hash of the schedule that the current role statuses refer to. Returns `None` while a new
-    /// schedule or new templates are being read.
+    /// Returns the hash of the schedule that the statuses of this node's roles (applications) refer to.
+    /// Returns `None` while a new schedule or new templates are being read.
     pub fn current_schedule(&self) -> Option<&str> {
         let is_reading = self.pending.is_some()
             || self.query_module.is_finding_roles()

@@ -1,7 +1,7 @@
-//! Supervises the image distribution process and exchanges state with it.
+//! Supervises the image distribution process, a child process that transfers images between nodes.
 //!
-//! The process runs while `accept.yaml` exists, and exits with the daemon. The daemon sends it the list of
-//! peers and the state of this node's roles.
+//! The process runs while `accept.yaml` (the rules for accepting deployments) exists, and exits with the
+//! daemon. The daemon sends the process the list of peers and the state of this node's roles (applications).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -56,15 +56,17 @@ pub struct ImageDistributionSupervisor {
     poller: EpollPoller,
     token: u64,
     process: Option<ImageDistributionChildProcess>,
-    /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
+    /// A hash of the change times of `accept.yaml`, the deploy key files and lithos' sandbox files. It is
+    /// used to detect changes to these files.
     files_revision: u64,
     last_inputs: DaemonToDistributionUpdate,
     next_update_at: MonotonicTime,
-    /// Whether the distribution process may not have received the latest state yet.
+    /// Whether the daemon may have newer cluster state than it last sent to the image distribution process.
     update_pending: bool,
     report: ImageDistributionReport,
     configuration: Option<ConfigActivationTracker>,
-    /// The reason why the distribution process is not running although `accept.yaml` exists.
+    /// The reason why the image distribution process is not running although its configuration file
+    /// `accept.yaml` exists.
     error: Option<String>,
     start_at: MonotonicTime,
     failures: u32,
@@ -80,7 +82,8 @@ struct ImageDistributionChildProcess {
 
 impl Drop for ImageDistributionChildProcess {
     fn drop(&mut self) {
-        // SIGKILL is safe, because the next process verifies all partially written data before using it.
+        // Killing the image distribution process with SIGKILL is safe, because its successor verifies all
+        // partially written data before using it.
         let _ = self.child.signal(libc::SIGKILL);
         let _ = wait(Some(self.child.pid), ChildWaitOptions::default());
     }
@@ -105,8 +108,8 @@ impl ImageDistributionSupervisor {
         }
     }
 
-    /// Starts the distribution process if `accept.yaml` exists, and stops it otherwise. Also detects changes
-    /// to the deployment rules. Must be called periodically.
+    /// Starts the image distribution process if its configuration file `accept.yaml` exists, and stops the
+    /// process otherwise. Also detects changes to the deployment rules. Must be called periodically.
     pub fn check_config(&mut self, options: &VerwalterDaemonOptions, now: MonotonicTime) {
         if options.dry_run || !options.config.join(ACCEPT_FILE).exists() {
             (self.process, self.error, self.files_revision) = (None, None, 0);
@@ -164,9 +167,11 @@ impl ImageDistributionSupervisor {
         Ok(())
     }
 
-    /// Reads the process's latest report and sends it the current state.
+    /// Reads the latest report from the image distribution process, and sends the process the current cluster
+    /// state.
     ///
-    /// Returns `true` if the releases or the set of complete images on any node have changed.
+    /// Returns `true` if the deployed releases have changed, or if the set of complete images on any node has
+    /// changed.
     pub fn turn(
         &mut self,
         (network, active_schedule, instances, scheduling): (
@@ -254,8 +259,8 @@ impl ImageDistributionSupervisor {
         &self.report.images
     }
 
-    /// Returns the response for `/v1/images`: the nodes that have each image, its origin and the reason why
-    /// this node retains it.
+    /// Returns the response for `/v1/images`. For each image, the response lists the nodes that have it, the
+    /// release that it came from, and the reason why this node retains it.
     pub fn images_json(&self) -> Value {
         let entries = self.report.notes.iter().map(|(name, details)| {
             let nodes = self.report.images.get(name);
@@ -276,12 +281,14 @@ impl ImageDistributionSupervisor {
         (!self.process.as_ref().is_some_and(awaits_report)).then_some(&self.report.images)
     }
 
-    /// Returns the variables of the releases that some node can run, indexed by application and version.
+    /// Returns the template variables of each deployed release that at least one node can run, indexed by
+    /// application and version.
     pub fn versions(&self) -> &BTreeMap<String, Map<String, Value>> {
         &self.report.versions
     }
 
-    /// Returns the deployment order, signer type and persistent volumes of the deployed releases.
+    /// Returns metadata of the deployed releases: the order in which they were deployed, whether an owner key
+    /// or a deploy key signed them, and their persistent volumes.
     pub fn deployments(&self) -> &DeployedReleaseCatalog {
         &self.report.deployments
     }
@@ -309,8 +316,8 @@ impl ImageDistributionSupervisor {
             ))
     }
 
-    /// Returns a warning if some variables of a release are not passed to the scheduler, because a deploy key
-    /// may not set them.
+    /// Returns a warning if variables of a release are withheld from the scheduler. This happens if the
+    /// release was signed with a deploy key and sets variables that only an owner key may set.
     pub fn release_warning(&self) -> Option<String> {
         let releases = &self.report.restricted_releases;
         (!releases.is_empty()).then(|| releases.join("; "))
@@ -389,7 +396,8 @@ fn collect_inputs(
             .collect(),
         needed_images: needed,
         roles,
-        // Skip rollout states that cannot be decoded. `/v1/status` has a warning for each of them.
+        // Skip each role (application) whose rollout state in the schedule cannot be decoded. `/v1/status`
+        // shows a warning for these roles.
         rollouts: rollouts
             .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
             .collect(),
@@ -402,7 +410,8 @@ fn collect_inputs(
     }
 }
 
-/// Derives the health of a role from its render state and its instances.
+/// Derives the health of a role (application) on this node from the result of rendering its templates and
+/// from the status of its instances.
 fn role_state(
     role: &str,
     rendering: RenderState,
@@ -463,7 +472,8 @@ fn complete_images(report: &ImageDistributionReport) -> BTreeSet<(&String, &Stri
     complete.map(|(image, (node, _))| (image, node)).collect()
 }
 
-/// Returns a value that changes whenever `accept.yaml`, a deploy key or a sandbox file is modified.
+/// Returns a value that changes whenever `accept.yaml`, a deploy key file or one of lithos' sandbox files is
+/// modified.
 fn config_fingerprint(config: &Path) -> u64 {
     let paths = [
         config.join(ACCEPT_FILE),

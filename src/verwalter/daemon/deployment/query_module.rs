@@ -1,5 +1,5 @@
-//! Runs the operator's optional `query.wasm` module, which selects this node's roles from a schedule and
-//! serves requests from custom web UIs.
+//! Runs the operator's optional `query.wasm` module. The module selects this node's roles (applications) from
+//! a schedule, and serves requests from custom web UIs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::verwalter::scheduler::SchedulerResourceLimits;
 /// Maximum number of concurrent queries. Each query runs in its own process.
 const MAX_CONCURRENT_QUERIES: usize = 4;
 
-/// The roles that `query.wasm` assigns to this node.
+/// The roles (applications) that the operator's `query.wasm` module assigns to this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WasmQueryAssignedRoles {
     /// The roles to render on this node, with their template variables.
@@ -31,7 +31,8 @@ pub struct WasmQueryAssignedRoles {
 /// The reason for which a query was started.
 #[derive(Debug)]
 enum WasmQueryPurpose {
-    /// Finds the roles in a schedule that is about to be applied. The string is the scheduler's output.
+    /// The query finds this node's roles (applications) in a schedule that is about to be applied. The string
+    /// is the scheduler's log output.
     Schedule(Rc<ClusterSchedule>, Option<String>),
     /// Serves the request of a waiting HTTP client.
     Client(HttpConnectionId),
@@ -40,8 +41,8 @@ enum WasmQueryPurpose {
 /// The result of a finished call into `query.wasm`.
 #[derive(Debug)]
 pub enum WasmQueryResult {
-    /// A schedule, the scheduler's output, and either this node's roles or the reason why they could not be
-    /// determined.
+    /// The result of a query for this node's roles (applications). The fields are the schedule, the
+    /// scheduler's log output, and the roles or the query's error.
     Roles(
         Rc<ClusterSchedule>,
         Option<String>,

@@ -1,4 +1,5 @@
-//! Publishes this daemon's metrics for cantal, in metric files at `CANTAL_PATH` if that variable is set.
+//! Publishes this daemon's own metrics for the monitoring agent cantal. The metrics are written to files at
+//! the path in the environment variable `CANTAL_PATH`, if that variable is set.
 
 use std::path::Path;
 
@@ -13,7 +14,8 @@ const TOTAL_FAILURES_INDEX: usize = 2;
 const CURRENT_ERRORS_INDEX: usize = 3;
 const CURRENT_FAILURES_INDEX: usize = 4;
 const PEERS_INDEX: usize = 5;
-/// Number of numeric metrics. The state metrics are stored after them.
+/// Number of numeric metrics in the daemon's metric files. The text-valued (state) metrics are stored after
+/// the numeric ones.
 const NUMERIC_METRIC_COUNT: usize = 6;
 const STATES: [&str; 3] = [
     schedule::STATE_METRIC,
@@ -25,7 +27,7 @@ const STATES: [&str; 3] = [
 #[derive(Debug)]
 pub struct VerwalterDaemonMetrics {
     writer: Option<MetricsWriter>,
-    /// The last published text of each state metric, in the order of [`STATES`].
+    /// The last published value of each text-valued (state) metric, in the order of [`STATES`].
     states: [Option<String>; STATES.len()],
 }
 
@@ -100,8 +102,9 @@ impl VerwalterDaemonMetrics {
         self.add(ACTIONS_INDEX, 1);
     }
 
-    /// Publishes the current numbers of daemon errors, failed roles and peers. If the number of errors or of
-    /// failed roles has grown, the increase is also added to the corresponding cumulative counter.
+    /// Publishes the current numbers of daemon errors, failed roles (applications) and peers as metrics. If
+    /// the number of errors or of failed roles has grown, the increase is also added to the corresponding
+    /// cumulative counter.
     pub fn set_counts(&self, errors: usize, failing: usize, peers: usize) {
         for (current, total, count) in [
             (CURRENT_ERRORS_INDEX, TOTAL_ERRORS_INDEX, errors),

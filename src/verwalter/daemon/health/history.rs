@@ -23,7 +23,8 @@ struct RecordedClusterProblem {
     summary: String,
 }
 
-/// The cluster event log, and the last observed state against which changes are detected.
+/// Records cluster events in the event log. The recorder detects events by comparing the current cluster
+/// state with the last state that it observed.
 pub struct ClusterEventRecorder {
     events: ClusterEventLog,
     leader: Option<String>,
@@ -53,7 +54,8 @@ impl ClusterEventRecorder {
         self.events.all()
     }
 
-    /// Records an event. A write error is logged only when it differs from the previous one.
+    /// Appends an event to the event log. If the write fails, the error is logged, unless it repeats the
+    /// previous write error.
     pub fn add(&mut self, time: UnixTime, text: &str) {
         let error = self.events.add(time, text).err();
         if let Some(reason) = error.as_ref().filter(|_| error != self.error) {
@@ -62,7 +64,8 @@ impl ClusterEventRecorder {
         self.error = error;
     }
 
-    /// Records the changes since the last call. `hostname` is the name of this node.
+    /// Records an event for each change of the cluster state since the last call. `hostname` is the name of
+    /// this node.
     pub fn turn(
         &mut self,
         hostname: &str,
@@ -145,8 +148,8 @@ impl ClusterEventRecorder {
             .iter()
             .filter(|(subject, _)| !current.contains_key(*subject))
         {
-            // Do not record a recovery if the node is unreachable or was removed, because the state of its
-            // services is unknown.
+            // A problem has disappeared. Do not record it as resolved if its node is unreachable or was
+            // removed, because the state of that node's services is unknown.
             let is_unreachable = current
                 .get(&problem.node)
                 .is_some_and(|problem| problem.kind == ClusterProblemKind::Unreachable);

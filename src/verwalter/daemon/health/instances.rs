@@ -37,7 +37,7 @@ const PUBLISH_DELAY_PER_NODE: Duration = Duration::from_millis(5);
 const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Maximum size of one node's health report.
 const MAX_REPORT_BYTES: usize = 1 << 20;
-/// Maximum number of problems in a report. Further problems are omitted.
+/// Maximum number of problems in a node's health report. Further problems are omitted.
 const MAX_REPORTED_PROBLEMS: usize = 100;
 /// Timeout for fetching a peer's health report.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,41 +58,43 @@ pub struct InstanceHealthTracker {
     local_services: InstancesByRole,
     next_scan_at: MonotonicTime,
     was_applied: bool,
-    /// The roles on this node that have failed or are not applied yet.
+    /// The roles (applications) on this node that have failed to apply or are not applied yet.
     role_progress: RoleApplyProgress,
     /// The time at which this node last had its whole schedule applied.
     last_settled_at: MonotonicTime,
-    /// The failed and unapplied roles at the time of the last scan of the instances. Both are published
-    /// together. A role therefore never appears as applied while the report still lists the instances of its
-    /// previous version.
+    /// The roles (applications) that were failed or unapplied when the local instances were last scanned.
+    /// These roles and the scan result are published together in the health report. A role therefore never
+    /// appears as applied while the report still lists the instances of its previous version.
     published_progress: RoleApplyProgress,
-    /// Whether the failed or unapplied roles of any node have changed since the scheduler was last notified.
+    /// Whether the set of failed or unapplied roles (applications) on any node has changed since the
+    /// scheduler was last notified.
     has_role_changes: bool,
     /// The latest report from each peer, with its digest.
     peer_reports: BTreeMap<MachineId, (u64, NodeHealthReport)>,
     /// Peers that have a new report, with the time of the next fetch attempt.
     pending_fetches: BTreeMap<MachineId, MonotonicTime>,
-    /// Whether this node is the leader, and the leader's ID. The leader uses the reports of all nodes, and a
-    /// follower uses only the leader's report.
+    /// Whether this node is the leader, and the leader's machine ID. The leader uses the health reports of
+    /// all nodes, and a follower uses only the leader's report.
     election_role: (bool, Option<MachineId>),
     /// Time at which `election_role` last changed.
     role_changed_at: MonotonicTime,
     unreachable_ids: BTreeSet<MachineId>,
     /// Whether this node has errors other than instance failures.
     has_errors: bool,
-    /// Nodes with errors other than instance failures, such as a failed role. Only the leader fills this set.
+    /// The nodes that have errors other than instance failures, such as a role (application) that failed to
+    /// apply. Only the leader fills this set.
     nodes_with_errors: BTreeSet<String>,
-    /// One problem for each machine ID that two nodes share. This node detects them from the election packets
-    /// that it receives.
+    /// One problem for each machine ID that two nodes share. This node detects duplicate IDs in the election
+    /// packets that it receives.
     duplicate_ids: Vec<ClusterProblem>,
     /// A description of the instances that run on this node although they are not scheduled here, and the
     /// time at which they were first seen.
     unscheduled: Option<(String, MonotonicTime)>,
     cluster_problems: Vec<ClusterProblem>,
-    /// The digest and the serialized form of the report that peers fetch.
+    /// The digest and the serialized form of this node's health report, which peers fetch.
     published_report: (u64, CachedHttpBody),
     next_publish_at: MonotonicTime,
-    /// Whether the report must be rebuilt and published.
+    /// Whether this node's health report must be rebuilt and published.
     update_pending: bool,
 }
 
@@ -132,9 +134,9 @@ impl InstanceHealthTracker {
         all.fold(self.next_scan_at, MonotonicTime::min)
     }
 
-    /// Returns whether this node may report its schedule as applied. This requires `is_applied`, and a scan
-    /// of the instances after the schedule was applied. Peers then never combine the new schedule with
-    /// outdated instance states.
+    /// Returns whether this node may tell its peers that it has applied its schedule. The caller must have
+    /// applied the schedule (`is_applied`), and the local instances must have been scanned since then. The
+    /// scan ensures that peers never combine the new schedule with outdated instance states.
     pub fn are_settled(&mut self, is_applied: bool, now: ClockReading) -> bool {
         if is_applied && !self.was_applied {
             self.next_scan_at = now.monotonic;
@@ -143,8 +145,9 @@ impl InstanceHealthTracker {
         is_applied && self.next_scan_at > now.monotonic
     }
 
-    /// Records which roles on this node have failed or are not applied yet. If that differs from the
-    /// published report, requests an immediate scan of the instances, which publishes a new report.
+    /// Records which roles (applications) on this node have failed or are not applied yet. If `progress`
+    /// differs from the published health report, requests an immediate scan of the local instances. The scan
+    /// publishes a new report.
     pub fn set_role_progress(&mut self, mut progress: RoleApplyProgress, now: ClockReading) {
         if self.was_applied {
             self.last_settled_at = now.monotonic;
@@ -164,7 +167,7 @@ impl InstanceHealthTracker {
         std::mem::take(&mut self.has_role_changes)
     }
 
-    /// Returns the health of each role on a peer, or on this node if `id` is `None`.
+    /// Returns the health of each role (application) on the peer `id`, or on this node if `id` is `None`.
     pub fn role_health(&self, id: Option<MachineId>, newest_schedule: Option<&str>) -> NodeRoleHealthFields {
         let Some(id) = id else {
             return NodeRoleHealthFields::new(
@@ -186,13 +189,13 @@ impl InstanceHealthTracker {
         }
     }
 
-    /// Records whether this node has errors other than instance failures. A leader includes this in its
-    /// report.
+    /// Records whether this node has errors other than instance failures. If this node is the leader, its
+    /// health report includes this flag.
     pub fn set_has_errors(&mut self, has_errors: bool) {
         self.has_errors = has_errors;
     }
 
-    /// Returns whether this node has the latest report of the peer `id`.
+    /// Returns whether this node has fetched the latest health report of the peer `id`.
     pub fn is_up_to_date(&self, id: MachineId, network: &ClusterProtocolDriver) -> bool {
         let fetched_digest = self.peer_reports.get(&id).map(|(digest, _)| digest);
         network
@@ -201,8 +204,8 @@ impl InstanceHealthTracker {
             .is_none_or(|digest| fetched_digest == Some(digest))
     }
 
-    /// Scans the local instances and publishes the report when due. Returns the `/v1/instances` requests to
-    /// send.
+    /// Scans the local service instances and publishes this node's health report, if these tasks are due.
+    /// Returns the `/v1/instances` requests that the caller must send to fetch the reports of peers.
     pub fn turn(
         &mut self,
         network: &mut ClusterProtocolDriver,
@@ -288,7 +291,7 @@ impl InstanceHealthTracker {
         others.filter_map(name_if_failing).chain(local_node).collect()
     }
 
-    /// Collects the current problems and rebuilds the report that peers fetch.
+    /// Collects the current problems and rebuilds this node's health report, which peers fetch.
     fn publish_report(&mut self, network: &ClusterProtocolDriver, now: ClockReading) {
         let members = network.election().members();
         self.update_pending = false;
@@ -352,9 +355,9 @@ impl InstanceHealthTracker {
                     .peer_reports
                     .get(&leader)
                     .map(|(_, report)| report.problems.iter());
-                // Ignore the leader's entries about this node's instances, because the local data is more
-                // current. Keep entries which state that this node is unreachable or has a duplicate ID,
-                // because this node cannot detect those problems itself.
+                // From the problems that the leader has reported, drop the ones about this node's instances,
+                // because the local data is more current. Keep reports that this node is unreachable or has a
+                // duplicate machine ID, because this node cannot detect those problems itself.
                 let others = reported.into_iter().flatten().filter(|problem| {
                     problem.node != self.hostname
                         || matches!(
@@ -368,7 +371,8 @@ impl InstanceHealthTracker {
         }
         all.sort();
         all.dedup();
-        // Sort node-level problems first, so that they survive the truncation.
+        // Sort the problems that concern a whole node first, so that they are kept when the list is
+        // truncated.
         all.sort_by_key(|problem| !problem.role.is_empty());
         all.truncate(MAX_REPORTED_PROBLEMS);
         all
@@ -401,7 +405,7 @@ impl InstanceHealthTracker {
         due.filter_map(start_fetch).take(MAX_FETCHES_PER_TURN).collect()
     }
 
-    /// Handles the result of fetching the report of the peer `id`.
+    /// Handles the result of fetching the health report of the peer `id`.
     pub fn handle_response(
         &mut self,
         id: MachineId,
@@ -432,8 +436,8 @@ impl InstanceHealthTracker {
         }
     }
 
-    /// Returns an error message if instances that are not scheduled on this node are still running after the
-    /// grace period.
+    /// Returns an error message if instances are still running on this node although they are no longer
+    /// scheduled here, and their grace period for stopping has expired.
     pub fn unscheduled_error(&self, now: MonotonicTime) -> Option<String> {
         let (text, _) = self
             .unscheduled
@@ -450,13 +454,13 @@ impl InstanceHealthTracker {
         self.lithos.is_legacy().then(|| reason.into())
     }
 
-    /// Returns the digest of the current report. Election packets carry it, so that peers can detect a new
-    /// report.
+    /// Returns the digest of this node's current health report. Election packets carry the digest, so that
+    /// peers can detect a new report.
     pub fn report_digest(&self) -> u64 {
         self.published_report.0
     }
 
-    /// Returns the serialized report that peers fetch.
+    /// Returns this node's serialized health report, which peers fetch.
     pub fn report_response(&self) -> &CachedHttpBody {
         &self.published_report.1
     }
@@ -500,13 +504,13 @@ impl InstanceHealthTracker {
         }
     }
 
-    /// Returns the number of unhealthy daemons on this node.
+    /// Returns the number of services (daemons) on this node that have unhealthy instances.
     pub fn local_problem_count(&self) -> usize {
         instances::instance_problems(&self.hostname, &self.local_services).count()
     }
 
-    /// Returns the scheduler's instance counts for the peer `id`, or for this node if `id` is `None`. Returns
-    /// `None` if no instances are known.
+    /// Returns the numbers of total, ready and crashing instances on a node, for the scheduler's input. The
+    /// node is the peer `id`, or this node if `id` is `None`. Returns `None` if no instances are known.
     pub fn counts(&self, id: Option<MachineId>) -> Option<Value> {
         let services = match id {
             None => &self.local_services,
@@ -516,8 +520,8 @@ impl InstanceHealthTracker {
     }
 }
 
-/// Describes a node that the leader cannot reach. If a reachable node has the same name, the node was
-/// reinstalled with a new machine ID.
+/// Builds the problem report for `node`, which the leader cannot reach. If `reachable_names` contains the
+/// same name, the report states that the node has a new machine ID, as happens after a reinstallation.
 fn unreachable_problem(node: &str, reachable_names: &BTreeSet<&str>) -> ClusterProblem {
     let (kind, text) = if reachable_names.contains(node) {
         (ClusterProblemKind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
@@ -551,7 +555,8 @@ fn report_request(address: SocketAddr) -> OutgoingHttpRequest {
         .timeout(FETCH_TIMEOUT)
 }
 
-/// Returns the first 64 bits of the hash of `text`. Never returns 0, which means that there is no report.
+/// Returns the first 64 bits of the hash of `text`. Never returns 0, because election packets use 0 to
+/// indicate that a node has no health report.
 fn short_digest(text: &[u8]) -> u64 {
     let hash = canonical::hash(&String::from_utf8_lossy(text));
     let digits = hash.get(..16).unwrap_or_default();

@@ -5,10 +5,11 @@ use serde_json::{Map, Value};
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::InstancesByRole;
 
-/// Returns the roles for which the schedule assigns instances to `node`, but for which lithos reports none.
+/// Returns the roles (applications) for which the schedule assigns instances to `node`, but for which lithos
+/// reports none.
 ///
-/// A role's templates may start it without lithos. Only roles that have a lithos sandbox, according to
-/// `has_sandbox`, are therefore checked.
+/// A role can also be started without lithos. This function therefore checks only the roles that have a
+/// lithos sandbox file, as reported by `has_sandbox`.
 pub fn roles<'a>(
     schedule: &'a Map<String, Value>,
     node: &str,

@@ -1,4 +1,4 @@
-//! Diagnoses why this node has no leader while other nodes have one.
+//! Diagnoses why this node sees no cluster leader while other nodes do.
 //!
 //! Election packets do not reveal the reason. This node therefore fetches `/v1/status` from the peers whose
 //! packets do not arrive. The responses are not authenticated, which is acceptable because they only affect a
@@ -39,7 +39,8 @@ struct IsolationProbeResponse {
 }
 
 impl NodeIsolationProbe {
-    /// Returns the next status request and its destination, if a probe is due.
+    /// Returns the next `/v1/status` request that diagnoses why this node is isolated, with the address of
+    /// the peer to send it to. Returns `None` if no request is due.
     pub fn next_request(
         &mut self,
         network: &ClusterProtocolDriver,

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::sys::fs::replace;
 use crate::verwalter::election::PersistedElectionVote;
 
-/// The file that stores this node's last election vote, and any vote that could not be written to it.
+/// Manages the file that stores this node's last election vote. If a write fails, the vote is kept in memory
+/// for a retry.
 #[derive(Debug)]
 pub struct ElectionVoteFile {
     file: PathBuf,
@@ -40,7 +41,7 @@ impl ElectionVoteFile {
         }
     }
 
-    /// Writes `vote` durably. On failure, `error` returns the reason afterwards.
+    /// Writes `vote` to disk durably. If the write fails, the `error` method returns the reason.
     pub fn store(&mut self, vote: PersistedElectionVote) {
         let describe_error = |e| {
             format!(
@@ -51,8 +52,8 @@ impl ElectionVoteFile {
         self.unsaved = self.write(vote).err().map(|e| (vote, describe_error(e)));
     }
 
-    /// Tries again to save a vote whose write has failed. Otherwise the file would stay outdated until the
-    /// next election, which may be months away.
+    /// Tries again to save a vote that could not be written to disk. Without this retry, the file would stay
+    /// outdated until the next election, which may be months away.
     pub fn retry(&mut self) {
         if let Some((vote, _)) = self.unsaved {
             self.store(vote);

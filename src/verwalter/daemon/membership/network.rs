@@ -40,22 +40,25 @@ pub const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub struct NodeStatusReport {
     /// Whether the node has applied its schedule.
     pub applied: bool,
-    /// Total number of errors, failed roles and daemons with unhealthy instances.
+    /// The sum of three counts: the node's own errors, its roles (applications) that failed to apply, and its
+    /// services that have unhealthy instances.
     pub errors: u32,
-    /// Revision number that changes whenever the node's report on the health of its instances changes.
+    /// A revision number that changes whenever the node publishes a new health report about its service
+    /// instances.
     pub services_revision: u64,
 }
 
 impl NodeStatusReport {
-    /// Returns whether this report differs from `before` in a way that requires another scheduler run. That
-    /// is the case if the error count has changed, or if the node has finished applying its schedule. Merely
-    /// receiving a new schedule does not count.
+    /// Returns whether the change from the report `before` to this report requires another scheduler run. A
+    /// run is required if the node's error count has changed, or if the node has finished applying its
+    /// schedule. No run is required if the node has only received a new schedule.
     fn shows_progress_since(self, before: NodeStatusReport) -> bool {
         self.errors != before.errors || (self.applied && !before.applied)
     }
 }
 
-/// Runs the leader election and the schedule exchange. Owns their UDP socket and the saved election vote.
+/// Runs the leader election and the replication of schedules between nodes. Owns the UDP socket of these
+/// protocols and the saved election vote.
 pub struct ClusterProtocolDriver {
     id: MachineId,
     /// The name of this node in schedules.
@@ -70,7 +73,7 @@ pub struct ClusterProtocolDriver {
     facts: BTreeMap<MachineId, NodeZoneAndCapacity>,
     /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     source_addresses: BTreeMap<MachineId, SocketAddr>,
-    /// Peers that run an older release, which fetches schedules without authentication.
+    /// The peers that run an older version of verwalter, which fetches schedules without authentication.
     legacy_peers: BTreeSet<MachineId>,
     last_vote: ElectionVoteFile,
     local_report: NodeStatusReport,
@@ -169,7 +172,8 @@ impl ClusterProtocolDriver {
         &self.election
     }
 
-    /// Returns the schedule exchange state machine, for status output and for the scheduler.
+    /// Returns the state machine that replicates schedules between nodes, for status output and for the
+    /// scheduler.
     pub fn exchange(&self) -> &ScheduleReplicationStateMachine {
         &self.exchange
     }
@@ -189,8 +193,8 @@ impl ClusterProtocolDriver {
         !self.legacy_peers.is_empty()
     }
 
-    /// Returns the number of addresses that cantal was asked to join and that have not responded. Returns 0
-    /// once any peer is known.
+    /// Returns the number of seed addresses that the local cantal agent was configured to join and that have
+    /// not responded. Returns 0 once any peer is known.
     pub fn pending_join_count(&self) -> usize {
         self.peers.pending_join_count()
     }
@@ -236,7 +240,7 @@ impl ClusterProtocolDriver {
         self.gate.set_keys(keys.clone());
     }
 
-    /// Sets the status that this node reports in its packets.
+    /// Sets the status that this node includes in its election packets.
     pub fn set_local_report(&mut self, report: NodeStatusReport) {
         self.progressed |= report.shows_progress_since(self.local_report);
         self.local_report = report;
@@ -318,7 +322,7 @@ impl ClusterProtocolDriver {
         std::mem::take(&mut self.changed_peers)
     }
 
-    /// Returns the status that this node reports in its packets.
+    /// Returns the status that this node includes in its election packets.
     pub fn local_report(&self) -> NodeStatusReport {
         self.local_report
     }
@@ -364,8 +368,8 @@ impl ClusterProtocolDriver {
             if self.facts.get(&packet.id) != Some(&packet.facts) {
                 self.facts.insert(packet.id, packet.facts.clone());
             }
-            // A packet without a hostname comes from an older release. Such releases also fetch schedules
-            // without authentication.
+            // An election packet without a hostname comes from an older version of verwalter. Such versions
+            // also fetch schedules without authentication.
             if packet.hostname.is_empty() {
                 self.legacy_peers.insert(packet.id)
             } else {
@@ -435,7 +439,8 @@ impl ClusterProtocolDriver {
         self.exchange.parents()
     }
 
-    /// Publishes a schedule from the local scheduler. If its hash is new, the peers are notified immediately.
+    /// Publishes a schedule that the local scheduler has computed. If the schedule's hash has changed, the
+    /// peers are notified immediately.
     pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
         let hash = |stamp: &crate::verwalter::schedule::ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
@@ -456,15 +461,16 @@ impl ClusterProtocolDriver {
         self.election.set_eligible(eligible);
     }
 
-    /// Runs the timers and returns the pending actions of the schedule exchange.
+    /// Runs the timers of the leader election and of schedule replication. Returns the replication actions
+    /// that the caller must perform.
     pub fn poll(&mut self, now: MonotonicTime) -> Vec<exchange::ScheduleReplicationAction> {
         self.election_snapshot = self.tick(now);
         std::mem::take(&mut self.actions)
     }
 
-    /// Runs only the election and exchange timers, without a full iteration of the event loop. Returns `true`
-    /// if the daemon can stay idle: the cluster has a leader, and nothing relevant has changed since the last
-    /// call of `poll`.
+    /// Runs only the timers of the leader election and of schedule replication, without a full iteration of
+    /// the event loop. Returns `true` if the daemon can stay idle: the cluster has a leader, and nothing
+    /// relevant has changed since the last call of `poll`.
     pub fn heartbeat(&mut self, now: MonotonicTime) -> bool {
         let is_same = self
             .tick(now)
@@ -472,7 +478,8 @@ impl ClusterProtocolDriver {
         is_same && self.actions.is_empty() && self.changed_peers.is_empty() && !self.progressed
     }
 
-    /// Runs the election and exchange timers. Returns `None` if there is no leader.
+    /// Runs the timers of the leader election and of schedule replication. Returns the resulting election
+    /// state, or `None` if there is no leader.
     fn tick(&mut self, now: MonotonicTime) -> Option<ElectionChangeDetectionKey> {
         self.step_election(ElectionEvent::Timer, now);
         let status = self.status();
@@ -499,7 +506,8 @@ impl ClusterProtocolDriver {
             match action {
                 ElectionAction::Persist(durable) => {
                     self.last_vote.store(durable);
-                    // The remaining messages may only be sent once the vote is safely on disk.
+                    // If this node's vote could not be saved to disk, do not send the remaining election
+                    // messages. They are only safe to send once the vote is durable.
                     if let Some(e) = self.last_vote.error() {
                         return log::error!("{e}");
                     }
@@ -525,7 +533,7 @@ impl ClusterProtocolDriver {
             facts: self.facts(self.id),
         });
         for address in to.iter().filter_map(|id| self.address(*id)) {
-            // The election protocol tolerates packet loss.
+            // Only log a send error, because the election protocol tolerates packet loss.
             if let Err(e) = self.socket.send_to(&bytes, address) {
                 log::debug!("{address}: {e}");
             }

@@ -43,7 +43,7 @@ pub struct CantalPeerList {
     /// The agent's start time, or zero if the agent is too old to report it.
     agent_started: UnixTime,
     has_key: Option<bool>,
-    /// Addresses that the agent was asked to join and that have not responded.
+    /// The seed addresses that the cantal agent was configured to join and that have not responded.
     pending_joins: Vec<String>,
 }
 
@@ -55,10 +55,11 @@ pub struct CantalPeerList {
 #[derive(Debug, Default)]
 pub struct ClusterPeerTable {
     all: BTreeMap<MachineId, DiscoveredPeer>,
-    /// The names that peers have announced for use in schedules. Cantal only knows their system hostnames.
+    /// The name that each peer has announced for use in schedules. The peer list from the cantal agent
+    /// contains only system hostnames, which may differ.
     hostnames: BTreeMap<MachineId, String>,
     agent_started: UnixTime,
-    /// Whether the agent has a cluster key, or `None` if the agent is too old to report that.
+    /// Whether the local cantal agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
     pending_joins: Vec<String>,
     /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
@@ -88,8 +89,8 @@ impl ClusterPeerTable {
         self.hostnames.insert(id, hostname.into());
     }
 
-    /// Returns the number of addresses that cantal was asked to join and that have not responded. Returns 0
-    /// once any peer is known.
+    /// Returns the number of seed addresses that the local cantal agent was configured to join and that have
+    /// not responded. Returns 0 once any peer is known.
     ///
     /// The count matters for scheduling, because the nodes at those addresses may already run the instances
     /// that this node would start.
@@ -121,7 +122,7 @@ impl ClusterPeerTable {
         })
     }
 
-    /// Replaces the peers with a new list from the agent.
+    /// Replaces the peers with a new list from the local cantal agent.
     pub fn update(&mut self, list: CantalPeerList, now: MonotonicTime) {
         let before = std::mem::replace(&mut self.all, list.peers);
         self.agent_has_key = list.has_key;
@@ -383,14 +384,16 @@ mod tests {
             assert_eq!(known.collect::<String>(), expected, "{started} {ids}");
         };
         check_update(5000, "123", "123");
-        // The agent's start time shifts slightly, which does not count as a restart. A peer that the agent no
-        // longer lists is therefore removed.
+        // The start time that the cantal agent reports changes slightly, which does not count as a restart of
+        // the agent. A peer that the agent no longer lists is therefore removed.
         check_update(5009, "12", "12");
-        // The agent restarts. It finds one old peer and one new peer, but never the other old peer.
+        // The cantal agent restarts. It rediscovers one of the two old peers and finds a new peer, but it
+        // never finds the second old peer.
         check_update(90_000, "", "12");
         check_update(90_000, "1", "12");
         check_update(90_000, "14", "124");
-        // Once the restarted agent has listed a peer, dropping that peer from the list removes it as usual.
+        // The restarted cantal agent stops listing a peer that it had already rediscovered. That peer is
+        // removed as usual.
         check_update(90_000, "4", "24");
         now += MEMBERSHIP_RETENTION;
         let empty = list("{\"peers\": [], \"startup_time\": 90000}");

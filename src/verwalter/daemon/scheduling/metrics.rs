@@ -32,8 +32,8 @@ pub struct SchedulerInputMetrics {
 }
 
 impl SchedulerInputMetrics {
-    /// Takes the query rules from the active schedule. `None` stops polling; pass it when this node is not
-    /// the leader.
+    /// Reads the metric queries from the active `schedule`. Pass `None` to stop polling for metrics when this
+    /// node is not the leader.
     pub fn update_rules(&mut self, schedule: Option<&Map<String, Value>>) {
         let rules = schedule.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
         if rules.is_none_or(Map::is_empty) {
@@ -51,7 +51,8 @@ impl SchedulerInputMetrics {
         (!self.rules.is_empty()).then_some(self.next_poll_at)
     }
 
-    /// Returns one query request for each of `agents` if a poll is due.
+    /// If it is time to poll for metrics, returns one query request for each of the cantal monitoring
+    /// `agents`.
     pub fn due_requests(
         &mut self,
         agents: impl Iterator<Item = (MachineId, SocketAddr)>,
@@ -70,7 +71,7 @@ impl SchedulerInputMetrics {
         agents.map(|(id, address)| (id, call(address))).collect()
     }
 
-    /// Records the response of the agent on node `id`, or the failure of the request.
+    /// Records the response of the cantal monitoring agent on node `id`, or the failure of the request.
     pub fn handle_response(&mut self, id: MachineId, response: Result<Vec<u8>, String>, now: ClockReading) {
         let values = response.and_then(|body| {
             let response: Value = serde_json::from_slice(&body).map_err(|e| e.to_string())?;
@@ -89,13 +90,15 @@ impl SchedulerInputMetrics {
                 self.responses.insert(id, (now.monotonic, datasets.collect()));
                 self.error = None;
             }
-            // Only store the error here. `SchedulerInputMetrics::error` reports it if no node returns results,
-            // which indicates an invalid rule. A single unreachable node is normal.
+            // Store the error without reporting it, because a single unreachable node is normal.
+            // `SchedulerInputMetrics::error` reports the error only if no node returns results, which
+            // indicates an invalid metric query.
             Err(reason) => self.error = Some(reason),
         }
     }
 
-    /// Returns the scheduler's `state.metrics`: the recent results of each node, keyed by rule name.
+    /// Returns the `metrics` field of the scheduler's input: the recent query results from each node, keyed
+    /// by the name of the query.
     pub fn state(&self, now: ClockReading) -> Value {
         let fresh = self
             .responses
@@ -106,7 +109,7 @@ impl SchedulerInputMetrics {
             .collect()
     }
 
-    /// Returns the latest error, but only if no node has recent results.
+    /// Returns the error of the latest metric query, but only if no node has returned recent results.
     pub fn error(&self, now: ClockReading) -> Option<&str> {
         let all_stale = self
             .responses

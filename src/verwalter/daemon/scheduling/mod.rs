@@ -33,8 +33,8 @@ use crate::verwalter::scheduler::{
 /// A leader resigns after its scheduler has been failing for this long, so that another node can try.
 const RESIGN_AFTER_FAILING: Duration = Duration::from_secs(300);
 
-/// The daemon components that supply the scheduler's input: metrics, instance health and deployed images. The
-/// rest of the input comes from election packets.
+/// The daemon components that supply metrics, instance health and deployed images to the scheduler. The rest
+/// of the scheduler's input comes from election packets.
 type SchedulerInputSources<'a> = (
     &'a SchedulerInputMetrics,
     &'a InstanceHealthTracker,
@@ -46,8 +46,8 @@ pub struct SchedulerDriver {
     scheduler: SchedulerRunner,
     /// The election epoch in which this node is the leader, or `None` if it is not the leader.
     epoch: Option<u64>,
-    /// Whether this node was elected although its scheduler cannot be loaded, because no other node was
-    /// eligible.
+    /// Whether this node was elected leader although it cannot load the scheduler code. This happens if no
+    /// other node was eligible.
     is_last_resort: bool,
     /// The clients that wait for a response, by action ID.
     waiting: BTreeMap<u64, HttpConnectionId>,
@@ -95,8 +95,8 @@ impl SchedulerDriver {
         self.scheduler.peers_changed(now.monotonic);
     }
 
-    /// Notifies the scheduler that a node has applied its schedule or changed its error count, so that
-    /// rollouts and instance moves can continue.
+    /// Notifies the scheduler that a node has applied its schedule or that its error count has changed. The
+    /// scheduler may be waiting for this before it continues a rollout or moves more instances.
     pub fn on_node_progress(&mut self, now: ClockReading) {
         self.scheduler.node_progressed(now.monotonic);
     }
@@ -165,7 +165,7 @@ impl SchedulerDriver {
                 || failing.is_some_and(|since| now.monotonic >= since + RESIGN_AFTER_FAILING))
     }
 
-    /// Returns the scheduler's errors by subject.
+    /// Returns the scheduler's current errors, indexed by the affected component.
     pub fn errors(&self) -> BTreeMap<FailingDaemonComponent, String> {
         self.scheduler
             .errors()

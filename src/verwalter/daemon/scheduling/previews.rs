@@ -1,4 +1,5 @@
-//! Previews of what an action would change. Only one preview runs at a time, to limit the load on the node.
+//! Computes previews (dry runs) of the schedule changes that an operator action would cause. Only one preview
+//! runs at a time, to limit the load on the node.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,8 @@ use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerClusterSnapsh
 
 const MAX_QUEUED_PREVIEWS: usize = 20;
 
-/// The queue of action previews that HTTP clients have requested.
+/// The queue of previews that HTTP clients have requested. A preview is a dry run of the scheduler with an
+/// operator action.
 #[derive(Default)]
 pub struct ActionPreviewQueue {
     waiting: VecDeque<(HttpConnectionId, Value)>,

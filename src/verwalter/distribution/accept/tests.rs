@@ -21,7 +21,8 @@ pub fn settings(dir: &Path) -> ImageDistributionSettings {
     }
 }
 
-/// Writes and loads an `accept.yaml` that has the first sample key as its owner, followed by `extra_yaml`.
+/// Writes an `accept.yaml` into `dir` and loads it. The file lists the first sample key as the owner key,
+/// followed by `extra_yaml`.
 pub fn load_rules(dir: &Path, extra_yaml: &str) -> Result<Option<DeployAcceptanceRules>, String> {
     write(
         &dir.join(ACCEPT_FILE),

@@ -44,7 +44,8 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The options of one `deploy` command.
 #[derive(Debug)]
 pub struct DeployOptions {
-    /// The image, or the directory that contains the configuration directories.
+    /// The path of the image to deploy. For a configuration deployment, the path of the directory that
+    /// contains the configuration directories.
     pub path: PathBuf,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
@@ -64,8 +65,8 @@ pub struct DeployOptions {
     pub rate: Option<u64>,
     /// Whether to print the changes without uploading anything.
     pub is_dry_run: bool,
-    /// Whether the operator has omitted configuration directories on purpose (`--partial`). If so, a missing
-    /// `keys/` directory does not revoke any deploy keys.
+    /// Whether the operator deploys only some of the configuration directories on purpose (`--partial`). If
+    /// so, a missing `keys/` directory does not revoke any deploy keys.
     pub is_partial: bool,
 }
 
@@ -74,14 +75,14 @@ struct DeploySession<'a> {
     deployment: &'a DeployOptions,
     key: &'a Ed25519PrivateKey,
     payload: ScannedReleaseFiles,
-    /// Nodes that have yet to be tried.
+    /// The addresses of the nodes that the client has not yet tried to upload to.
     candidates: VecDeque<SocketAddr>,
     /// All nodes that have ever been added to `candidates`.
     seen_addresses: Vec<SocketAddr>,
     /// Time of the last response from any node.
     last_response_at: Option<MonotonicTime>,
     monitor: Option<RolloutMonitor>,
-    /// Checks on the result of a configuration deployment. `None` for images.
+    /// Verifies that a deployed configuration works on all nodes. `None` when an image is deployed.
     verification: Option<DeployedConfigVerifier>,
     /// Whether the deployment removes or changes a deploy key file on the node that receives the upload.
     changes_keys: bool,
@@ -224,8 +225,8 @@ impl DeploySession<'_> {
         result
     }
 
-    /// Prints how the configuration differs from the node's current one, and records whether it changes
-    /// existing keys.
+    /// Prints how the configuration that is being deployed differs from the node's current configuration.
+    /// Also records whether the deployment removes or changes existing deploy keys.
     fn compare_directories(
         &mut self,
         release: &SignedReleaseManifest,

@@ -1,8 +1,9 @@
 //! Handles configuration deployments that omit a directory that exists on the cluster.
 //!
-//! Git does not track empty directories, so removing the last key also removes `keys/`. However, scripts also
-//! deploy parts of a configuration on purpose. An omitted directory is therefore left unchanged and reported,
-//! unless the operator has clearly removed `keys/`.
+//! A directory can be missing for two reasons. Git does not track empty directories, so removing the last
+//! deploy key also removes `keys/`. Scripts also deploy parts of a configuration on purpose. An omitted
+//! directory is therefore reported and left unchanged on the nodes, unless the operator has clearly removed
+//! `keys/`.
 
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
 
@@ -22,8 +23,8 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
     let newest = preflight.newest.as_ref().map(|newest| &newest.directories);
     let origin = match &preflight.deployed_together {
         Some(origins) => origins.get(KEYS_DIR),
-        // A node that runs release 0.10.0 does not report which deployment provided `keys/`. Use its newest
-        // deployment, if that one contained `keys/`.
+        // A node that runs verwalter 0.10.0 does not report which deployment provided its `keys/` directory.
+        // Assume that it was the node's newest deployment, if that deployment contained `keys/`.
         None => newest.filter(|names| names.iter().any(|name| name == KEYS_DIR)),
     };
     let is_ambiguous = match origin {
@@ -35,12 +36,13 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
             if omitted.iter().all(|name| files(preflight, name).is_empty()) {
                 return Ok(true);
             }
-            // Other directories may be missing because their last file was deleted. However, a complete
-            // configuration always has `scheduler/`, so a deployment without it is clearly partial.
+            // Decide whether the deployment is a complete configuration. A complete configuration may lack a
+            // directory whose last file was deleted, but it always has `scheduler/`. A deployment without
+            // `scheduler/` is therefore partial.
             !omitted.iter().any(|name| *name == "scheduler")
         }
-        // `keys/` was last deployed together with none of the directories that are sent now. The keys
-        // therefore come from a different source tree and stay unchanged.
+        // The deployment that last provided `keys/` contained none of the directories that are being sent
+        // now. The deploy keys therefore come from a different source tree, and they stay unchanged.
         Some(_) => false,
         None => preflight.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
     };
@@ -72,7 +74,8 @@ pub fn notices(sent: &[String], preflight: &DeployPreflightResponse) -> Vec<Stri
     omitted.filter_map(notice).collect()
 }
 
-/// Returns the top-level entries of a directory on the node, except hidden ones such as `.gitkeep`.
+/// Returns the names of the top-level entries that the receiving node has in the configuration directory
+/// `directory`. Hidden entries such as `.gitkeep` are left out.
 fn files<'a>(preflight: &'a DeployPreflightResponse, directory: &str) -> Vec<&'a str> {
     let listing = preflight.directories.get(directory).into_iter().flatten();
     let paths = listing.flat_map(|listing| listing.keys()).map(String::as_str);
@@ -93,9 +96,9 @@ mod tests {
         text.split_whitespace().map(String::from).collect()
     }
 
-    /// Returns a sample response to the client's first request, which describes the receiving node. The node
-    /// has one file in each configuration directory, and its newest deployment contained the directories
-    /// `deployed`.
+    /// Returns a sample of the information that a node sends to the client before a deployment. The sample
+    /// node has one file in each configuration directory. `deployed` lists the directories that its newest
+    /// deployment contained.
     fn sample_preflight(deployed: &str) -> DeployPreflightResponse {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
         let mut newest = sample_manifest("v1");

@@ -37,11 +37,11 @@ pub struct RolloutMonitor {
     content_digest: String,
     started_at: MonotonicTime,
     timeout: Duration,
-    /// Messages that have been printed and must not be repeated.
+    /// The progress messages that have already been printed and must not be repeated.
     printed: BTreeSet<String>,
     /// The last message about the image transfer, and the time at which it was printed.
     last_transfer_message: (String, MonotonicTime),
-    /// The most recent failure of the release on each node.
+    /// The lines that describe the most recent failure of the release on each node, by node name.
     failures: BTreeMap<String, Vec<String>>,
     /// Whether the release has been scheduled on any node.
     was_scheduled: bool,
@@ -174,7 +174,8 @@ impl RolloutMonitor {
         lines
     }
 
-    /// Returns the final result of a configuration deployment once all reachable nodes have installed it.
+    /// Returns the exit code and the final messages of a configuration deployment, once all reachable nodes
+    /// have installed the configuration. Returns `None` until then.
     fn check_configuration_installed(&self, status: &ReleaseRolloutStatus) -> Option<(i32, Vec<String>)> {
         let is_installed = |node: &&NodeRolloutStatus| {
             let runs = node
@@ -323,8 +324,8 @@ impl RolloutMonitor {
                 self.version, self.application
             ));
         }
-        // If the previous version was copied to the nodes manually instead of being deployed, no node reports
-        // a status for it.
+        // The previous version may have been copied to the nodes manually instead of being deployed. In that
+        // case, no node reports a status for that version.
         let target = if all == 0 {
             format!("to {previous}")
         } else {
@@ -334,8 +335,8 @@ impl RolloutMonitor {
         Some((EXIT_ROLLED_BACK, lines))
     }
 
-    /// Returns lines that describe the unfinished parts of the rollout, and a flag. The flag is true if there
-    /// is a problem, and false if the rollout is merely slow.
+    /// Returns lines that describe the unfinished parts of the rollout, and whether the rollout has a
+    /// problem. The boolean is `false` if the rollout is only slow.
     fn describe_pending(&self, status: &ReleaseRolloutStatus) -> (Vec<String>, bool) {
         let (name, mut lines) = (self.name(), Vec::new());
         let mut has_problem = status.no_leader_reason.is_some();

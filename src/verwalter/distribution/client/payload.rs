@@ -1,5 +1,5 @@
-//! Prepares the data of a deployment. Files are scanned once. File owners, the image name and the signatures
-//! are then computed for the receiving node.
+//! Prepares the data of a deployment. The files are scanned only once. The file owners (UIDs and GIDs), the
+//! image name and the signatures depend on the receiving node, and are computed for that node.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -26,15 +26,17 @@ const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
 
 /// A scanned image or configuration that is ready to be signed and uploaded.
 pub struct ScannedReleaseFiles {
-    /// The image layout with the local file owners, before ID mapping.
+    /// The image's files and blocks. The files still have their local UIDs and GIDs, which have not been
+    /// mapped to the IDs of the receiving node yet.
     layout: ImageBlockLayout,
     /// The top-level directories of a configuration. Empty for an image.
     directories: Vec<String>,
-    /// The content of the `.sig` file next to the image, if there is one. This signature applies to the image
-    /// with its local file owners, before they are mapped to the sandbox's IDs.
+    /// The content of the `.sig` file next to the image, if there is one. The signature covers the image with
+    /// its local UIDs and GIDs, before the ID maps of the lithos sandbox are applied.
     signature: Option<String>,
     sign_key: Option<Ed25519PrivateKey>,
-    /// The version name. Once chosen, it stays the same if the upload moves to another node.
+    /// The version name of the release. Once chosen, the name stays the same even if the client has to retry
+    /// the upload on another node.
     version: Option<String>,
 }
 
@@ -61,7 +63,8 @@ impl ScannedReleaseFiles {
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
             ));
         } else if is_configuration {
-            // Configuration belongs to root and must not depend on the user, time or umask of the checkout.
+            // Normalize the file attributes. Deployed configuration files belong to root, and must not depend
+            // on the user, time or umask with which the source tree was checked out.
             layout = layout.with_attributes(|file| {
                 *file = ImageFileExtraAttributes {
                     mode: file.mode & 0o755,
@@ -87,7 +90,8 @@ impl ScannedReleaseFiles {
         &self.directories
     }
 
-    /// Adds an empty configuration directory, which replaces the directory of that name on all nodes.
+    /// Adds an empty configuration directory called `name` to the deployment. It replaces the directory of
+    /// the same name on all nodes.
     pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
         let attributes = ImageFileExtraAttributes {
             mode: 0o755,
@@ -99,8 +103,9 @@ impl ScannedReleaseFiles {
         Ok(())
     }
 
-    /// Builds the signed manifest and the image layout for one receiving node. `preflight` is that node's
-    /// description of its ID maps and current release.
+    /// Builds the signed release manifest and the image layout for one receiving node. `preflight` is the
+    /// information that the node has sent before the upload, including its UID and GID maps and its newest
+    /// release.
     ///
     /// Fails if the node would reject the manifest or the image.
     pub fn prepare_for_node(
@@ -147,9 +152,9 @@ impl ScannedReleaseFiles {
         let signed_at_secs = UnixTime::now()
             .as_secs()
             .max(newest.map_or(0, |newest| newest.signed_at_secs + 1));
-        // If the image and variables equal those of the newest release, reuse that release's version name. A
-        // configuration always gets a new name, because its files may have been edited on the nodes since the
-        // last deployment.
+        // If the image and the variables equal those of the newest release, reuse that release's version
+        // name. A configuration deployment always gets a new version name, because the configuration files
+        // may have been edited on the nodes since the last deployment.
         let same =
             newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
         let version = self.version.get_or_insert_with(|| {

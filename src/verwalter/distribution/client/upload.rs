@@ -32,7 +32,8 @@ const MAX_CONCURRENT_UPLOADS: usize = 3;
 /// Size of the first batches of blocks in an upload. Each later batch is sized so that it takes half a second
 /// to send, which prevents timeouts on a slow link.
 const INITIAL_BATCH_BYTES: u64 = 64 << 10;
-/// Maximum number of times that the node may report missing data before the upload fails.
+/// Maximum number of upload rounds. In each round, the node reports which data it still lacks and the client
+/// sends that data. The upload fails when the limit is exceeded.
 const MAX_UPLOAD_ROUNDS: usize = 5;
 /// Polling interval while the node searches its existing images for reusable blocks.
 const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -41,7 +42,7 @@ const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub enum ReleaseUploadError {
     /// The node did not respond. A retry or another node may succeed.
     Unreachable(String),
-    /// This node cannot accept the release, but another node may.
+    /// The contacted node cannot accept the release, but another node may.
     RejectedByNode(String),
     /// The deployment would fail on every node.
     Fatal(String),
@@ -134,7 +135,8 @@ impl<'a> ReleaseUploader<'a> {
         })
     }
 
-    /// Waits until the client's and the node's rate limits allow it, then starts a PUT request.
+    /// Waits until the rate limits of the client and of the receiving node allow more data, then starts a PUT
+    /// request.
     fn put(&mut self, path: &str, body: Vec<u8>) {
         let now = MonotonicTime::now();
         let at = self.paused_until.max(now + self.limiter.delay(now));

@@ -1,4 +1,5 @@
-//! Verifies the effects of a configuration once its files are installed: revoked keys, the scheduler and the roles.
+//! Verifies a deployed configuration after its files are installed. Checks that revoked deploy keys are no
+//! longer accepted, and that the scheduler and the roles (applications) still work.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ type NodeActivationReport<'a> = (&'a String, &'a ConfigActivationReport);
 pub struct DeployedConfigVerifier {
     version: String,
     directories: Vec<String>,
-    /// Whether this deployment removes or changes a key file on the node that receives the upload.
+    /// Whether this deployment removes or changes a deploy key file on the node that receives the upload.
     changes_keys: bool,
     /// Time at which `--wait` expires. `None` for `--wait 0`.
     deadline: Option<MonotonicTime>,
@@ -45,8 +46,8 @@ impl DeployedConfigVerifier {
         }
     }
 
-    /// Checks whether the configuration works, given a `status` in which all reachable nodes have installed
-    /// its files.
+    /// Checks whether the deployed configuration works. `status` must show that all reachable nodes have
+    /// installed the configuration's files.
     ///
     /// Returns the lines to print and the exit code, or `None` while the result is undecided. The `success`
     /// lines are included only if all checks pass.
@@ -73,9 +74,9 @@ impl DeployedConfigVerifier {
             format!("{node} is unreachable and may still accept {keys}; it will install this configuration when it reconnects")
         };
         let Some(nodes) = &status.unrevoked_keys else {
-            // The responding node runs release 0.10.0, which does not report the keys that other nodes
-            // accept. If this deployment changes keys, assume that every unreachable node still accepts the
-            // old ones.
+            // The responding node runs verwalter 0.10.0, which does not report the deploy keys that other
+            // nodes accept. If this deployment changes deploy keys, assume that every unreachable node still
+            // accepts the old keys.
             let nodes = status.unreachable_nodes.iter().filter(|_| self.changes_keys);
             return nodes
                 .map(|node| unreachable(node, "the old deploy keys"))

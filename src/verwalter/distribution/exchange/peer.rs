@@ -1,4 +1,5 @@
-//! Per-peer state of the image exchange: the latest announcement, retry backoff and bans.
+//! The state that image distribution keeps for each peer: the peer's latest list of releases and images, its
+//! retry backoff and any temporary ban.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,14 +26,15 @@ const MAX_WITHHELD_REQUESTS: u32 = 3;
 /// Duration of the ban on a peer that announces blocks but does not send them.
 const WITHHELD_BLOCKS_BAN: Duration = Duration::from_secs(60);
 
-/// The state that the image exchange keeps for another node.
+/// The state that image distribution keeps for one other node.
 #[derive(Debug, Clone)]
 pub struct ImageDistributionPeer {
     pub address: SocketAddr,
     pub announcement: NodeReleaseAnnouncement,
-    /// Whether the peer's announcement may list a release that this node lacks.
+    /// Whether the peer may have announced a release that this node lacks.
     pub may_have_new_releases: bool,
-    /// Revision of the last local announcement that the peer has received.
+    /// The last revision of this node's announcement (its list of releases and images) that the peer has
+    /// received.
     pub acked_revision: u64,
     /// Earliest time for the next announcement to the peer.
     pub next_announce_at: MonotonicTime,
@@ -74,10 +76,10 @@ impl ImageDistributionPeer {
         self.unreachable_count == 0 && self.ban.is_none()
     }
 
-    /// Updates the backoff and the ban after a request to this peer.
+    /// Updates this peer's retry backoff and temporary ban after a request has finished.
     ///
-    /// `is_progressing` is true if this node is currently receiving blocks from other peers. This peer is
-    /// then probably receiving blocks too, and will soon have some to offer.
+    /// `is_progressing` is true if this node is currently receiving image blocks from other peers. This peer
+    /// is then probably receiving blocks too, and will soon have some to offer.
     pub fn record_outcome(
         &mut self,
         request: &ImageTransferPeerRequest,
@@ -98,8 +100,8 @@ impl ImageDistributionPeer {
                 (self.ban, self.withheld_count) = (Some((now + WITHHELD_BLOCKS_BAN, reason)), 0);
             }
             let retry_at = backoff(UNREACHABLE_BACKOFF, self.unreachable_count);
-            // Send this node's announcement again at the retry time. A response to an announcement is the
-            // only way to detect that the peer is reachable again.
+            // The peer is unreachable. At the retry time, send it this node's announcement (list of releases
+            // and images) again. Only a response to an announcement shows that the peer is reachable again.
             (self.acked_revision, self.next_announce_at, self.next_request_at) = (0, retry_at, retry_at);
             self.unreachable_count += 1;
             return;

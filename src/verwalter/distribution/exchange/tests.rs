@@ -5,7 +5,8 @@ use super::*;
 use crate::verwalter::election::timing::random_duration;
 
 const IMAGE: &str = "shop.1";
-/// Number of pieces in the simulated image. Each piece is one stripe of blocks and is transferred separately.
+/// Number of pieces in the simulated image. Each piece stands for `BLOCKS_PER_STRIPE` consecutive blocks and
+/// is transferred separately.
 const PIECE_COUNT: usize = 60;
 /// Time to send one piece within a zone. A node sends its pieces sequentially.
 const SAME_ZONE_SEND_TIME: Duration = Duration::from_millis(80);
@@ -22,11 +23,11 @@ const fn ms(millis: u64) -> Duration {
 #[derive(Clone, Copy, PartialEq)]
 enum SimulatedImagePeerBehavior {
     Healthy,
-    /// Announces the complete image but sends corrupt blocks.
+    /// The simulated node announces the complete image but sends corrupt blocks.
     Corrupt,
-    /// Announces the complete image but never sends blocks.
+    /// The simulated node announces the complete image but never sends blocks.
     Withholding,
-    /// Never responds.
+    /// The simulated node never responds.
     Dead,
 }
 
@@ -42,7 +43,7 @@ struct SimulatedImageTransferNode {
     zone: &'static str,
     exchange: ImageTransferStateMachine,
     disk: SimulatedImageStore,
-    /// Number of pieces that this node has sent.
+    /// Number of image pieces that this simulated node has sent.
     sent: usize,
     /// Time at which this node received its most recent piece.
     last_received_at: MonotonicTime,
@@ -62,8 +63,8 @@ impl MissingImagePartsLookup for SimulatedImageStore {
     }
 }
 
-/// A response in transit: arrival time, index of the requesting node, request, outcome and the piece that it
-/// carries.
+/// A simulated response in transit. The fields are the arrival time, the index of the requesting node, the
+/// request, its outcome, and the number of the image piece that the response carries.
 type InFlightResponse = (
     MonotonicTime,
     usize,
@@ -78,7 +79,7 @@ struct ImageTransferSimulation {
     in_flight: Vec<InFlightResponse>,
     random: SeededRng,
     request_count: usize,
-    /// Number of pieces transferred between zones.
+    /// Number of image pieces that were transferred between availability zones.
     cross_zone_pieces: usize,
     cross_zone_indexes: usize,
     link_busy_until: MonotonicTime,

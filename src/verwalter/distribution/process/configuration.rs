@@ -1,5 +1,6 @@
-//! Extends the rollout status of a configuration deployment. For each node, it adds whether the scheduler and
-//! roles work with the new configuration, and which revoked keys the node may still accept.
+//! Extends the rollout status of a configuration deployment. For each node, the status then shows whether the
+//! scheduler and the roles (applications) work with the new configuration, and which revoked deploy keys the
+//! node may still accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +9,8 @@ use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{NodeReleaseAnnouncement, ReleaseRolloutStatus};
 
-/// Adds two facts about each node to `status`, the rollout status of the configuration `release`. The facts
-/// are whether the node works with the new configuration, and which revoked deploy keys it may still accept.
+/// Completes `status`, the rollout status of the configuration deployment `release`. For each node, adds
+/// whether the node works with the new configuration, and which revoked deploy keys it may still accept.
 pub(super) fn complete_status(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
@@ -34,8 +35,8 @@ fn unrevoked_keys(
     release: &SignedReleaseManifest,
     status: &ReleaseRolloutStatus,
 ) -> BTreeMap<String, BTreeSet<String>> {
-    // A node that runs release 0.10.0 does not report which keys it accepts. For such a node, the installed
-    // configuration version shows whether the revocation has arrived.
+    // A node that runs verwalter 0.10.0 does not report which deploy keys it accepts. For such a node, use
+    // the version of its installed configuration to decide whether it has received the key revocation.
     let is_confirmed_by_version = |announcement: &NodeReleaseAnnouncement| {
         let installed = announcement
             .active_versions

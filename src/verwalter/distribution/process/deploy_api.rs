@@ -1,8 +1,8 @@
 //! Handles requests from deployment clients.
 //!
-//! Only the node that receives an upload authorizes the deploy key. The other nodes trust the cluster key, so
-//! a release stays deployed after its key is revoked. Configuration is the exception: every node verifies its
-//! signature.
+//! Only the node that receives an upload checks the client's deploy key. The other nodes trust any peer that
+//! has the cluster key, so a release stays deployed after its deploy key is revoked. Configuration
+//! deployments are the exception: every node verifies their signature.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -26,11 +26,12 @@ use crate::verwalter::distribution::{auth, block_ranges, listing, release_variab
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
-/// Maximum number of uploaded image indexes that are kept while no release refers to them. The limit applies
-/// separately to partial and to complete uploads.
+/// Maximum number of uploaded image indexes (lists of files and blocks) that are kept while no release refers
+/// to them. The limit applies separately to partially and to completely uploaded indexes.
 const MAX_PENDING_INDEX_UPLOADS: usize = 4;
 
-/// Uploaded image indexes that no stored release refers to yet, with their image names, oldest first.
+/// The uploaded image indexes (lists of files and blocks) that no stored release refers to yet. They are
+/// stored with their image names, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PendingIndexUploads {
     partial: VecDeque<(String, Vec<u8>)>,
@@ -49,9 +50,9 @@ fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
     }
 }
 
-/// Authenticates `request` and checks that its key may deploy `application`.
+/// Authenticates `request` and checks that the key that signed it may deploy `application`.
 ///
-/// Reloads the rules first, so that a revocation takes effect immediately.
+/// Reloads the deployment rules first, so that the revocation of a key takes effect immediately.
 fn authorize_request(
     process: &mut ImageDistributionProcess,
     application: &str,
@@ -136,9 +137,9 @@ pub(super) fn handle_index_upload(
         )
     })?;
     let mut bytes = take_upload(&mut process.uploads.partial, image).unwrap_or_default();
-    // If earlier bytes of the index are missing, drop this chunk. The client is asked for the index again
-    // later. Bytes that were already received can be skipped, because concurrent uploads of one image are
-    // identical.
+    // The image index is uploaded in chunks. If this chunk would leave a gap, drop it; the client is later
+    // asked to send the index again. If it overlaps bytes that were already received, skip those bytes,
+    // because concurrent uploads of one image are identical.
     let new = bytes
         .len()
         .checked_sub(offset)
@@ -235,7 +236,8 @@ pub(super) fn handle_manifest_upload(
     ))
 }
 
-/// Runs the checks that do not need the image: signature, variables, name conflicts and clock skew.
+/// Runs the checks on an uploaded release manifest that do not need the image: signature, variables, version
+/// name conflicts and clock skew.
 fn validate_release(
     process: &ImageDistributionProcess,
     signer: &AuthorizedSigner,

@@ -68,7 +68,7 @@ struct ImageDistributionProcess {
     daemon_channel: JsonLineChannel,
     keys: ClusterKeyring,
     rules: DeployAcceptanceRules,
-    /// The error from the last attempt to reload the rules or the cluster keys.
+    /// The error from the last attempt to reload the deployment rules (`accept.yaml`) or the cluster keys.
     rules_error: Option<String>,
     inputs: DaemonToDistributionUpdate,
     store: ImageStore,
@@ -80,14 +80,16 @@ struct ImageDistributionProcess {
     exchange: ImageTransferStateMachine,
     pending_requests: BTreeMap<HttpRequestId, ImageTransferPeerRequest>,
     uploads: deploy_api::PendingIndexUploads,
-    /// For each application, the newest release that this node has rejected or replaced with another
-    /// manifest, and the reason.
+    /// For each application, the newest release that this node has discarded, and the reason. A release is
+    /// discarded if it is rejected, or if another manifest with the same name replaces it.
     rejected_releases: BTreeMap<String, (SignedReleaseManifest, String)>,
-    /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
+    /// The connections on which image blocks are still being sent to peers. The boolean is `true` if the peer
+    /// is in another availability zone.
     active_block_responses: Vec<(HttpConnectionId, bool)>,
     send_limiter: TransferRateLimiter,
     receive_limiter: TransferRateLimiter,
-    /// Whether the set of wanted images must be recomputed because one of its inputs has changed.
+    /// Whether the set of images that this node should store must be recomputed, because the data that
+    /// determines it has changed.
     needs_reconcile: bool,
     last_report: Option<ImageDistributionReport>,
 }
@@ -198,12 +200,14 @@ impl ImageDistributionProcess {
                     Err(_) => return Ok(()),
                 }
             }
-            // Wait for the daemon's first message, because the needed images are unknown until then.
+            // Wait for the first message from the verwalter daemon. Until then, this process has no
+            // information about which images the node needs.
             if self.inputs == DaemonToDistributionUpdate::default() {
                 continue;
             }
             let now = self.clock.read();
-            // Most iterations only transfer part of a request or response, and do not need a `tick`.
+            // Most iterations of the event loop only transfer part of an HTTP request or response. They do
+            // not need to call `tick`.
             if self.handle_http_events(&events, now)
                 || self.needs_reconcile
                 || due.is_some_and(|at| at <= now.monotonic)
@@ -211,7 +215,7 @@ impl ImageDistributionProcess {
                 (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY));
             } else if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
                 self.store.indexes.clear_cache();
-                // If this fails, the process simply keeps the memory.
+                // Ignore a failure to return memory to the kernel. The process then keeps the memory.
                 let _ = memory::release_unused();
             }
         }
@@ -233,7 +237,8 @@ impl ImageDistributionProcess {
         self.needs_reconcile = true;
     }
 
-    /// Reloads the rules and the cluster keys. After an error, the previous ones stay active.
+    /// Reloads the deployment rules and the cluster keys. After an error, the previous rules and keys stay
+    /// active.
     fn reload_rules_and_keys(&mut self) {
         self.rules_error = self.keys.reload().err();
         let rules = DeployAcceptanceRules::read(&self.settings).unwrap_or_else(|error| {
@@ -288,8 +293,9 @@ impl ImageDistributionProcess {
         if must_reconcile {
             self.retention
                 .update_known_good(&self.store, &active_versions, now.monotonic);
-            // Update the lists of images that `lithos_clean` must keep before a downloaded image is renamed
-            // to its final name. An operator may run `lithos_clean` at any time.
+            // Write the lists of images that the cleanup tool `lithos_clean` must keep. This must happen
+            // before a downloaded image gets its final name, because an operator may run `lithos_clean` at
+            // any time.
             self.needs_reconcile |= self.retention.collect_garbage(
                 &self.store,
                 &self.rules,
@@ -320,8 +326,8 @@ impl ImageDistributionProcess {
             peer_requests::send_request(self, request, now);
         }
         let report = Some(reports::build_report(self));
-        // Delay the first report to the daemon until every peer has been contacted. Until then, the daemon
-        // keeps using the last report of the previous distribution process, which is more accurate.
+        // Delay the first report to the verwalter daemon until every peer has been contacted. Until then, the
+        // daemon keeps the last report from before this process was restarted, which is more accurate.
         let is_early = self.last_report.is_none() && self.exchange.pending_peers().next().is_some();
         if report != self.last_report && !is_early {
             self.daemon_channel.send(&report);

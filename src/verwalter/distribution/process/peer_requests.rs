@@ -1,4 +1,5 @@
-//! Sends the requests that the image exchange has planned, and verifies and stores the responses.
+//! Sends the requests for manifests, image indexes and blocks to peers, as planned by the `exchange` module.
+//! Verifies and stores the responses.
 
 use std::io;
 use std::time::Duration;
@@ -151,7 +152,8 @@ fn apply_response(
             auth::verify_response_mac(process.keys.all(), &request_path(request), body)
         }
     };
-    // An invalid MAC does not ban the peer, because a rotation of the cluster key may be in progress.
+    // Do not ban the peer if its response has an invalid MAC, because a rotation of the cluster key may be in
+    // progress.
     let Some(body) = body else {
         return Ok(ImagePeerRequestResult::Unreachable);
     };
@@ -199,7 +201,7 @@ fn apply_response(
             process
                 .receive_limiter
                 .record_transfer(body.len(), process.rules.rate(), now.monotonic);
-            // Disk errors are ignored here because the image's status reports them.
+            // Ignore disk errors here, because they are reported in the status of the image.
             if process.store.write_blocks(name, body, now.monotonic) == Ok(false) {
                 return Err(format!(
                     "a block received for image {name} does not match its checksum"

@@ -32,9 +32,9 @@ fn applications(role: &RoleImagesAndHealth) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
-/// Returns the active version of each application on this node, with its health. If roles use several
-/// versions, the newest version is reported. The health is the worst state among the roles that use that
-/// version.
+/// Returns the active version of each application on this node, with its health. Several roles (scheduled
+/// services) may use different versions of one application. In that case, the newest version is reported,
+/// with the worst health among the roles that use it.
 pub(super) fn active_versions(
     process: &ImageDistributionProcess,
 ) -> BTreeMap<String, ActiveAppVersionHealth> {
@@ -87,8 +87,8 @@ pub(super) fn build_announcement(
         persistent: process.persistent_configs.clone(),
     };
     for (application, (release, reason)) in &process.rejected_releases {
-        // Keep reporting a rejected release to the peers until a newer release of the application is
-        // deployed.
+        // If this node has rejected a release, keep reporting the rejection to the peers until a newer
+        // release of the application is deployed.
         if store
             .releases
             .for_application(application)
@@ -109,7 +109,8 @@ pub(super) fn build_announcement(
     announcement
 }
 
-/// Returns an error message if no reachable node has the complete `image` or is receiving an upload of it.
+/// Returns an error message if `image` cannot be downloaded from anywhere: no reachable node has the complete
+/// image, and no client is uploading it.
 fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, fraction: f64) -> Option<String> {
     if process.exchange.announcements().any(|announcement| {
         announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
@@ -190,12 +191,12 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
     report
 }
 
-/// Returns the variables of `release` that may be passed to the scheduler. If a deploy key signed the
-/// release, the variables that a deploy key may not set are removed.
+/// Returns the variables of `release` that may be passed to the scheduler. If the release was signed with a
+/// deploy key, the variables that only an owner key may set are removed.
 ///
-/// The check at upload time is not enough, because nodes that run release 0.10.0 store and forward manifests
-/// without checking variable names. An unknown key is treated as a deploy key, because it may be a revoked
-/// one.
+/// The check at upload time is not enough, because nodes that run verwalter 0.10.0 store and forward
+/// manifests without checking variable names. An unknown key is treated as a deploy key, because it may be a
+/// revoked deploy key.
 fn scheduler_variables(
     release: &SignedReleaseManifest,
     by_owner: bool,

@@ -1,8 +1,8 @@
-//! Assembles an image from its blocks in `IMAGE-DIR/.carry.NAME`.
+//! Assembles an image from its blocks in the temporary directory `IMAGE-DIR/.carry.NAME`.
 //!
-//! The directory is renamed to `IMAGE-DIR/NAME` once its content matches the image index. Until then, other
-//! users cannot enter it. Data that is already on disk is used only after it has been read and verified
-//! again.
+//! The directory is renamed to `IMAGE-DIR/NAME` once its content matches the image index (the list of files
+//! and block digests). Until then, other users cannot enter the directory. Data that is already on disk is
+//! used only after it has been read and verified again.
 
 mod disk_space;
 
@@ -33,7 +33,8 @@ use crate::verwalter::distribution::accept::DiskSpaceReserve;
 use crate::verwalter::distribution::block_ranges;
 use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 
-/// Name prefix of partial images. lithos and `lithos_clean` ignore entries with this prefix.
+/// The name prefix of the directories that hold partially downloaded images. lithos and `lithos_clean` ignore
+/// directories with this prefix.
 const PARTIAL_IMAGE_PREFIX: &str = ".carry.";
 /// Time budget of one call to `ImageAssembler::search_local_blocks`, which blocks the event loop.
 const SEARCH_TIME_SLICE: Duration = Duration::from_millis(50);
@@ -112,7 +113,7 @@ impl ImageAssembler {
         Rc::clone(&self.layout)
     }
 
-    /// Returns the path of the temporary directory.
+    /// Returns the path of the temporary directory in which the image is assembled.
     pub fn path(&self) -> PathBuf {
         self.images.path().join(self.temporary_name())
     }
@@ -281,8 +282,8 @@ impl ImageAssembler {
         (all - self.blocks_left as f64) / all
     }
 
-    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
-    /// the batch and returns `false`.
+    /// Writes a batch of image blocks to disk. `body` consists of a line with the block numbers, followed by
+    /// the blocks. If any block is invalid, discards the batch and returns `false`.
     ///
     /// Fails on a write error, or if the disk has filled up since the assembly started. Error messages are
     /// one line and name the image.
@@ -374,8 +375,8 @@ impl ImageAssembler {
             self.temporary_name()
         };
         match self.images.rename_new(source, &self.image.name) {
-            // An image with this name already exists. The name includes the content digest, so someone has
-            // copied the same image here manually.
+            // An image with this name already exists, which is not an error. The name includes the content
+            // digest, so the existing image is a copy of the same image that someone placed here manually.
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             renamed => renamed?,
         }
@@ -395,8 +396,8 @@ impl ImageAssembler {
     }
 }
 
-/// Splits a batch into numbered blocks. Returns `None` if it is malformed or a block does not match its
-/// digest.
+/// Splits a batch of image blocks into pairs of block number and content. Returns `None` if the batch is
+/// malformed or a block does not match its digest.
 fn parse_verified_batch<'a>(layout: &ImageBlockLayout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
     let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
     let numbers = block_ranges::decode(std::str::from_utf8(line).ok()?, layout.block_count())?;
@@ -427,7 +428,8 @@ pub fn partial_images(images: &Path) -> Vec<(String, PathBuf)> {
     entries.filter_map(partial_image).collect()
 }
 
-/// Returns whether the `.sig` file next to `image` matches its signature. Always true for an unsigned image.
+/// Returns whether the `.sig` file next to `image` contains the signature from the release manifest. Always
+/// returns `true` for an unsigned image.
 pub fn has_current_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> bool {
     let read_existing = || fs::read_to_string(images.join(format!("{}.sig", image.name))).unwrap_or_default();
     image

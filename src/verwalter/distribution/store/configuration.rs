@@ -1,8 +1,9 @@
-//! Installs configuration, which is transferred as an image, by replacing directories on this node.
+//! Installs a deployed configuration by replacing configuration directories on this node. The configuration
+//! is transferred in the same format as an image.
 //!
-//! Each directory comes from the newest release that contains it and is signed by one of this node's owners.
-//! The new directory is written next to the target and then swapped with it atomically. The previous
-//! directory is kept as `.NAME.former`.
+//! Each directory comes from the newest release that contains it and is signed by one of this node's owner
+//! keys. The new directory is written next to the target and then swapped with the target atomically. The
+//! previous directory is kept as `.NAME.former`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,10 +26,10 @@ use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURAT
 use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
-/// Returns a directory's position in the installation order.
+/// Returns the position of the configuration directory `name` in the installation order.
 ///
-/// Keys and sandboxes come first because they grant permissions. The scheduler comes last because it refers
-/// to the other directories.
+/// Deploy keys and lithos sandbox files come first, because they grant permissions. The scheduler code comes
+/// last, because it refers to the other directories.
 fn install_order(name: &str) -> usize {
     match name {
         "keys" => 0,
@@ -95,8 +96,8 @@ impl ConfigInstaller {
         due
     }
 
-    /// Installs the new configuration directories once all of them are downloaded. Returns whether it
-    /// attempted an installation.
+    /// Installs newly deployed configuration directories once all of them are downloaded. Returns whether an
+    /// installation was attempted.
     pub fn install_pending(
         &mut self,
         store: &ImageStore,

@@ -33,7 +33,7 @@ pub struct LocallyStoredImage {
     pub state: ImageDownloadPhase,
     /// The error that prevents storing the image, and the time of the next attempt.
     pub failure: Option<(String, MonotonicTime)>,
-    /// Whether a failure has been logged. Only the first failure is logged.
+    /// Whether a failure to store this image has been logged. Only the first failure is logged.
     has_failed: bool,
     pub is_wanted: bool,
     /// Time at which this node decided to download the image, or at which it last received a block.
@@ -59,9 +59,11 @@ impl LocallyStoredImage {
         }
     }
 
-    /// Updates the state from the disk, because other programs may remove or copy images.
+    /// Updates the image's download state to match the disk, because other programs may remove or copy
+    /// images.
     ///
-    /// `sandbox` is `None` if this node does not accept the application.
+    /// `sandbox` holds the application's image settings. It is `None` if this node does not accept the
+    /// application.
     pub fn refresh_from_disk(
         &mut self,
         name: &str,
@@ -83,8 +85,8 @@ impl LocallyStoredImage {
             return;
         };
         (self.state, self.last_upload_at) = (ImageDownloadPhase::Complete, None);
-        // Update the image's `.sig` file if necessary. If the sandbox has started to require a signature, the
-        // same image may have been deployed again with one.
+        // Update the image's `.sig` file if necessary. If the application's lithos sandbox file has started
+        // to require signed images, the same image may have been deployed again with a signature.
         let image = self.release.image();
         let is_permitted = || {
             indexes
@@ -100,9 +102,9 @@ impl LocallyStoredImage {
     pub fn available_fraction(&self) -> f64 {
         match &self.state {
             ImageDownloadPhase::NotStarted => 0.0,
-            // The reported fraction is at least 0.01, because a node that has one block can already serve
-            // that block. The fraction is rounded down to tenths, because every change causes an announcement
-            // to all peers.
+            // Report the downloaded fraction of the image rounded down to tenths, because every change causes
+            // a message to all peers. Report at least 0.01 once any block is present, because this node can
+            // already serve that block.
             ImageDownloadPhase::Assembling(assembly) => match assembly.fraction_complete() {
                 0.0 => 0.0,
                 fraction => ((fraction * 10.0).floor() / 10.0).clamp(0.01, 0.99),

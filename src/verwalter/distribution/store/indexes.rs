@@ -1,4 +1,5 @@
-//! Stores image indexes in `STORAGE/carry/index/IMAGE` and caches the most recently used ones in memory.
+//! Stores image indexes in `STORAGE/carry/index/IMAGE`, and caches the most recently used ones in memory. An
+//! index lists the files and blocks of an image.
 
 use std::cell::RefCell;
 use std::fs;
@@ -9,7 +10,8 @@ use crate::image::layout::ImageBlockLayout;
 use crate::sys::fs::replace;
 use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 
-/// Number of indexes cached in memory. An index takes about 1% of the size of its image.
+/// Number of image indexes (lists of files and blocks) that are cached in memory. An index takes about 1% of
+/// the size of its image.
 const CACHE_CAPACITY: usize = 3;
 
 /// The on-disk store of image indexes, with a small LRU cache.

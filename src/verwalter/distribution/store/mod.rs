@@ -64,13 +64,15 @@ pub struct ImageStore {
     pub indexes: ImageIndexStore,
     /// Applications whose images this node accepts.
     pub accepted_applications: BTreeSet<String>,
-    /// The `image-dir` of each accepted application.
+    /// The directories in which this node stores images: the `image-dir` setting of each accepted
+    /// application.
     pub image_dirs: BTreeSet<PathBuf>,
     /// The directory that stores received configuration before it is installed.
     config_staging_dir: PathBuf,
     /// The images of all known releases, indexed by name.
     images: BTreeMap<String, LocallyStoredImage>,
-    /// Images that this node's roles need, or that are the source or target of a rollout.
+    /// The images that the roles (applications) on this node need, and the old and new images of each rolling
+    /// update.
     needed: BTreeSet<String>,
     /// For each configuration directory, the release from which it should be installed, indexed by directory
     /// name.
@@ -139,7 +141,8 @@ impl ImageStore {
         self.images.get(image).map(|image| &image.release)
     }
 
-    /// Maps each configuration directory to the list of all directories that were deployed together with it.
+    /// Maps each configuration directory to the list of all directories that were part of the same
+    /// deployment.
     pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
         let origins = self.effective_config.iter();
         origins
@@ -152,8 +155,8 @@ impl ImageStore {
         self.images.values().map(|image| &image.release)
     }
 
-    /// Returns whether a role on this node needs the image, or the image is the source or target of a
-    /// rollout.
+    /// Returns whether a role (application) on this node needs the image `name`, or whether it is the old or
+    /// the new image of a rolling update.
     pub fn is_needed(&self, name: &str) -> bool {
         self.needed.contains(name)
     }
@@ -164,10 +167,11 @@ impl ImageStore {
         Some(image.dir.as_ref()?.join(name))
     }
 
-    /// Decides which images this node should store, and starts assembling the ones whose index is available.
+    /// Decides which images this node should store. Starts assembling each of those images whose index (the
+    /// list of files and blocks) is available.
     ///
-    /// The wanted images are: images that roles need, images being uploaded to this node, the newest version
-    /// of each accepted application, and the effective configuration.
+    /// The node stores the images that its scheduled applications need, the images that are being uploaded to
+    /// it, the newest version of each accepted application, and the current configuration.
     pub fn reconcile(
         &mut self,
         rules: &DeployAcceptanceRules,
@@ -226,12 +230,14 @@ impl ImageStore {
         needed
     }
 
-    /// Prunes old releases and updates `images` to match the remaining ones.
+    /// Deletes old release manifests, and updates the `images` map so that it lists the images of the
+    /// remaining releases.
     fn sync_with_releases(&mut self, now: MonotonicTime) {
         let (images, needed, effective_config) = (&self.images, &self.needed, &self.effective_config);
         self.releases.prune(|release| {
             let name = &release.image().name;
-            // Keep the manifest of an image that may still be on disk until the image has been removed.
+            // If a release's image may still be on disk, keep the release manifest until the image has been
+            // removed.
             let may_be_on_disk = images
                 .get(name)
                 .is_none_or(|image| *image.release == *release && image.is_started());
@@ -322,7 +328,8 @@ impl ImageStore {
             .collect()
     }
 
-    /// Removes partial images that are no longer wanted and configuration that has been superseded.
+    /// Removes the partially downloaded images that this node no longer needs, and received configurations
+    /// that a newer one has superseded.
     fn remove_obsolete(&mut self, dirs: BTreeSet<&PathBuf>) {
         let is_wanted = |name: &str| {
             self.images
@@ -425,8 +432,8 @@ impl ImageStore {
         }
     }
 
-    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
-    /// the batch and returns `false`.
+    /// Writes a batch of blocks of the image `name`. `body` consists of a line with the block numbers,
+    /// followed by the blocks. If any block is invalid, discards the batch and returns `false`.
     ///
     /// Fails if the image is unknown or cannot be written to disk.
     pub fn write_blocks(&mut self, name: &str, body: &[u8], now: MonotonicTime) -> Result<bool, String> {
@@ -437,8 +444,8 @@ impl ImageStore {
         let assembly = match (&mut image.state, &image.failure) {
             (ImageDownloadPhase::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
             (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),
-            // The image cannot receive blocks in its current state, so the batch is ignored. This is safe,
-            // because the sender later asks again which blocks are missing.
+            // The image is not ready to receive blocks, so ignore this batch of blocks. This is safe, because
+            // the sender later asks again which blocks are missing.
             _ => return Ok(true),
         };
         image.last_progress_at = now;
@@ -447,8 +454,8 @@ impl ImageStore {
             .inspect_err(|error| image.fail(error.clone(), now))
     }
 
-    /// Reads up to `max_bytes` of the `requested` blocks that this node has. The batch starts with a line of
-    /// block numbers.
+    /// Reads the `requested` blocks of the image `name` that this node has, up to `max_bytes`. The result
+    /// consists of a line with the block numbers, followed by the blocks.
     ///
     /// Prefers the blocks that were sent least often. `random_seed` breaks ties.
     pub fn read_blocks(
@@ -520,7 +527,7 @@ impl ImageStore {
         uploading.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the wanted images whose download has stalled.
+    /// Returns the names of the images that this node should store and whose download has stalled.
     pub fn stalled_images(&self, now: MonotonicTime) -> Vec<String> {
         self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT)
     }
@@ -547,7 +554,8 @@ impl ImageStore {
     }
 
     /// Returns the names of the images that this node should store, that have no error, and that match
-    /// `predicate`. Configuration comes first, followed by the images that roles need.
+    /// `predicate`. Images that contain configuration come first, followed by the images that scheduled
+    /// applications need.
     fn wanted_images(&self, predicate: impl Fn(&LocallyStoredImage) -> bool) -> Vec<String> {
         let matching = self
             .images

@@ -18,8 +18,9 @@ pub struct ReleaseManifestStore {
     /// Manifests, indexed by `APPLICATION/VERSION`.
     by_name: BTreeMap<String, Rc<SignedReleaseManifest>>,
     precedence_by_name: BTreeMap<String, String>,
-    /// Manifests that this node has deleted or rejected and must not fetch again. Each entry is a release
-    /// name and the precedence key that identifies one manifest with that name.
+    /// The release manifests that this node has deleted or rejected and must not fetch again. Each entry is a
+    /// release name and the manifest's `precedence_key`, which distinguishes different manifests with the
+    /// same name.
     declined: BTreeSet<(String, String)>,
 }
 
@@ -79,8 +80,8 @@ impl ReleaseManifestStore {
         self.by_name.values()
     }
 
-    /// Returns the precedence key of each release, indexed by release name. The key decides between different
-    /// manifests with the same name.
+    /// Returns the tie-breaker of each release manifest, indexed by release name. If two different manifests
+    /// have the same name, the one with the smaller tie-breaker wins.
     pub fn precedence_keys(&self) -> &BTreeMap<String, String> {
         &self.precedence_by_name
     }
@@ -103,7 +104,8 @@ impl ReleaseManifestStore {
         matching
     }
 
-    /// Returns the release of `application` that the variables of `role` refer to.
+    /// Returns the release of `application` that matches the image names and the version in `role`. Those
+    /// values come from the template variables of a scheduled role.
     pub fn for_role(
         &self,
         application: &str,
@@ -130,7 +132,7 @@ impl ReleaseManifestStore {
         self.declined.insert((release.name(), release.precedence_key()));
     }
 
-    /// Allows all declined manifests to be fetched again.
+    /// Forgets which release manifests this node has deleted or rejected, so that they can be fetched again.
     pub fn clear_declined(&mut self) {
         self.declined.clear();
     }
@@ -149,7 +151,8 @@ impl ReleaseManifestStore {
             self.decline(&release);
             self.by_name.remove(&release.name());
             self.precedence_by_name.remove(&release.name());
-            // If the removal fails, the file is pruned again after the next restart.
+            // Ignore a failure to remove the manifest file. The removal is attempted again after the next
+            // restart.
             let _ = fs::remove_file(self.dir.join(release.name()));
         }
     }

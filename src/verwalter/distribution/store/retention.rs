@@ -1,8 +1,8 @@
 //! Decides which images to retain, and runs `lithos_clean` to remove the rest.
 //!
-//! The names of the retained images are written to a file in each image directory, so `lithos_clean` also
-//! respects them when an operator runs it. `lithos_clean` never removes images that lithos uses. Images that
-//! were not deployed through verwalter are not touched.
+//! The names of the retained images are written to a file in each image directory. `lithos_clean` therefore
+//! keeps these images even when an operator runs it manually. `lithos_clean` never removes images that lithos
+//! uses. Images that were not deployed through verwalter are not touched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);
 /// Number of images per application that are retained because they have run successfully on this node. More
-/// than one is kept, because the latest may still turn out to be faulty.
+/// than one is kept, because the latest of these images may still turn out to be faulty.
 const MAX_KNOWN_GOOD_IMAGES: usize = 2;
 /// Interval for checking again whether an image can be removed, if it was kept only because lithos uses it or
 /// a schedule backup refers to it.
@@ -49,7 +49,8 @@ pub struct ImageRetentionTracker {
     error: Option<String>,
 }
 
-/// The retained and the removable image names of each image directory.
+/// For each image directory, two sets of image names: the images to retain, and the images that may be
+/// removed.
 type ImageRetentionLists = BTreeMap<PathBuf, (BTreeSet<String>, BTreeSet<String>)>;
 
 impl ImageRetentionTracker {

@@ -1,7 +1,7 @@
 //! Tracks revoked deploy keys until every node has confirmed the revocation.
 //!
-//! Without this state, repeating a deployment would report success although an unreachable node still accepts
-//! the key.
+//! Suppose that a deployment revokes a key while a node is unreachable. Without this record, repeating the
+//! deployment would report success although that node still accepts the key.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ impl PendingDeployKeyRevocations {
         }
     }
 
-    /// Records the deploy key permissions that are revoked by a change of this node's rules from `before` to
-    /// `after`.
+    /// Records the deploy key permissions that are in `before` but not in `after`. The two arguments are this
+    /// node's permissions before and after a change of its deployment rules.
     pub fn update(&mut self, before: DeployKeyGrants, after: &DeployKeyGrants) {
         let mut revoked = self.revoked.clone();
         revoked.extend(before);

@@ -18,7 +18,7 @@ use crate::verwalter::distribution::ipc::{collect_image_names, RoleImagesAndHeal
 /// Maximum age of the schedule backups whose images are retained for a rollback.
 const BACKUP_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
-/// Reads image references from the schedule file and caches the roles of each node.
+/// Reads from the schedule file which images are in use, and caches the result for each node.
 #[derive(Debug)]
 pub struct ScheduledImageNameReader {
     file: PathBuf,
@@ -37,7 +37,8 @@ impl ScheduledImageNameReader {
         }
     }
 
-    /// Returns the roles that refer to images, indexed by node name.
+    /// Returns, for each node name, the image usage of the roles (applications) that the schedule assigns to
+    /// that node. Roles without images are omitted.
     pub fn roles(&mut self) -> &BTreeMap<String, Vec<RoleImagesAndHealth>> {
         let modified_at = modification_time(&self.file);
         if modified_at != self.modified_at {

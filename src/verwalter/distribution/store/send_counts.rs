@@ -1,7 +1,7 @@
 //! Counts how often this node has sent each block of an image.
 //!
-//! The blocks that were sent least often are sent first. Blocks that only this node has then spread quickly,
-//! and the peers forward the other blocks among themselves.
+//! The blocks that were sent least often are sent first. As a result, blocks that no peer has yet spread
+//! quickly. The peers forward the other blocks among themselves.
 
 use crate::verwalter::distribution::exchange::BLOCKS_PER_STRIPE;
 
@@ -10,9 +10,9 @@ use crate::verwalter::distribution::exchange::BLOCKS_PER_STRIPE;
 pub struct BlockSendCounts(Vec<u8>);
 
 impl BlockSendCounts {
-    /// Chooses where in the list of block `numbers` to start sending. Returns the index at which a
-    /// consecutive run of the least often sent blocks starts. If there are several such runs, `random_seed`
-    /// selects one.
+    /// Chooses the block in `numbers` at which to start sending. Finds the sequences of adjacent list entries
+    /// that have the lowest send count, and returns the index at which one of them starts. If there are
+    /// several such sequences, `random_seed` selects one.
     pub fn least_sent_run(&self, numbers: &[usize], random_seed: usize) -> Option<usize> {
         let send_count = |number: &usize| self.0.get(*number).copied().unwrap_or(0);
         let min_count = numbers.iter().map(send_count).min()?;

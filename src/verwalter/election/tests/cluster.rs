@@ -61,7 +61,7 @@ pub struct SimulatedElectionNode {
     filter: ElectionPacketFilter,
     next_peer_list_at: MonotonicTime,
     wakes_at: MonotonicTime,
-    /// The last state that was written to the log for this node.
+    /// The description of this node's election state that was last written to the simulation log.
     logged_state: String,
 }
 
@@ -343,8 +343,8 @@ impl SimulatedElectionCluster {
         self.reschedule(n);
     }
 
-    /// Simulates a scheduler run on node `n`. The result has all keys of its parent schedules and one new
-    /// key.
+    /// Simulates a scheduler run on node `n`. The resulting schedule has all keys of the previous schedules
+    /// that it is based on, and one new key.
     pub fn run_scheduler(&mut self, n: usize) {
         let parents = self.nodes[n].exchange.parents();
         let mut data = Map::new();
@@ -395,7 +395,7 @@ impl SimulatedElectionCluster {
     }
 
     /// Sends `message` from node number `from` to the nodes with the IDs in `to`. If two nodes share a
-    /// machine ID, only one of them receives the message, depending on whether `from` is even or odd.
+    /// machine ID, only one of them receives the message. Which one depends on whether `from` is even or odd.
     fn send(&mut self, from: usize, to: &[MachineId], message: ElectionMessage) {
         let packet = Rc::new(ElectionPacket {
             id: self.nodes[from].id,

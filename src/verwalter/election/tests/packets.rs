@@ -199,7 +199,8 @@ fn accepts_address_change_but_rejects_duplicate_id() {
     let mut filter = ElectionPacketFilter::default();
     let [one, two]: [IpAddr; 2] = ["127.0.0.1", "127.0.0.2"].map(|a| a.parse().unwrap());
     assert_eq!(filter.check_sender(id(1), one, at(0)), Ok(()));
-    // The node changes its address after a reboot, and again at run time, which cantal reports.
+    // The sending node changes its IP address twice: after a reboot, and again while it is running. The
+    // cantal agent's peer list shows the second change.
     assert_eq!(filter.check_sender(id(1), two, at(6000)), Ok(()));
     filter.set_listed_addresses([(id(1), one)].into());
     assert_eq!(filter.check_sender(id(1), one, at(6100)), Ok(()));
@@ -218,12 +219,12 @@ fn accepts_address_change_but_rejects_duplicate_id() {
         .map(|t| (t.id, t.accepted_address, t.rejected_address))
         .collect();
     assert_eq!(found, [(id(1), one, two)]);
-    // The clone now has its own machine ID.
+    // The second host, which had a duplicate machine ID, now has its own ID.
     assert_eq!(filter.check_sender(id(2), two, at(70_000)), Ok(()));
     assert_eq!(filter.check_sender(id(1), one, at(85_000)), Ok(()));
     assert_eq!(filter.duplicate_ids(at(85_000)).count(), 0);
-    // A follower may receive packets from the second host with the same machine ID before it receives any
-    // from the original host.
+    // Two hosts share a machine ID. A follower may receive packets from the duplicate host before it receives
+    // any from the original host.
     let mut filter = ElectionPacketFilter::default();
     filter.set_listed_addresses([(id(1), one)].into());
     assert_eq!(filter.check_sender(id(1), two, at(0)), Ok(()));

@@ -84,7 +84,8 @@ fn vote_is_persisted_before_sending_and_cast_once_per_epoch() {
         ]
     );
     assert_eq!(step(&mut voter, 2, 1, at(8), candidate(2), now), []);
-    // The vote is repeated, because the reply may have been lost or the disk may have been full.
+    // The voter answers a repeated vote request by saving and sending its vote again. The first reply may
+    // have been lost, or the first write may have failed on a full disk.
     let repeated = step(&mut voter, 1, 1, at(7), candidate(1), now);
     assert_eq!(repeated, actions);
     let mut restarted = started_node(durable);
@@ -119,7 +120,8 @@ fn follower_replies_only_to_valid_messages() {
         let body = ElectionMessageBody::Pong;
         ElectionMessage { epoch, sent, body }
     };
-    // A leader from an older epoch receives the newer epoch in the reply.
+    // If a leader pings with an outdated epoch (election term), the follower replies with its own newer
+    // epoch.
     assert_eq!(
         step(&mut follower, 2, 4, at(9), PING, at(11)),
         [ElectionAction::Send(id(2), pong(5, at(9)))]
@@ -145,7 +147,7 @@ fn follower_replies_only_to_valid_messages() {
     };
     assert_eq!(actions, [ElectionAction::Send(id(2), message)]);
     assert_eq!(step(&mut follower, 2, 6, at(9), candidate(2), at(13)), []);
-    // A follower ignores pongs and the pings of a minority leader.
+    // A follower ignores pongs. It also ignores pings from another leader that has no quorum.
     assert_eq!(
         step(&mut follower, 2, 9, at(9), ElectionMessageBody::Pong, at(14)),
         []
@@ -186,7 +188,7 @@ fn leader_detects_unreachable_peer_within_seconds() {
     step(&mut leader, 1, 1, now, vote, now);
     let elected = now;
     while now < elected + ms(5000) {
-        // Only node 1 replies.
+        // Only node 1 replies to the leader's pings.
         assert!(matches!(
             leader.role,
             ElectionRole::Leader { minority: false, .. }
@@ -201,7 +203,8 @@ fn leader_detects_unreachable_peer_within_seconds() {
     };
     assert_eq!((one.is_up, one.since), (true, elected));
     assert_eq!((two.is_up, two.since), (false, elected + PEER_TIMEOUT));
-    // Node 2 comes back. A stale pong does not count, but a current pong does.
+    // Node 2 is reachable again. The leader ignores its reply to an old ping, but marks it as up after its
+    // reply to a current ping.
     step(&mut leader, 2, 1, at(1), ElectionMessageBody::Pong, now);
     assert!(!leader.members()[1].is_up);
     let last = leader.deadline() - HEARTBEAT_INTERVAL;
@@ -224,7 +227,7 @@ fn ineligible_node_lets_other_nodes_stand_first() {
         (node.deadline(), &actions[..]),
         (at(100) + RESIGN_BACKOFF, &[][..])
     );
-    // An ineligible node still votes for other nodes.
+    // A node that cannot perform the leader's duties still votes for other nodes.
     assert_eq!(step(&mut node, 2, 2, at(8), candidate(2), now).len(), 2);
     while actions.is_empty() {
         now = node.deadline();

@@ -1,5 +1,5 @@
-//! A model checker that visits every state a small cluster can reach, and looks for two quorum leaders in one
-//! epoch.
+//! A model checker for the leader election. It visits every state that a small cluster can reach, and checks
+//! that no epoch (election term) has two leaders that were both elected by a quorum.
 //!
 //! The network is the set of all messages ever sent. Any message may arrive at any time, never, or
 //! repeatedly, which models loss, delay, reordering and duplication. Each node has its own clock, which only
@@ -39,14 +39,14 @@ const START_TIME: MonotonicTime = MonotonicTime::from_millis(1_000_000);
 #[derive(Clone, Copy)]
 struct ModelCheckBounds {
     nodes: usize,
-    /// The last epoch that is explored.
+    /// The highest epoch (election term) that the model checker explores.
     epochs: u64,
     /// The maximum number of times that each node's timer fires.
     timers: u8,
     /// The maximum number of restarts in the whole cluster.
     restarts: u8,
-    /// Whether a partition without a quorum may elect a leader. If so, the model's timers fire late enough
-    /// for such a leader to be elected.
+    /// Whether a network partition without a quorum may elect a leader. If so, each timer in the model
+    /// advances the node's clock far enough for such a leader to be elected.
     minority: bool,
     fault: InjectedPersistenceFault,
 }
@@ -77,16 +77,17 @@ enum ElectionModelEvent {
     Message(u16),
 }
 
-/// One possible outcome of an event: the node's new state, the messages it sent, and whether it crashed. An
-/// event has several outcomes if the node can crash while handling it.
+/// One possible outcome of an event on a node. The fields are the ID of the node's new state, the IDs of the
+/// messages that it sent, and whether it crashed. An event has several outcomes if the node can crash while
+/// handling it.
 type ElectionModelTransition = (u32, Vec<u16>, bool);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct ElectionModelClusterState {
     nodes: [u32; MAX_NODES],
     sent: [u64; MESSAGE_BITSET_WORDS],
-    /// For each epoch, the node that became the leader with a quorum, as its index plus 1. The value 0 means
-    /// that the epoch has had no such leader.
+    /// For each epoch (election term), the node that a quorum elected as the leader, stored as the node's
+    /// index plus 1. The value 0 means that the epoch has had no such leader.
     leaders: [u8; MAX_EPOCHS],
     restarts: u8,
 }
@@ -99,16 +100,16 @@ struct ElectionModelChecker {
     effects: HashMap<(u32, ElectionModelEvent), Vec<ElectionModelTransition>>,
 }
 
-/// The result of a model check. `Ok` holds the number of visited states. `Err` holds an epoch that has two
-/// leaders.
+/// The result of a model check. `Ok` holds the number of visited states. `Err` holds the number of an epoch
+/// (election term) that has two leaders.
 type ModelCheckResult = Result<usize, u64>;
 
 fn search(bounds: ModelCheckBounds) -> ModelCheckResult {
     search_after(bounds, [None; MAX_NODES])
 }
 
-/// Explores all reachable cluster states, starting after an earlier epoch has ended. `votes` holds the vote
-/// that each node cast in that epoch.
+/// Explores all reachable cluster states, starting from a cluster that has already held one election. `votes`
+/// holds the vote that each node cast in that election.
 fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> ModelCheckResult {
     let mut search = ElectionModelChecker {
         bounds,
@@ -132,7 +133,7 @@ fn search_after(bounds: ModelCheckBounds, votes: [Option<usize>; MAX_NODES]) -> 
         let mut node = search.start(n, disk, START_TIME);
         node.election.vote_locked_until = MonotonicTime::ZERO;
         state.nodes[n] = search.intern_node(node);
-        // Replies from the earlier epoch may still be in flight.
+        // Votes that were sent in the previous election may still be in flight.
         if let (Some(target), Some(vote)) = (vote.filter(|to| *to != n), disk.vote) {
             let known = disk.known;
             let body = ElectionMessageBody::Vote {
@@ -216,8 +217,8 @@ impl ElectionModelChecker {
         Ok(next)
     }
 
-    /// Appends to `next` all states that can result from `cause` on node `n`. Fails with the epoch number if
-    /// an epoch gets two leaders.
+    /// Appends to `next` all cluster states that can result when node `n` handles the event `cause`. If an
+    /// epoch (election term) gets two leaders, fails with the number of that epoch.
     fn apply(
         &mut self,
         state: &ElectionModelClusterState,
@@ -298,7 +299,8 @@ impl ElectionModelChecker {
         self.perform(n, node, actions)
     }
 
-    /// Simulates that all peers grant the node's pre-vote.
+    /// Simulates that all peers answer the node's pre-vote (the non-binding poll before an election) with
+    /// yes.
     fn grant_pre_votes(
         &self,
         node: &mut ElectionModelNode,
@@ -320,7 +322,8 @@ impl ElectionModelChecker {
         actions
     }
 
-    /// Performs `actions` in order. The node may crash after each action.
+    /// Performs the election `actions` of node `n` in order, and returns all possible outcomes. The node may
+    /// crash after each action, and each such crash is a separate outcome.
     fn perform(
         &mut self,
         n: usize,
@@ -391,8 +394,8 @@ fn no_epoch_has_two_leaders() {
     assert!(states > 100_000, "only {states} states");
 }
 
-/// Checks that an epoch has at most one leader even if an earlier election preceded it. This is the induction
-/// step that extends the result for one epoch to all epochs.
+/// Checks that an epoch (election term) has at most one leader, whatever the votes in the previous epoch
+/// were. This is the induction step that extends the result for one epoch to all epochs.
 #[test]
 fn no_epoch_has_two_leaders_after_any_previous_epoch() {
     let (a, b, c) = (Some(0), Some(1), Some(2));

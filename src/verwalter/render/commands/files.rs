@@ -91,7 +91,8 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<SplitTextS
     Ok(sections)
 }
 
-/// Writes each section to its file according to `dest`, and returns the paths of those files.
+/// Writes each text section to its own file, and returns the paths of those files. A file's path is the
+/// pattern `dest` with its capture group replaced by the section name.
 ///
 /// All files are first written under temporary names and then renamed. Finally, other files that match `dest`
 /// are removed.
@@ -137,7 +138,8 @@ pub fn write_sections(
     });
     if result.is_err() {
         for (temporary, _) in &staged {
-            // The temporary file may never have been written, or may already be renamed.
+            // Ignore a removal error, because the temporary file may never have been written, or may already
+            // have been renamed.
             let _ = fs::remove_file(temporary);
         }
     }
@@ -153,8 +155,8 @@ fn temporary_path(path: &Path) -> PathBuf {
     path.with_file_name(format!(".tmp.{name}"))
 }
 
-/// Removes the files that match `pattern` and whose captured part is not in `keep`. Returns the removed
-/// paths.
+/// Removes the files that match `pattern`, except those for which the text of the pattern's capture group is
+/// in `keep`. Returns the removed paths.
 pub fn clean(pattern: &CapturingGlobPattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
     let files = pattern.find_files().map_err(|e| e.to_string())?;
     let mut removed = Vec::new();

@@ -1,4 +1,5 @@
-//! The commands of render files in executable form, with placeholders expanded and patterns parsed.
+//! The commands from render files (`*.render.yaml`) in executable form, with placeholders expanded and
+//! patterns parsed.
 
 pub mod digest;
 pub mod files;
@@ -10,7 +11,7 @@ use regex::Regex;
 
 use self::pattern::CapturingGlobPattern;
 
-/// A command from a render file that is ready to run.
+/// A command from a render file (`*.render.yaml`) that is ready to run, with its placeholders expanded.
 #[derive(Debug)]
 pub enum PreparedRenderCommand {
     /// Runs a program. Holds the program name and its arguments.
@@ -46,15 +47,16 @@ pub enum PreparedRenderCommand {
         /// The path of a file that lists the names to keep.
         keep_list: String,
     },
-    /// Runs `steps` only if one of `dirs` has changed. Each directory is compared with its state before the
-    /// first command of the render file ran.
+    /// Runs `steps` only if one of `dirs` has changed since the first command of the same render file
+    /// (`*.render.yaml`) started.
     Condition {
         /// The directories to check. A change in any of them triggers the commands.
         dirs: Vec<String>,
         /// The commands to run after a change.
         steps: Vec<PreparedRenderCommand>,
     },
-    /// Records the current size of the external log `NAME/path`.
+    /// Records the current size of another program's log file in the deployment log index. The string names
+    /// the file as `NAME/path`.
     PeekLog(String),
 }
 

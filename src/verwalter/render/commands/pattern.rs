@@ -58,7 +58,8 @@ impl CapturingGlobPattern {
         &self.text
     }
 
-    /// Returns the captured part of `path`, or `None` if the path does not match.
+    /// Returns the part of `path` that the pattern's capture group matches, or `None` if the path does not
+    /// match the pattern.
     pub fn capture(&self, path: &str) -> Option<String> {
         let captures = self.regex.captures(path)?;
         captures.get(1).map(|part| part.as_str().to_string())
@@ -138,8 +139,8 @@ fn glob_to_regex(pattern: &str) -> Result<Regex, String> {
                 rest = rest.get(1..).unwrap_or_default();
                 text.push_str("(?:[^/.][^/]*/)*[^/.][^/]*");
             }
-            // A `*` at the start of a file name must match at least one character here. Otherwise a dot that
-            // follows it in the pattern could match the leading dot of a hidden file.
+            // A `*` at the start of a file name must match at least one character, and that character must
+            // not be a dot. Otherwise a pattern such as `*.conf` would match the hidden file `.conf`.
             '*' if is_first_char && !rest.trim_start_matches(')').starts_with(char::is_alphanumeric) => {
                 text.push_str("[^/.][^/]*");
             }
@@ -164,7 +165,7 @@ fn glob_to_regex(pattern: &str) -> Result<Regex, String> {
 /// bracket. Also returns the text after the class.
 fn parse_char_class(text: &str) -> Result<(String, &str), String> {
     let (negation, text) = text.strip_prefix('!').map_or(("", text), |rest| ("^/", rest));
-    // The first character always belongs to the class, as in `[]]`.
+    // The first character is always a member of the character class, even if it is `]`, as in `[]]`.
     let first = text.chars().next().map_or(0, char::len_utf8);
     let end = text
         .get(first..)

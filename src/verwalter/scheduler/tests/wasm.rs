@@ -66,8 +66,8 @@ mod built_in {
         daemon.run_until(scheduled_by("lua"));
     }
 
-    /// The test module sets the variable `size` of the role `web` to 1 if there is no action, and to 2 if
-    /// there is one.
+    /// Previews an operator action with a WebAssembly scheduler. The test scheduler sets the variable `size`
+    /// of the application `web` to 1 if there is no action, and to 2 if there is one.
     #[test]
     fn previews_action_with_wasm_module() {
         let schedule =

@@ -11,7 +11,7 @@ use crate::verwalter::runtime::files;
 /// The maximum combined size of the scheduler's files.
 pub const MAX_CODE_BYTES: usize = 16 << 20;
 
-/// The Lua modules that are built into verwalter, by `require` name.
+/// The Lua modules that are built into verwalter, indexed by the name that schedulers pass to `require`.
 const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
@@ -34,7 +34,7 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/upgrade", include_str!("toolbox/upgrade.lua")),
     ("toolbox/version", include_str!("toolbox/version.lua")),
     ("toolbox/watch", include_str!("toolbox/watch.lua")),
-    // Aliases under which older schedulers import parts of `toolbox/version`.
+    // Aliases under which older schedulers import parts of the built-in Lua module `toolbox/version`.
     ("toolbox/version_util", "return require 'toolbox/version'"),
     (
         "toolbox/manual_version",
@@ -47,7 +47,7 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
 ];
 /// The file name of a WebAssembly scheduler.
 const WASM_SCHEDULER_FILE: &str = "scheduler.wasm";
-/// The prefix that older schedulers use in toolbox module names.
+/// The prefix that older schedulers use when they import one of the built-in Lua modules.
 const LEGACY_TOOLBOX_PREFIX: &str = "toolbox/modules/";
 
 /// The source code of a Lua module.
@@ -116,7 +116,8 @@ impl SchedulerSourceFiles {
         self.files.values().map(Vec::as_slice)
     }
 
-    /// Returns the contents of `scheduler.wasm`, which takes precedence over `main.lua`.
+    /// Returns the contents of `scheduler.wasm`, if the file exists. If it does, it is used as the scheduler
+    /// instead of `main.lua`.
     pub fn wasm_module(&self) -> Option<&[u8]> {
         self.module.as_deref()
     }

@@ -8,12 +8,12 @@ use nix::sys::resource::{setrlimit, Resource};
 use super::outcome::SchedulerResourceLimits;
 use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
-/// Address space for the worker's executable and message buffers. The worker's address space limit is this
-/// amount plus twice the interpreter's memory limit.
+/// The address space that the scheduler worker process may use for its executable and message buffers. The
+/// process's address space limit is this amount plus twice the interpreter's memory limit.
 const EXTRA_ADDRESS_SPACE_BYTES: u64 = 1 << 30;
 
-/// The system calls that the worker may use: those for memory, time, the two pipes and forking a child for
-/// each run.
+/// The system calls that the scheduler worker process may use. They allow it to manage memory, read the time,
+/// use its two pipes to the daemon, and fork a child for each scheduler run.
 const ALLOWED_SYSCALLS: &[i64] = &[
     libc::SYS_brk,
     libc::SYS_clock_gettime,
@@ -75,8 +75,8 @@ pub fn limit_resources(limits: SchedulerResourceLimits) {
 
 /// Installs a seccomp filter that denies access to files, the network and other programs.
 ///
-/// If the kernel does not support seccomp, succeeds without a filter. This is acceptable because the Lua
-/// environment has no functions for such access.
+/// If the kernel does not support seccomp, this function succeeds without installing a filter. This is
+/// acceptable because the scheduler's Lua environment has no functions for such access.
 pub fn install_seccomp_filter() -> io::Result<()> {
     nix::sys::prctl::set_no_new_privs()?;
     match allow_only(&[ALLOWED_SYSCALLS], NO_EXEC_MAPPING_RULES) {

@@ -177,8 +177,8 @@ fn cpu_deadline_from_now(limits: SchedulerResourceLimits) -> Duration {
     thread_cpu_time() + limits.time
 }
 
-/// Installs a hook that raises an error with the current source line when the CPU time limit is exceeded. A
-/// script that catches the error is interrupted repeatedly until its process is killed.
+/// Installs a Lua hook that raises an error with the current source line when the CPU time limit is exceeded.
+/// If the script catches the error, the hook keeps raising it until the process is killed.
 fn install_timeout_hook(
     lua: &Lua,
     cpu_deadline: &Rc<Cell<Duration>>,
@@ -199,7 +199,8 @@ fn install_timeout_hook(
 }
 
 /// Returns the file and line at which the operator's scheduler code is currently executing. If built-in code
-/// such as `pairs`, `table.sort` or the toolbox is running, returns the line that called it.
+/// is running, such as `pairs`, `table.sort` or verwalter's Lua library, returns the line of the operator's
+/// code that called it.
 fn current_operator_line(lua: &Lua) -> Option<String> {
     let line = |level| {
         lua.inspect_stack(level, |debug| {
@@ -212,8 +213,8 @@ fn current_operator_line(lua: &Lua) -> Option<String> {
     Some(format!("{file}:{line}"))
 }
 
-/// Creates the table of Rust functions that is passed to the prelude, the built-in Lua code that sets up the
-/// scheduler's environment.
+/// Creates the table of Rust functions that verwalter's built-in Lua startup code receives. That code uses
+/// the functions to set up the scheduler's environment.
 fn create_host_table(
     lua: &Lua,
     code: SchedulerSourceFiles,
@@ -272,8 +273,8 @@ fn to_lua_result<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
     }
 }
 
-/// Adds `encode(value, pretty)` and `decode(text)` to `host`. Both return the result, or nil and an error
-/// message.
+/// Adds the JSON functions `encode(value, pretty)` and `decode(text)` to the Lua table `host`. Each function
+/// returns its result, or nil and an error message.
 fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table) -> mlua::Result<()> {
     let encoding = metatables.clone();
     let encode = lua.create_function(move |_, (value, pretty): (LuaValue, bool)| {
@@ -297,7 +298,8 @@ fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table
     host.set("decode", decode)
 }
 
-/// Takes the scheduler's output and formats it as a suffix for an error message.
+/// Removes the scheduler's printed output from the buffer `log`, and formats it as a suffix for an error
+/// message.
 fn format_captured_output(log: &Rc<RefCell<SchedulerLogTailBuffer>>) -> String {
     match log.borrow_mut().take() {
         text if text.is_empty() => text,

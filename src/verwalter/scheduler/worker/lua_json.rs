@@ -1,8 +1,8 @@
 //! Converts between JSON and Lua values.
 //!
-//! Lua uses tables for both arrays and objects. An empty table becomes an array unless a metatable marks it
-//! as an object. Empty objects in the input carry such a marker, and the toolbox functions `json.object` and
-//! `json.array` set the type explicitly.
+//! Lua uses tables for both arrays and objects. An empty table becomes a JSON array unless a metatable marks
+//! it as an object. Empty objects in the scheduler's input carry such a metatable. A scheduler can set the
+//! type explicitly with the functions `json.object` and `json.array` of the built-in Lua library.
 
 use mlua::{Lua, Table, Value as LuaValue};
 use serde_json::{Map, Number, Value};
@@ -16,9 +16,10 @@ const MAX_DEPTH: usize = 100;
 /// Metatables that mark a Lua table as a JSON object.
 #[derive(Debug, Clone)]
 pub struct JsonObjectMetatables {
-    /// The marker for a table that is always an object, regardless of its keys.
+    /// The metatable for a Lua table that always becomes a JSON object, regardless of its keys.
     pub object: Table,
-    /// The marker for a table that is an object as long as it is empty.
+    /// The metatable for a Lua table that becomes a JSON object if it is empty. If the table has entries, its
+    /// keys determine the JSON type.
     pub empty_object: Table,
 }
 

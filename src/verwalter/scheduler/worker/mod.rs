@@ -1,10 +1,10 @@
 //! The scheduler worker process. The daemon starts it by running its own executable under the name
 //! `WORKER_PROCESS_NAME`.
 //!
-//! The worker reads the runtime metadata, loads `main.lua` or `scheduler.wasm`, and then waits for inputs.
-//! Each run happens in a forked child, so runs cannot affect each other and their memory is freed
-//! immediately. Before any operator code runs, a seccomp filter blocks all system calls except those needed
-//! for memory, forking and the two pipes.
+//! The worker reads the application metadata in `runtime/`, loads `main.lua` or `scheduler.wasm`, and then
+//! waits for inputs. Each scheduler run happens in a forked child, so runs cannot affect each other and their
+//! memory is freed immediately. Before any operator code runs, a seccomp filter blocks all system calls
+//! except those needed for memory, forking and the two pipes to the daemon.
 
 mod code;
 mod confinement;
@@ -48,10 +48,11 @@ pub const WORKER_PROCESS_NAME: &str = "verwalter-scheduler";
 /// descriptor.
 pub const INHERITED_FDS: [i32; 3] = [3, 4, 5];
 
-/// The environment variable that holds the path of the runtime metadata cache.
+/// The environment variable that holds the path of the file in which the application metadata from `runtime/`
+/// is cached.
 pub const METADATA_CACHE_ENV_VAR: &str = "VERWALTER_KNOWN";
 
-/// The maximum number of unreadable files that are reported individually.
+/// The maximum number of unreadable metadata files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
 
 /// The result of a scheduler run, as sent from the worker to the daemon.
@@ -122,7 +123,8 @@ fn load_wasm(module: &[u8], limits: SchedulerResourceLimits) -> Result<LoadedSch
     Ok(LoadedScheduler::Wasm(Box::new(module)))
 }
 
-/// The error message for a WebAssembly module in a build without the `wasm` feature.
+/// The error message that is reported if the operator provides a WebAssembly module, but verwalter was built
+/// without the `wasm` feature.
 #[cfg(not(feature = "wasm"))]
 pub const MISSING: &str =
     "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
@@ -194,8 +196,8 @@ pub fn serve(config: &Path, limits: SchedulerResourceLimits) -> io::Result<i32> 
     Ok(0)
 }
 
-/// Reads the runtime metadata and sends it to the daemon. Returns the scheduler's files, or the reason why
-/// they cannot be read.
+/// Reads the application metadata in `runtime/` and sends it to the daemon. Then returns the scheduler's
+/// source files, or the reason why they cannot be read.
 fn read_files(
     config: &Path,
     mut watch: InotifyWatcher,
@@ -204,7 +206,7 @@ fn read_files(
     let runtime = config.join("runtime");
     let scheduler = config.join(code::SCHEDULER_DIR);
     let mut problems = Vec::new();
-    // Add the watches before reading, so that no change is missed.
+    // Add the inotify watches before reading the files, so that no change is missed.
     for dir in [config, &config.join("scheduler"), &runtime, &scheduler] {
         problems.extend(watch_tree(&mut watch, dir, dir == runtime || dir == scheduler).err());
     }
@@ -238,7 +240,8 @@ fn read_files(
     Ok(root.and_then(|root| SchedulerSourceFiles::read(&root)))
 }
 
-/// Reads the runtime metadata. Unreadable files keep their cached values, even across restarts.
+/// Reads the application metadata in `runtime/`. For an unreadable file, the last cached value is used, even
+/// after a restart.
 fn read_metadata(config: &Path) -> LoadedRuntimeMetadata {
     let file = std::env::var_os(METADATA_CACHE_ENV_VAR).map(PathBuf::from);
     let loaded = file

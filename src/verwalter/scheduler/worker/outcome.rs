@@ -7,8 +7,9 @@ use serde_json::{Map, Value};
 
 use crate::verwalter::schedule::{canonical, count_json_values, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_VALUES};
 
-/// The part of the schedule size limits that is reserved for the envelope, which adds the timestamp, hash and
-/// origin. The same number is subtracted from the limit on bytes and from the limit on JSON values.
+/// Headroom in the schedule size limits for the JSON wrapper that adds the schedule's timestamp, hash and
+/// originating leader. The same number is subtracted from the limit on bytes and from the limit on JSON
+/// values.
 const ENVELOPE_RESERVE: usize = 1024;
 /// The maximum combined size of the responses to all actions of one run.
 const MAX_RESPONSES_BYTES: usize = 1 << 20;
@@ -43,7 +44,7 @@ pub type OperatorActionResponses = BTreeMap<String, Value>;
 pub struct SchedulerResultAndOutput {
     /// The schedule that the scheduler returned, or an error message with source locations.
     pub schedule: Result<Map<String, Value>, String>,
-    /// The responses for the senders of actions.
+    /// The scheduler's responses to the clients that submitted operator actions.
     pub responses: OperatorActionResponses,
     /// The output that the scheduler printed, including any output before an error.
     pub log: String,
@@ -68,8 +69,8 @@ pub fn validate_schedule(value: Value) -> Result<Map<String, Value>, String> {
              store less, for example by moving values that all nodes share into the role's variables"
         ));
     }
-    // Leave room for the envelope with the schedule's timestamp, hash and origin, which also counts towards
-    // the limit on JSON values.
+    // Leave room for the JSON wrapper that adds the schedule's timestamp, hash and originating leader. The
+    // wrapper also counts towards the limit on JSON values.
     if count > MAX_SCHEDULE_VALUES - ENVELOPE_RESERVE {
         return Err(format!(
             "the schedule has {count} values, which exceeds the limit of {}; make the scheduler store \

@@ -1,7 +1,7 @@
-//! Computes the changes that a scheduler run would make.
+//! Computes the changes that a scheduler run would make, without applying them.
 //!
-//! The worker compares the schedules and the daemon only forwards the result, so that the comparison does not
-//! delay the daemon's cluster duties.
+//! The scheduler worker process compares the two schedules, and the daemon only forwards the result. The
+//! comparison therefore cannot delay the daemon's event loop.
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 use super::outcome::SchedulerResultAndOutput;
 use crate::verwalter::schedule::diff::{diff_schedules, ScheduledRoleChange};
 
-/// The part of the scheduler input that a preview needs. The first parent is the active schedule.
+/// The part of the scheduler input that a preview needs. The first entry of `parents`, the list of previous
+/// schedules, is the active schedule.
 #[derive(Deserialize)]
 struct ActionPreviewParams {
     parents: Vec<Map<String, Value>>,
@@ -19,7 +20,7 @@ struct ActionPreviewParams {
 struct ActionPreviewResult<'a> {
     /// The changes, sorted by node and role.
     changes: Vec<ScheduledRoleChange>,
-    /// The entries that the scheduler wrote to `changes` in the new schedule.
+    /// The scheduler's own descriptions of its changes, taken from the `changes` field of the new schedule.
     notes: Vec<&'a Value>,
     /// The scheduler's response to the action, if any.
     answer: Option<&'a Value>,

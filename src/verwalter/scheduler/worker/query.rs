@@ -1,5 +1,5 @@
-//! Runs the operator's optional `query.wasm` module. The module customizes how a node's roles are derived
-//! from a schedule. It also responds to queries from the operator's own web pages.
+//! Runs the operator's optional `query.wasm` module. The module customizes how a node's roles (applications)
+//! are derived from a schedule. It also responds to queries from the operator's own web pages.
 //!
 //! Each query runs in its own process, under the same limits as the scheduler.
 
@@ -21,7 +21,8 @@ pub const QUERY_MODULE_FILE: &str = "query.wasm";
 /// A request to call a function of `query.wasm`. The module's `init` function is called first.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WasmQueryRequest {
-    /// The input for `init`: the schedule with its envelope, and the name of this node.
+    /// The input for the module's `init` function: the name of this node, and the schedule with its
+    /// timestamp, hash and originating leader.
     pub init: Value,
     /// The function to call, either `render_roles` or `query`.
     pub function: String,

@@ -270,7 +270,8 @@ fn infinite_loops_and_memory_exhaustion_are_errors() {
         "{looping}"
     );
     assert!(error_of("while true do end").contains("main.lua:1: timed out here"));
-    // The timeout occurs inside the prelude's `table.sort`, but is reported at the calling line.
+    // The timeout occurs inside verwalter's built-in Lua implementation of `table.sort`, but is reported at
+    // the scheduler's line that called it.
     let sorting =
         error_of("local t = {}\nfor i = 1, 100000 do t[i] = -i end\nwhile true do table.sort(t) end");
     assert!(sorting.contains("main.lua:3: timed out here"), "{sorting}");
@@ -356,15 +357,16 @@ fn sort_is_stable_and_strings_contain_no_addresses() {
 
 #[test]
 fn random_numbers_and_garbage_collection_are_deterministic() {
-    // In the worker, each run has its own forked process. This test covers only the state that the Lua
-    // environment resets itself.
+    // In the real worker process, each scheduler run is isolated in its own forked child. This test does not
+    // fork, so it covers only the state that the Lua environment resets itself.
     assert_eq!(eval("math.random(1000000)"), eval("math.random(1000000)"));
     assert_eq!(eval("collectgarbage('count')"), json!(0));
     let weak = "(function() local t = setmetatable({}, {__mode = 'k'}) t[{}] = 1 for i = 1, 1e5 do local _ = {} end return (next(t)) ~= nil end)()";
     assert_eq!(eval(weak), json!(true));
 }
 
-/// Runs the toolbox's Lua test files, each of which returns a table of test functions by name.
+/// Runs the Lua test files of the scheduler's built-in Lua library. Each file returns a table of test
+/// functions by name.
 #[test]
 fn the_toolbox_passes_its_tests() {
     let main = "
@@ -378,7 +380,7 @@ fn the_toolbox_passes_its_tests() {
             end
             return { ran = ran }
         end }";
-    // A single scheduler run executes many toolbox tests, so it needs more time.
+    // Raise the time limit, because a single scheduler run executes many tests of the built-in Lua library.
     let limits = SchedulerResourceLimits {
         time: Duration::from_secs(20),
         ..LIMITS

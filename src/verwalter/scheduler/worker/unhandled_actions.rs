@@ -1,8 +1,10 @@
-//! Detects the actions that a Lua scheduler ignored, so that their senders receive an error.
+//! Detects the operator actions that a Lua scheduler ignored, so that the clients that submitted them receive
+//! an error.
 //!
-//! A scheduler may handle an action without returning a response, so a missing response proves nothing. This
-//! module therefore inspects the operator's Lua source code. If that code never refers to the actions, only
-//! the actions that the built-in `toolbox/cluster` module handles can have an effect.
+//! A scheduler may handle an action without returning a response, so a missing response does not show that
+//! the action was ignored. This module therefore inspects the operator's Lua source code. If that code never
+//! reads the actions, an action can have an effect only if the built-in Lua module `toolbox/cluster` handles
+//! it.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +15,13 @@ use super::outcome::OperatorActionResponses;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
-/// The only key in the response to an ignored action. Its value is the error message.
+/// The only JSON key in the response to an operator action that the scheduler ignored. The key's value is the
+/// error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
 
-/// Words whose presence in a scheduler's source code shows that it reads operator actions. They are the
-/// `actions` field of the input, and the toolbox functions that pass the actions on.
+/// Words whose presence in a scheduler's source code shows that the scheduler reads operator actions.
+/// `actions` is the field of the scheduler input. The other words are functions of the built-in Lua library
+/// that pass the actions to the scheduler's code.
 const ACTION_READERS: [&str; 3] = ["actions", "from_state", "state_by_role"];
 
 /// The identifiers and other words in the operator's Lua files.
@@ -34,8 +38,8 @@ impl LuaSourceWords {
         split_words(name.as_bytes()).all(|word| self.0.contains(&word))
     }
 
-    /// Adds an error response for each action in `state` that has no response and had no effect on
-    /// `schedule`.
+    /// Finds the operator actions in the scheduler input `state` that the scheduler has ignored, and adds an
+    /// error response for each. An action was ignored if it has no response and had no effect on `schedule`.
     pub fn reject_unhandled(
         &self,
         state: &Value,
@@ -66,9 +70,9 @@ impl LuaSourceWords {
         let unknown_role = button["role"].as_str().filter(|role| !is_known(role));
         let role_error = |role: &str| format!("unknown role {role:?}; `verwalter roles` lists the roles");
         if ACTION_READERS.iter().any(|name| self.mentions(name)) {
-            // The scheduler reads actions itself, and its custom actions may use a `role` that is not in the
-            // schedule. Report an unknown role only if the schedule is unchanged and neither the code nor the
-            // metadata mentions that role.
+            // This scheduler has its own code for operator actions, so an action may validly name a `role`
+            // (application) that is not in the schedule. Report an unknown role only if the schedule is
+            // unchanged, and neither the scheduler's code nor the application metadata mentions that role.
             let is_ignored = |role: &&str| {
                 parent == Some(schedule) && !self.mentions(role) && state["runtime"].get(role).is_none()
             };
@@ -94,7 +98,8 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     // `/v1/status` reports the invalid state.
     let rollout = parent.and_then(|parent| RoleRolloutProgress::for_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
-    // Any action that names the rolled-back version retries it.
+    // The built-in Lua library treats any operator action that names the rolled-back version as a request to
+    // retry that version.
     if failed_version.is_some_and(|version| button["version"] == version) {
         return None;
     }
@@ -113,8 +118,9 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     }
 }
 
-/// Checks the arguments of the operator command `action ROLE move`, which moves a daemon that is pinned to a
-/// node by its persistent data. The arguments must match the pinned daemons in the previous schedule.
+/// Checks the arguments of the operator command `action ROLE move`. The command moves a service that is
+/// pinned to a node because its persistent data is there. The arguments must match the pinned services in the
+/// previous schedule.
 fn check_move(role: &str, button: &Value, state: &Value) -> Result<(), String> {
     let daemon = button["daemon"].as_str().unwrap_or_default();
     let pin = &state["parents"][0]["pinned"][format!("{role}/{daemon}")];
@@ -160,9 +166,9 @@ mod tests {
         json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}, "pinned": {"shop/db": {"at": {"a": 1}}}})
     }
 
-    /// Simulates that the Lua scheduler `source` received the action `button` and changed the sample
-    /// [`schedule`] into `result`. Returns the error that the sender of the action receives, or an empty
-    /// string if there is none.
+    /// Returns the error that a client receives for an operator action with the parameters `button`, or an
+    /// empty string if there is none. `source` is the Lua code of the scheduler, which is not executed. The
+    /// function assumes that the scheduler turned the sample [`schedule`] into `result`.
     fn error(source: &str, button: &Value, result: &Value) -> String {
         let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
         let mut responses = OperatorActionResponses::new();

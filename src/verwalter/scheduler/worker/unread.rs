@@ -1,14 +1,15 @@
-//! Protects applications whose runtime metadata has never been readable on this node.
+//! Protects applications whose metadata files in `runtime/` have never been readable on this node.
 //!
-//! The scheduler runs without that metadata and would treat those applications as removed. Each of them
-//! therefore keeps its part of the previous schedule until its files have been read.
+//! The scheduler runs without that metadata and would treat those applications as removed. Each such
+//! application therefore keeps its part of the previous schedule until its files have been read.
 
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::verwalter::runtime::is_version;
 
-/// The field of the scheduler input that lists the key paths of metadata that has never been read.
+/// The field of the scheduler input that lists the application metadata files that this node has never been
+/// able to read. Each file is given as a list of path components.
 pub const UNREAD_FIELD: &str = "unread";
 
 #[derive(Deserialize)]
@@ -18,14 +19,15 @@ struct SkippedMetadataAndParents {
     parents: Vec<Map<String, Value>>,
 }
 
-/// Prevents unreadable metadata from changing roles. For each role whose metadata this node has never been
-/// able to read, copies the role's entries from the active schedule in `state` to the new `schedule`.
+/// Prevents unreadable metadata files from changing the roles (applications) in a schedule. If this node has
+/// never been able to read a role's metadata, the role's entries are copied from the active schedule in
+/// `state` to the new `schedule`.
 ///
-/// A directory or file in `runtime/` belongs to the role with the same name. If there is no such role, it
-/// belongs to all roles that use the version whose files are unreadable.
+/// A directory or file in `runtime/` belongs to the role with the same name. If there is no such role, the
+/// unreadable files belong to all roles that use the version that they describe.
 pub fn preserve_affected_roles(schedule: &mut Map<String, Value>, state: &str) {
-    // First search the text for a non-empty `unread` list, because parsing the whole input takes longer than
-    // most scheduler runs.
+    // Skip this function if the JSON text has no non-empty list of unreadable files (`unread`). Use a text
+    // search for the check, because parsing the whole input takes longer than most scheduler runs.
     if !state.contains("\"unread\":[[") {
         return;
     }
@@ -55,9 +57,9 @@ pub fn preserve_affected_roles(schedule: &mut Map<String, Value>, state: &str) {
     }
 }
 
-/// Returns whether `role` depends on the unreadable metadata file at the key path `keys`. If the file belongs
-/// to a version that the active schedule `parent` does not mention, that version is new and affects no role
-/// yet.
+/// Returns whether the application `role` depends on the unreadable metadata file whose path components are
+/// `keys`. If the file describes a version that the active schedule `parent` does not mention, that version
+/// is new and no application depends on it yet.
 fn affects_role(keys: &[String], role: &str, names: &[String], parent: &Map<String, Value>) -> bool {
     let Some(directory) = keys.first() else {
         return true;
@@ -79,7 +81,8 @@ fn mentions_version(value: &Value, version: &str) -> bool {
     }
 }
 
-/// Returns the key paths of all objects in `schedule` that are keyed by role name.
+/// Finds the objects in `schedule` whose keys are role (application) names. Returns the path of each such
+/// object as a list of JSON keys.
 fn role_table_paths(schedule: &Map<String, Value>) -> Vec<Vec<String>> {
     let nodes = schedule.get("nodes").and_then(Value::as_object);
     let names = nodes.into_iter().flat_map(|nodes| nodes.keys());
@@ -120,7 +123,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Returns the final schedule after a scheduler ran without the metadata listed in `unread`.
+    /// Returns the result of `preserve_affected_roles` for a sample schedule. `unread` lists the metadata
+    /// files that the scheduler could not read.
     fn schedule_with_unread(unread: Value) -> Value {
         let web = json!({"version": "v1", "daemons": {"web": {"instances": 1}}});
         let parent = json!({

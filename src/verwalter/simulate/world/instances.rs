@@ -10,9 +10,9 @@ use crate::verwalter::roles;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 impl SimulatedCluster {
-    /// Returns a count for `target` across the running nodes. For `ROLE`, it is the number of nodes that have
-    /// the role. For `ROLE/DAEMON`, it is the number of instances of that daemon. A suffix `@NODE` restricts
-    /// the count to one node.
+    /// Counts `target` across the running nodes. If `target` is an application, written as `ROLE`, the result
+    /// is the number of nodes that run it. If it is a service, written as `ROLE/DAEMON`, the result is the
+    /// number of its instances. A suffix `@NODE` restricts the count to one node.
     pub fn count(&self, target: &str) -> u64 {
         let (target, node_filter) = self.split_node_suffix(target);
         self.active_schedules_by_node()
@@ -21,7 +21,8 @@ impl SimulatedCluster {
             .sum()
     }
 
-    /// Splits a count target into the role or daemon and the optional `@NODE` suffix.
+    /// Splits `target`, such as `shop/web@alpha`, into the application or service and the optional node name
+    /// after the `@`.
     fn split_node_suffix<'a>(&self, target: &'a str) -> (&'a str, Option<&'a str>) {
         match target.rsplit_once('@') {
             Some((target, name)) if self.nodes.iter().any(|node| node.name == name) => (target, Some(name)),
@@ -29,7 +30,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Fails if a `never` condition holds at this moment.
+    /// Fails if the condition of one of the script's `never` statements is true at this moment.
     ///
     /// Instances that a node is still stopping count as running. Nodes that have restarted and not yet
     /// received a schedule from a leader are ignored.
@@ -57,7 +58,7 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Returns a warning if a running node has a malformed schedule, parts of which are ignored.
+    /// Returns a warning if the schedule of a running node is malformed, so that parts of it are ignored.
     pub fn structure_warning(&self) -> Option<String> {
         let running_nodes = self.nodes.iter().filter(|node| node.is_up);
         // Most nodes share the same schedule, so check each schedule only once.
@@ -82,7 +83,7 @@ impl SimulatedCluster {
             .collect()
     }
 
-    /// Returns the roles on all running nodes, in the format of a schedule.
+    /// Returns the roles (applications) that are active on each running node, in the format of a schedule.
     pub fn active_schedule(&self) -> Map<String, Value> {
         let node_entry = |(name, data): (&str, &Map<String, Value>)| {
             (
@@ -101,8 +102,9 @@ impl SimulatedCluster {
     }
 }
 
-/// Returns how much of `target` the schedule assigns to `node`. For `ROLE`, the result is 1 if the node has
-/// the role and 0 otherwise. For `ROLE/DAEMON`, it is the number of instances of that daemon.
+/// Counts `target` in the part of the schedule for `node`. If `target` is an application, written as `ROLE`,
+/// the result is 1 if the node runs it and 0 otherwise. If it is a service, written as `ROLE/DAEMON`, the
+/// result is the number of its instances.
 fn scheduled_count(schedule: &Map<String, Value>, node: &str, target: &str) -> u64 {
     let (role, daemon) = target
         .split_once('/')

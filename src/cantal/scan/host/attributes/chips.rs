@@ -16,8 +16,9 @@ const MILLIONTHS: SysfsValueConversion = DivideBy(1e6);
 const DISK_READ_INTERVAL_SCANS: u64 = 30;
 /// Disk models whose sensors are never read. Azure's disks are slow for several seconds after each read.
 const EXCLUDED_DISK_MODELS: [&str; 1] = ["Microsoft NVMe Direct Disk"];
-/// The names of GPU drivers. The sensors of a GPU are not read while the GPU is suspended. Other chips, such
-/// as small I2C sensors, are read even when suspended, because they suspend between any two reads.
+/// The names of GPU drivers. The sensors of a suspended GPU are not read, because a read would wake it. Other
+/// chips, such as small I2C sensors, are read even when suspended, because they are always suspended between
+/// reads.
 const GPU_DRIVERS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
 /// The hwmon sensor files: sensor type prefix, file name suffix, metric name and conversion.
@@ -49,8 +50,8 @@ struct HwmonChip {
     name: String,
     /// Stable name that cantal uses, derived from the bus and the device, such as `pci_0000_00_18_3`.
     cantal_name: String,
-    /// Stable name that node_exporter uses, derived from the parent device and the device, such as
-    /// `pci0000:00_0000:00:18_3`.
+    /// The stable name that Prometheus' node_exporter uses for the chip. It is derived from the names of the
+    /// device and its parent device, such as `pci0000:00_0000:00:18_3`.
     exporter_name: String,
 }
 

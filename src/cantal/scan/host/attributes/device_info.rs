@@ -25,7 +25,8 @@ fn non_empty_labels<'a>(pairs: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)>
 }
 
 impl SysfsInventory {
-    /// Registers a static value, omitting labels with an empty value.
+    /// Registers a time series with the constant `value` and the labels `pairs`. Labels with an empty value
+    /// are omitted.
     fn add_info(&mut self, value: i64, pairs: &[(&str, &str)]) {
         self.add_static_value(value, &non_empty_labels(pairs));
     }
@@ -52,7 +53,8 @@ impl SysfsInventory {
         let (mut physical, virtual_interfaces): (Vec<_>, Vec<_>) =
             interfaces.into_iter().partition(|(_, dir)| !is_virtual(dir));
         if physical.is_empty() {
-            // A container has only virtual interfaces, so use the ones that connect it to the outside.
+            // A container has no physical network interfaces, so count the virtual interfaces that connect it
+            // to the outside instead.
             let is_uplink = |dir: &Path| {
                 read_trimmed(&dir.join("iflink")) != read_trimmed(&dir.join("ifindex"))
                     && !dir.join("master").exists()
@@ -100,7 +102,8 @@ impl SysfsInventory {
         }
     }
 
-    /// Adds the `link.info` series of a network interface and, for a bond, its member counts.
+    /// Adds the `link.info` series that describes a network interface. For a bonding interface, also adds the
+    /// numbers of its member interfaces.
     pub fn add_interface(&mut self, name: &str, dir: &Path) {
         let read_attribute = |file: &str| read_trimmed(&dir.join(file));
         let flags = u32::from_str_radix(read_attribute("flags").trim_start_matches("0x"), 16).unwrap_or(0);
@@ -120,7 +123,8 @@ impl SysfsInventory {
             ("metric", "link.info"),
             ("operstate", &read_attribute("operstate")),
         ];
-        // Reading `duplex` calls into the driver, so the helper process has to do it.
+        // Reading the `duplex` file calls into the driver and may block, so leave it to the agent's helper
+        // process.
         self.add(
             dir,
             "duplex",
@@ -130,7 +134,8 @@ impl SysfsInventory {
         if !dir.join("bonding").exists() {
             return;
         }
-        // Avoid `bonding/slaves`, because reading it waits for the global lock on all interfaces.
+        // Do not read the `bonding/slaves` file, because that read waits for the kernel's global lock on all
+        // network interfaces.
         let mut members = list_entries(dir, "");
         members.retain(|(name, _)| name.starts_with("lower_") || name.starts_with("slave_"));
         let is_up = |part: &Path| read_trimmed(&part.join("bonding_slave/mii_status")) == "up";

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Lists the entries of `dir` as (name, path). If `prefix` is not empty, only entries named `prefix` plus a
-/// number are listed, and the name is that number.
+/// Lists the entries of `dir` as `(name, path)`. If `prefix` is not empty, lists only entries whose name is
+/// `prefix` followed by a number, and returns just the number as the name.
 pub fn list_entries(dir: &Path, prefix: &str) -> Vec<(String, PathBuf)> {
     let list = fs::read_dir(dir).into_iter().flatten().flatten();
     let named = list.filter_map(|entry| {

@@ -9,23 +9,24 @@ use crate::cantal::scan::helper::SysfsDeviceId;
 use crate::metrics::values::MetricValue;
 use SysfsValueConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
 
-/// Maximum number of attribute files to track.
+/// Maximum number of attribute files (single-value files in `/sys` and `/proc/sys`) to track.
 const MAX_ATTRIBUTES: usize = 5000;
 /// Maximum number of attribute files in one request to the helper process.
 const MAX_FILES_PER_REQUEST: usize = 16;
 
-/// The conversion from the contents of an attribute file to a metric value.
+/// The conversion from the contents of a single-value sysfs file to a metric value.
 #[derive(Debug, Clone, Copy)]
 pub enum SysfsValueConversion {
-    /// The integer is used unchanged.
+    /// The file contains an integer, which is used unchanged.
     Unscaled,
-    /// The integer is divided by this divisor.
+    /// The file contains an integer, which is divided by the given divisor.
     DivideBy(f64),
-    /// The integer is multiplied by this factor.
+    /// The file contains an integer, which is multiplied by the given factor.
     MultiplyBy(i64),
     /// The value is 1 if the file contains `up`, and 0 otherwise.
     IsUp,
-    /// The contents become a label that is named after the file. The value is always 1.
+    /// The file's contents become the value of a label that has the same name as the file. The metric value
+    /// is always 1.
     Label,
 }
 
@@ -43,7 +44,7 @@ pub struct SysfsAttribute {
 #[derive(Debug, Default)]
 pub struct SysfsDevice {
     pub attributes: Vec<SysfsAttribute>,
-    /// Minimum number of scans between two requests.
+    /// Minimum number of metric scans between two requests to read this device's files.
     pub min_interval: u64,
     pub sleep_detector: Option<DeviceSleepDetector>,
     pub schedule: SysfsDevicePollSchedule,
@@ -66,9 +67,10 @@ pub struct SysfsInventory {
     pub devices: BTreeMap<SysfsDeviceId, SysfsDevice>,
     /// Total number of attribute files of all devices.
     pub count: usize,
-    /// Series whose value was determined during discovery.
+    /// Time series whose value was read when the devices were discovered, and is not polled afterwards.
     pub static_values: Vec<(TimeSeriesKey, CachedSeriesIndex, i64)>,
-    /// The node_exporter label of each hwmon chip, by chip name.
+    /// Maps cantal's name for each hwmon sensor chip to the `chip` label that Prometheus' node_exporter uses
+    /// for it.
     pub chip_labels: BTreeMap<String, String>,
 }
 
@@ -78,8 +80,8 @@ impl SysfsDevice {
         self.attributes.iter_mut().for_each(|item| item.value = None);
     }
 
-    /// Copies the polling schedule and the cached values from `old`, the entry for this device before the
-    /// last discovery.
+    /// Copies the polling schedule and the cached values from `old`, which represented the same device before
+    /// the devices were rediscovered.
     pub fn inherit(&mut self, old: SysfsDevice) {
         self.schedule = old.schedule;
         self.sleep_detector = self
@@ -152,7 +154,7 @@ impl SysfsInventory {
         });
     }
 
-    /// Registers a series whose value is already available.
+    /// Registers a time series with a known `value`, for which no file needs to be polled.
     pub fn add_static_value(&mut self, value: i64, key: &[(&str, &str)]) {
         if self.static_values.len() < MAX_ATTRIBUTES {
             self.static_values

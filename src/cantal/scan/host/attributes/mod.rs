@@ -1,10 +1,11 @@
 //! Collects metrics from single-value files in `/sys` and `/proc/sys`: sensors, CPU frequencies, batteries,
 //! network interfaces and kernel limits.
 //!
-//! There may be hundreds of these files and none is urgent. Each file is read on every eighth scan, and every
-//! scan records the cached values. A driver may take seconds to respond, or hang, so the helper process reads
-//! the files, one device at a time. Once a minute the set of files is rediscovered, together with the
-//! descriptive attributes that the kernel has cached.
+//! There may be hundreds of these files, and their values are not urgent. Each file is therefore read only on
+//! every eighth metric scan, and every scan records the cached values. A driver may take seconds to respond,
+//! or hang, so the agent's helper process reads the files, one device at a time. Once a minute, the agent
+//! searches for the files again. It then also rereads descriptive device attributes that the kernel can
+//! return without calling the driver.
 
 mod chips;
 mod device_info;
@@ -28,7 +29,8 @@ use crate::cantal::scan::helper::{
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::{parse_number, ProcFuseMounts};
 
-/// Number of scans between two searches for attribute files.
+/// Number of metric scans between two searches for attribute files (single-value files in `/sys` and
+/// `/proc/sys`).
 const DISCOVERY_INTERVAL_SCANS: u64 = 30;
 /// Number of scans between two reads of the same file.
 const READ_INTERVAL_SCANS: u64 = 8;
@@ -69,8 +71,8 @@ const CPU_FREQUENCY_ATTRIBUTES: [(&str, &str, SysfsValueConversion); 3] = [
 #[derive(Debug, Default)]
 pub struct SysfsCollector {
     root: PathBuf,
-    /// Whether to skip the CPU directory because lxcfs provides it. Reads from lxcfs may hang, and the lxcfs
-    /// version of `/proc/stat` numbers the CPUs differently.
+    /// Whether to skip `/sys/devices/system/cpu` because lxcfs (a FUSE file system for containers) provides
+    /// it. Reads from lxcfs may hang, and the lxcfs version of `/proc/stat` numbers the CPUs differently.
     skip_cpus: bool,
     inventory: SysfsInventory,
 }
@@ -90,7 +92,7 @@ impl SysfsCollector {
         self
     }
 
-    /// Sends read requests to the helper process for all devices that are due.
+    /// Asks the agent's helper process to read the attribute files of each device whose next poll is due.
     pub fn send_requests(&mut self, helper: &mut ScanHelperClient, scan_number: u64) {
         if scan_number % DISCOVERY_INTERVAL_SCANS == 1 {
             self.discover();
@@ -155,7 +157,8 @@ impl SysfsCollector {
                 .max(device.min_interval)
                 .max(1);
         for (file, text) in request.files.iter().zip(texts) {
-            // Match by name, because discovery may have changed the device's files since the request.
+            // Match the results to the attributes by file name. The device's list of files may have changed
+            // since the request was sent, if the devices were rediscovered in the meantime.
             if let Some(attribute) = device.attributes.iter_mut().find(|item| item.file == *file) {
                 attribute.update(&String::from_utf8_lossy(text));
             }

@@ -9,8 +9,8 @@ use crate::sys::proc::parse_numbers;
 /// wake it or keep it awake.
 #[derive(Debug, Clone)]
 pub enum DeviceSleepDetector {
-    /// A rotational disk: the path of its `stat` file, and the sector counts (read and written) at the last
-    /// check. See `Documentation/hwmon/drivetemp.rst`.
+    /// A rotational disk. Holds the path of the disk's `stat` file, and the numbers of sectors read and
+    /// written as of the last check. See `Documentation/hwmon/drivetemp.rst` in the kernel tree.
     Disk(PathBuf, Vec<u64>),
     /// A GPU: the path of its `power/runtime_status` file.
     Gpu(PathBuf),
@@ -25,8 +25,8 @@ impl DeviceSleepDetector {
         (read_trimmed(&disk.join("queue/rotational")) == "1").then_some(detector)
     }
 
-    /// Returns `true` if the device is active, without accessing it. A disk counts as active if it has read
-    /// or written data since the last call.
+    /// Returns `true` if the device is awake. The check does not access the device itself. A disk counts as
+    /// awake if it has read or written data since the last call.
     pub fn is_awake(&mut self) -> bool {
         match self {
             DeviceSleepDetector::Disk(stat, before) => {

@@ -9,7 +9,7 @@ use crate::cantal::history::tests::LIMITS;
 use crate::sys::fs::tests::TestTempDir;
 use crate::sys::time::MonotonicTime;
 
-/// Test harness that runs only the sysfs part of a scan.
+/// Test harness that collects only the sysfs metrics, instead of running a full metric scan.
 pub struct SysfsTestHarness {
     attributes: SysfsCollector,
     helper: ScanHelperClient,

@@ -1,8 +1,8 @@
 //! Collects the size and usage of mounted file systems.
 //!
-//! Network file systems are skipped, because their servers monitor them. Cluster file systems, and disks
-//! mounted below a network file system, may hang. The helper process queries those, so their metrics lag by
-//! one scan.
+//! Network file systems are skipped, because they are monitored on their servers. Querying a cluster file
+//! system, or a disk mounted below a network file system, may hang. The agent's helper process queries those
+//! file systems, so their metrics lag by one scan.
 
 mod remote;
 
@@ -31,8 +31,9 @@ const DEVICELESS_TYPES: [&str; 5] = ["bcachefs", "jffs2", "tmpfs", "ubifs", "zfs
 const ROOT_ONLY_TYPES: [&str; 4] = ["lxfs", "overlay", "simfs", "wslfs"];
 /// Read-only image formats. They are skipped because they are always full.
 const IMAGE_TYPES: [&str; 5] = ["cramfs", "erofs", "iso9660", "romfs", "squashfs"];
-/// Name prefixes of the file system types that depend on another host or process and may hang. Cluster file
-/// systems have a device, but need the network for locking. Mounts below any of these may hang too.
+/// Name prefixes of the file system types whose operations may hang, because they depend on another host or
+/// process. This includes cluster file systems, which have a block device but need the network for locking. A
+/// file system that is mounted below any of these types may hang too.
 const MAY_HANG_TYPE_PREFIXES: [&str; 17] = [
     "9p",
     "acfs",
@@ -62,7 +63,8 @@ struct DiskSpaceMonitoredMount {
     mount_point: PathBuf,
     fs_type: String,
     is_readonly: bool,
-    /// Whether the file system is read-only although it is mounted read-write, which happens after errors.
+    /// Whether the file system itself is read-only although it is mounted read-write. The kernel puts a file
+    /// system into this state after errors.
     has_failed: bool,
     may_hang: bool,
 }
@@ -148,7 +150,7 @@ impl FilesystemSpaceCollector {
             };
             let Some(space) = space else { continue };
             record("filesystem.error", u64::from(space.is_none()));
-            // A file system without a size cannot fill up.
+            // Skip a file system that reports a size of zero, because it cannot fill up.
             let Some(space) = space.filter(|space| space.size > 0) else {
                 continue;
             };
@@ -258,8 +260,9 @@ fn parse_mountinfo(mountinfo: &[u8]) -> impl Iterator<Item = MountinfoLine<'_>> 
 /// mount is listed before its parent.
 struct MountHierarchy<'a> {
     by_id: BTreeMap<&'a [u8], &'a MountinfoLine<'a>>,
-    /// The ID of the last mount for each pair of parent mount ID and mount point. Mounts on top of `/` are
-    /// excluded. They hide nothing, because path lookup starts beneath them.
+    /// Maps a parent mount ID and a mount point to the ID of the last mount at that location. Used to find
+    /// mounts that hide other mounts. Mounts on top of `/` are excluded: they hide nothing, because path
+    /// lookup starts at the process's root mount, underneath them.
     child_mounts: BTreeMap<(&'a [u8], &'a [u8]), &'a [u8]>,
 }
 
@@ -274,7 +277,7 @@ impl<'a> MountHierarchy<'a> {
         }
     }
 
-    /// Returns a mount and its ancestors, excluding the root.
+    /// Returns the mount `line`, its parent mount and so on, excluding the root mount.
     fn ancestors(&self, line: &'a MountinfoLine<'a>) -> impl Iterator<Item = &'a MountinfoLine<'a>> + '_ {
         let parent = |line: &&MountinfoLine<'a>| self.by_id.get(line.parent).copied();
         let all = std::iter::successors(Some(line), parent).take(self.by_id.len());
@@ -296,11 +299,12 @@ impl<'a> MountHierarchy<'a> {
     }
 }
 
-/// Returns the local file systems in `mountinfo`, each once, at its shortest mount point. `init_mountinfo` is
-/// the mount table of PID 1.
+/// Returns the local file systems in `mountinfo`. A file system with several mounts is returned once, with
+/// its shortest mount point. `init_mountinfo` is the mount table of PID 1.
 fn local_filesystems(mountinfo: &[u8], init_mountinfo: &[u8]) -> Vec<DiskSpaceMonitoredMount> {
-    // A file system counts as read-only only if all its mounts are. A single writable mount, even a hidden
-    // one, can fill the disk. Nix and ostree expose read-only mounts and write through other mounts.
+    // A file system counts as read-only only if all of its mounts are read-only. A single writable mount can
+    // fill the disk, even if another mount hides it. For example, Nix and ostree expose read-only mounts and
+    // write through other mounts.
     let (mut all_mounts_readonly, mut mount_points) = (BTreeMap::new(), BTreeMap::new());
     for line in parse_mountinfo(init_mountinfo) {
         *all_mounts_readonly.entry(line.device_number).or_insert(true) &= line.is_readonly;
@@ -434,7 +438,8 @@ mod tests {
         }
     }
 
-    /// In `mounts.txt`, a `?` marks the mount points that may hang.
+    /// The sample mount tables are in `mounts.txt`. In the expected results, a `?` marks a mount point whose
+    /// file system may hang.
     #[test]
     fn finds_filesystems_in_sample_mount_tables() {
         for machine in include_str!("mounts.txt").split("==> ").skip(1) {

@@ -1,4 +1,5 @@
-//! Queries the usage of file systems that may hang, by way of the helper process.
+//! Queries the disk usage of file systems that may hang, such as cluster file systems. The queries run in the
+//! agent's helper process, so that they cannot block the agent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,17 +14,18 @@ pub struct RemoteFilesystemPollTable(BTreeMap<PathBuf, RemoteFilesystemPollStatu
 
 #[derive(Debug, Default)]
 struct RemoteFilesystemPollStatus {
-    /// The usage received since the last scan.
+    /// The file system's size and usage, if the helper process has reported them since the last metric scan.
     space: Option<FileSystemSpace>,
     has_failed: bool,
-    /// The scan in which the next request is due, or `u64::MAX` while a request is outstanding.
+    /// Number of the metric scan in which the file system's usage is next requested, or `u64::MAX` while a
+    /// request is outstanding.
     next_request_scan: u64,
     backoff: u64,
 }
 
 impl RemoteFilesystemPollTable {
-    /// Takes the usage received since the last scan. Returns `None` if there is no response yet, and
-    /// `Some(None)` if the last request failed.
+    /// Removes and returns the disk usage that the helper process has reported for `mount_point` since the
+    /// last scan. Returns `None` if there is no response yet, and `Some(None)` if the last request failed.
     pub fn take(&mut self, mount_point: &Path) -> Option<Option<FileSystemSpace>> {
         let state = self.0.get_mut(mount_point)?;
         let space = state.space.take();
@@ -37,7 +39,7 @@ impl RemoteFilesystemPollTable {
         self.0 = mount_points.map(keep).collect();
     }
 
-    /// Sends a request to the helper process for each file system that is due.
+    /// Asks the agent's helper process for the disk usage of each file system whose next poll is due.
     pub fn send_requests(&mut self, helper: &mut ScanHelperClient, scan_number: u64) {
         for (mount_point, state) in self
             .0

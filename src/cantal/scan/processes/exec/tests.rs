@@ -82,11 +82,12 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
             .find(|process| process.pid == pid)
             .map(|process| process.name.clone())
     };
-    // Start the helper process before the FUSE file is open, because the helper would hang when closing it.
+    // Start the agent's helper process before opening the file on the unresponsive FUSE mount. Otherwise the
+    // helper would inherit the file and hang when closing it.
     run_scans(&mut scan);
     let (file, mut server) = open_file_on_hung_fuse_mount(Path::new("/tmp/dead"));
-    // Fork directly, because `Command::spawn` waits for execve(2) to finish. It would hang together with the
-    // child on kernels that close a process's files before replacing its memory.
+    // Fork directly, because `Command::spawn` waits for the child's execve(2) to finish. On kernels that
+    // close a process's files before replacing its memory, `spawn` would hang together with the child.
     let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
         let _ = nix::unistd::execv(c"/bin/sleep", &[c"sleep", c"600"]);
         exit_now(127)
@@ -97,8 +98,8 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     assert_eq!(request[4..8], FUSE_FLUSH.to_ne_bytes());
     let reader = std::thread::spawn(move || std::fs::read(format!("/proc/{pid}/io")).unwrap());
     let count = run_scans(&mut scan);
-    // Older kernels hold the lock that protects `/proc/PID/io` while they close files. On those kernels, the
-    // scan must count the process without reading that file.
+    // While execve(2) closes files, older kernels hold the lock that protects `/proc/PID/io`. On those
+    // kernels, the metric scan must count the process without reading that file.
     let is_locked = !reader.is_finished();
     println!("the kernel locks `io` while execve closes files: {is_locked}");
     assert_eq!(name(&scan, pid).is_none(), is_locked);

@@ -33,7 +33,8 @@ impl BuildStep for TarInstallStep {
         Ok(())
     }
 
-    /// Unpacks the archive under `/tmp`, which is emptied at the end of the build.
+    /// Unpacks the archive under `/tmp` and runs the step's install script there. `/tmp` is emptied at the
+    /// end of the build.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let source = (&self.url, self.sha256.as_deref());
         let (dir, summary) = unpack::fetch_and_unpack(b, source, |b, source| {
@@ -70,8 +71,8 @@ impl BuildStep for TarInstallStep {
 }
 
 impl TarInstallStep {
-    /// Returns the directory to run the script in: `subdir` if set, otherwise the archive's only top-level
-    /// entry that is not hidden.
+    /// Returns the directory in which to run the install script. This is the step's `subdir` if set, and
+    /// otherwise the archive's only top-level entry that is not hidden.
     fn directory(&self, summary: &ArchiveUnpackSummary) -> Result<PathBuf, VaggaError> {
         if let Some(subdir) = &self.subdir {
             return Ok(subdir.clone());

@@ -16,7 +16,7 @@ use crate::vagga::build::step::{
 use crate::vagga::fetch::local_path;
 
 /// Fetches an archive and calls `unpack` on it. If the archive came from the download cache and cannot be
-/// unpacked, it is downloaded again. The cached file may be corrupt or may be a server's error page.
+/// unpacked, it is downloaded again, because the cached file may be corrupt or may be a server's error page.
 pub fn fetch_and_unpack<T>(
     b: &mut ImageBuilder,
     (url, sha256): (&String, Option<&str>),
@@ -101,8 +101,9 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
     url.starts_with("./").then(|| url.into())
 }
 
-/// Adds an archive's source to the version hash. If `sha256` is given, the URL is not hashed. The contents of
-/// a local archive are hashed as an extra input, separately from the version.
+/// Adds an archive to the container's version hash, which identifies the image. The archive is represented by
+/// `sha256` if that is given, and otherwise by `url`. The contents of a local archive go into a separate
+/// digest, which triggers a rebuild when it changes but does not affect the version.
 pub fn hash_source(e: &mut VersionHashInputEncoder, url: &str, sha256: &Option<String>) {
     match sha256 {
         Some(digest) => e.field("hash", digest),

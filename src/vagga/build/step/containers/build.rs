@@ -1,4 +1,4 @@
-//! The `!Build` build step.
+//! The `!Build` build step, which copies or mounts files from another container's image.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,11 +34,12 @@ keys! {
 }
 
 impl BuildStep for CopyFromContainerStep {
-    /// Hashes the source container's steps or, with `content-hash`, the files that are taken from its image.
+    /// Adds the build steps of the source container to the version hash. With the `content-hash` option, adds
+    /// the files that are taken from its image instead.
     ///
-    /// For compatibility with existing hashes, `source` and `path` are normally not hashed. If the step has
-    /// `rules`, all three are hashed, because nothing else distinguishes two selections of files from the
-    /// same container.
+    /// The options `source` and `path` are normally not hashed, so that existing images keep their versions.
+    /// If the step has file selection `rules`, then `source`, `path` and `rules` are all hashed. Nothing else
+    /// would distinguish two steps that select different files from the same container.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         if self.content_hash {
             return self.hash_files(e);

@@ -21,11 +21,12 @@ impl BuildStep for BaseContainerStep {
         e.container_steps(&self.0)
     }
 
-    /// Starts from the base image's layers, or copies the image into the root, and then restores the build
-    /// settings made by the base container's steps.
+    /// Fills the root filesystem with the base container's image, by reusing its layers or by copying its
+    /// files. Then restores the build settings that the base container's steps made, such as environment
+    /// variables and cache mounts.
     ///
-    /// The files must be in place first. Restoring the settings mounts caches, and their mount points must be
-    /// resolved in the base image, where `/var` may be a symlink.
+    /// The files must be in place first, because the mount points of the caches must be resolved in the base
+    /// image, where `/var` may be a symlink.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let image = b.image(&self.0)?;
         let _image_guard = b.storage.use_image(&image);
@@ -83,8 +84,7 @@ impl BaseContainerStep {
     }
 }
 
-/// Returns the directories that are mounted into the build root during the build, as paths relative to that
-/// root.
+/// Returns the mount points inside the root filesystem being built, as paths relative to its root.
 fn mount_points(b: &ImageBuilder) -> Vec<PathBuf> {
     let standard = ["/work", "/run"].map(Path::new);
     let all = b.mounted.iter().map(|m| m.mount_point.as_path()).chain(standard);

@@ -116,8 +116,8 @@ impl BuildStep for DockerfileInstructionStep {
         result.map_err(|e| e.with_context(&self.location))
     }
 
-    /// Returns 1 for `FROM`, which invalidates its older cached layers. Earlier vagga versions dropped the
-    /// volumes of the base image.
+    /// Returns the implementation revision, which is part of the layer cache key. It is 1 for `FROM`, to
+    /// invalidate layers cached by earlier vagga versions, which lost the volumes of the base image.
     fn revision(&self) -> u32 {
         u32::from(matches!(self.op, DockerfileOperation::From { .. }))
     }
@@ -212,8 +212,8 @@ impl DockerfileInstructionStep {
                 let expand_heredoc = |b: &ImageBuilder, text: &str| self.expand_heredoc(b, text);
                 dockerfile::copy(b, copy, &self.context, &expand_word, &expand_heredoc)?;
             }
-            // `ONBUILD` runs only in a stage that is based on this one. `Need` only declares a dependency on
-            // another container.
+            // There is nothing to execute. The instruction in `ONBUILD` runs only in a Dockerfile stage that
+            // is based on the current stage. `Need` only declares a dependency on another container.
             DockerfileOperation::OnBuild(_) | DockerfileOperation::Need(_) => {}
         }
         Ok(())

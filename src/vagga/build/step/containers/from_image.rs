@@ -36,8 +36,9 @@ keys! {
 }
 
 impl BuildStep for FromImageStep {
-    /// Hashes the archive's checksum if one is configured, and otherwise the image name. For an image
-    /// directory, also hashes the index file, which identifies all of its contents.
+    /// Adds the base image to the container's version hash: its archive's checksum if one is configured, and
+    /// otherwise its name. For an image stored in a directory, also adds the index file, which identifies all
+    /// of the image's contents.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         match &self.sha256 {
             Some(digest) => e.field("hash", digest),
@@ -64,8 +65,9 @@ impl BuildStep for FromImageStep {
         b.refresh_resolver()
     }
 
-    /// Returns the revision of this step, which invalidates older cached layers. Revision 0 dropped the
-    /// image's entry point, and revision 1 dropped its volumes.
+    /// Returns the implementation revision, which is part of the layer cache key so that layers cached by
+    /// older vagga versions are not reused. Revision 0 lost the image's entry point, and revision 1 lost its
+    /// volumes.
     fn revision(&self) -> u32 {
         2
     }
@@ -84,8 +86,8 @@ impl BuildStep for FromImageStep {
 }
 
 impl FromImageStep {
-    /// Hashes the index of an image that is stored in a host directory. The index contains the digests of all
-    /// other files.
+    /// Adds the index file of an OCI image that is stored in a host directory to the container's version
+    /// hash. The index contains the digests of all other files of the image.
     fn hash_index(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let volumes = &e.project.settings.external_volumes;
         let Some(path) = fetch::local_path(&self.image, &e.project.root, volumes) else {
@@ -183,7 +185,8 @@ fn pull_from_registry(
     let (manifest, configuration) = match (registry.resolve(platform), &fallback) {
         (Err(e), Some(fallback)) if registry.is_plain_web_server() => {
             registry = OciRegistryClient::new(proxies, fallback);
-            // If the fallback host is not a registry either, report the error from the original host.
+            // The host in the image name is a plain web server, so the request is retried on the registry's
+            // API host. If that is not a registry either, report the error from the original host.
             registry
                 .resolve(platform)
                 .map_err(|other| if registry.is_plain_web_server() { e } else { other })?
@@ -217,8 +220,9 @@ fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), Vagga
     Ok(())
 }
 
-/// Applies the image's configuration. Its environment variables apply to later steps and to commands. Its
-/// startup settings are saved for `run: !Image`.
+/// Applies the configuration of the base image to the build. Its environment variables apply to later build
+/// steps and to commands run in the container. Its startup settings, such as the entry point, are saved for
+/// commands that are defined with `run: !Image`.
 fn apply_image_config(b: &mut ImageBuilder, configuration: &OciImageConfig) {
     let environ = configuration.environ();
     b.environ.extend(environ.clone());

@@ -30,8 +30,8 @@ impl BuildStep for DependsStep {
             attributes: FileAttributesToHash::Executable,
         };
         tree.hash(e, &selection)?;
-        // For a symlink, the version hash covers only the target path. Track the target's contents
-        // separately.
+        // If the path is a symlink, the container's version hash covers only the path that it points to. Add
+        // the target's contents to a separate digest, which triggers a rebuild when it changes.
         if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
             e.extra_inputs(|e| FileTreeToHash { source, ..tree }.hash(e, &selection));

@@ -1,7 +1,7 @@
 //! The `!Remove` build step, which removes a file or directory.
 //!
-//! Mounts in the build root (the project and caches) are left untouched because they are not part of the
-//! image.
+//! Directories that are mounted into the root filesystem during the build (the project and caches) are left
+//! untouched, because they are not part of the image.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -56,8 +56,8 @@ pub fn remove_except_mounts(root: &ConfinedRootDir, path: &Path) -> Result<(), V
     }
 }
 
-/// Returns true if `dir` is part of the image and not of a directory mounted into it, or if `dir` does not
-/// exist.
+/// Returns `false` if `dir` is on a filesystem that is mounted into the image during the build, such as the
+/// project or a cache. Returns `true` if `dir` is part of the image or does not exist.
 pub fn is_in_image(root: &ConfinedRootDir, dir: &Path) -> Result<bool, VaggaError> {
     match root.open_dir(dir) {
         Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).with_path("read", dir),

@@ -25,7 +25,8 @@ impl BuildStep for TextStep {
         Ok(())
     }
 
-    /// Writes the files with mode 0644, owned by root. Symlinks are resolved inside the build root.
+    /// Writes the files with mode 0644, owned by root. Symlinks are resolved inside the root filesystem being
+    /// built.
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         for (path, text) in &self.0 {
             create_parent_dirs(&b.root, path)?;

@@ -26,8 +26,9 @@ pub fn has_local_packages(lock: &Value) -> bool {
     linked || members("dependencies").any(|(_, entry)| is_local(entry.get("version")))
 }
 
-/// Removes every package that is not reachable from the lock file's root entry. npm would otherwise install
-/// these unused packages. Version 1 lock files have no root entry and are left unchanged.
+/// Removes every package that the project does not depend on, directly or transitively, from the lock file.
+/// npm would otherwise install these unused packages. Version 1 lock files are left unchanged, because they
+/// have no entry for the project itself.
 pub fn prune(lock: &mut Value) {
     let Some(packages) = lock.get_mut("packages").and_then(Value::as_object_mut) else {
         return;
@@ -39,7 +40,8 @@ pub fn prune(lock: &mut Value) {
     packages.retain(|path, _| needed.contains(path));
 }
 
-/// Returns the paths of the root entry and of all its transitive dependencies.
+/// Returns the keys in the lock file's `packages` map of the project itself and of all its transitive
+/// dependencies.
 fn reachable(packages: &Map<String, Value>) -> BTreeSet<String> {
     let mut visited = BTreeSet::from([String::new()]);
     let mut pending = vec![String::new()];

@@ -7,13 +7,15 @@ use serde_json::Value;
 use super::lock;
 use crate::vagga::build::step::VaggaError;
 
-/// Dependency groups of a `package.json`, as pairs of an enabled flag and the group's key.
+/// The dependency groups of a `package.json`, such as `devDependencies`. Each item holds whether the group is
+/// to be installed, and the group's JSON key.
 pub type NpmDependencyGroups = [(bool, &'static str)];
 
-/// Returns the names and version specifiers in one dependency group, sorted bytewise.
+/// Returns the package names and version specifiers in one dependency group of a `package.json`, such as
+/// `devDependencies`, sorted bytewise.
 ///
-/// If the group is a JSON array, the result is empty. The array group `bundledDependencies` holds only names,
-/// which must also appear in `dependencies`.
+/// If the group is a JSON array, the result is empty. This applies to `bundledDependencies`, which only lists
+/// names that must also appear in `dependencies`.
 pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, String> {
     match package.get(group) {
         None | Some(Value::Null | Value::Array(_) | Value::Bool(_)) => Ok(Vec::new()),
@@ -29,7 +31,8 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
     }
 }
 
-/// Returns `NAME@SPEC` for every package in the enabled groups, without duplicates.
+/// Returns `NAME@SPEC` for every package in the `package.json` dependency groups that `groups` enables,
+/// without duplicates.
 pub fn specs(package: &Value, groups: &NpmDependencyGroups) -> Result<Vec<String>, VaggaError> {
     let mut all: Vec<String> = Vec::new();
     for (_, group) in groups.iter().filter(|(enabled, _)| *enabled) {
@@ -54,8 +57,9 @@ pub fn all_specs(package: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Removes the disabled groups from both `package.json` and the lock file. Also removes the project's
-/// scripts, which cannot run without the project's files.
+/// Removes the dependency groups that `groups` disables, such as `devDependencies`, from both `package.json`
+/// and the lock file. Also removes the `scripts` of `package.json`, which cannot run without the project's
+/// files.
 pub fn select_groups(mut package: Value, mut lock: Value, groups: &NpmDependencyGroups) -> (Value, Value) {
     let root = lock
         .get_mut("packages")

@@ -86,7 +86,7 @@ fn link_programs(b: &mut ImageBuilder, from: &Path, modules: &Path, bin: &Path) 
         let Ok(target) = b.root.read_link(&source) else {
             continue;
         };
-        // The target has the form `../PACKAGE/…`, relative to `.bin`.
+        // The target of a symlink in `node_modules/.bin` has the form `../PACKAGE/…`.
         let Ok(inside) = target.strip_prefix("..") else {
             continue;
         };

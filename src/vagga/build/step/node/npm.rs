@@ -1,7 +1,8 @@
 //! Sets up Node.js and npm for the Node.js build steps.
 //!
-//! All packages are installed in npm's global directory, which is `/usr/lib/node_modules` or is linked from
-//! there. npm's cache persists between builds. The registry settings come from the host (see `host_config`).
+//! All packages are installed in npm's global package directory. `/usr/lib/node_modules` is either that
+//! directory or a symlink to it. npm's cache persists between builds. The npm registry settings come from the
+//! host (see `host_config`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +21,8 @@ use crate::vagga::version;
 /// Path of npm's cache in the container.
 const CACHE_DIR: &str = "/tmp/npm-cache";
 
-/// Path of npm's user configuration during a build. It is on a tmpfs, so its contents never end up in the
-/// image.
+/// Path of npm's user configuration file during a build. The file is on a tmpfs, so its contents never end up
+/// in the image.
 const USER_CONFIG: &str = "/run/vagga/npmrc";
 
 /// The npm installation that was detected in the container.
@@ -40,8 +41,8 @@ impl DetectedNpmTool {
         command
     }
 
-    /// Returns whether npm is installed. [`prepare_for_yarn`] does not install npm on base systems where npm
-    /// does not work.
+    /// Returns whether npm is installed. npm may be missing, because [`prepare_for_yarn`] skips it on Linux
+    /// distributions where npm does not work.
     pub fn is_available(&self) -> bool {
         !self.exe.is_empty()
     }
@@ -62,9 +63,9 @@ pub fn install(b: &mut ImageBuilder, packages: &[String]) -> Result<(), VaggaErr
     b.run(&command)
 }
 
-/// Replays a Node.js step for a container that is based on an existing image. Node.js is already in the
-/// image. Only the base system must be restored, because the first Node.js step may have set up the default
-/// one.
+/// Restores the build state that a Node.js step would have set, without running the step. Used when a
+/// container is based on an existing image, which already contains Node.js. The first Node.js step may have
+/// installed the default Linux distribution, so this function restores the state of that distribution.
 pub fn replay(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     if config(b)?.install_node && b.state.distribution.is_none() {
         system::replay(b, repository::DEFAULT_VERSION)
@@ -131,8 +132,9 @@ pub fn prepare(b: &mut ImageBuilder, specs: &[String]) -> Result<DetectedNpmTool
     Ok(npm)
 }
 
-/// Like [`prepare`], but for Yarn. Yarn is normally installed from the npm registry. On base systems where
-/// npm does not work, this function installs the distribution's package instead.
+/// Ensures that Node.js and the tools for installing Yarn are available in the container, like [`prepare`].
+/// Yarn is normally installed later from the npm registry. On Linux distributions where npm does not work,
+/// this function installs the distribution's `yarn` package instead.
 pub fn prepare_for_yarn(b: &mut ImageBuilder, specs: &[String]) -> Result<DetectedNpmTool, VaggaError> {
     let lacks_npm = b.state.distribution.as_ref().is_some_and(|d| d.lacks_npm());
     if !lacks_npm || !config(b)?.install_node {

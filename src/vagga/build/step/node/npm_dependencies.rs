@@ -32,8 +32,8 @@ keys! {
 }
 
 impl BuildStep for NpmDependenciesStep {
-    /// Hashes the dependencies, followed by the lock file if one exists. The original vagga did not support
-    /// lock files.
+    /// Adds the dependencies in `package.json` to the container's version hash, followed by the lock file if
+    /// one exists. The original vagga implementation did not support lock files.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let package = e.read_json(&self.file)?;
         for (_, group) in self.groups().iter().filter(|(enabled, _)| *enabled) {
@@ -83,7 +83,9 @@ impl BuildStep for NpmDependenciesStep {
 }
 
 impl NpmDependenciesStep {
-    /// Returns the dependency groups of `package.json` in hashing order, each with its enabled flag.
+    /// Returns the dependency sections of `package.json`, such as `devDependencies`, in the order in which
+    /// they are hashed. Each section name is paired with a flag that is true if this step installs the
+    /// section.
     pub fn groups(&self) -> [(bool, &'static str); 6] {
         [
             (self.package, "dependencies"),
@@ -115,8 +117,8 @@ impl NpmDependenciesStep {
         self.install_with_npm_ci(b, &npm, package, locked)
     }
 
-    /// Runs `npm ci` in a staging directory and then moves the packages to the global directory, because npm
-    /// does not support lock files for global installs.
+    /// Runs `npm ci` in a staging directory and then moves the packages to npm's global package directory.
+    /// npm does not support lock files for global installs.
     fn install_with_npm_ci(
         &self,
         b: &mut ImageBuilder,

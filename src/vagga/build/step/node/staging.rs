@@ -1,8 +1,8 @@
 //! A staging directory in the container, where packages are installed before they are moved to their final
 //! location.
 //!
-//! The directory is removed at the end of the step, even after a failure, because it may contain a project's
-//! `.npmrc` with credentials.
+//! The directory is removed at the end of the build step, even after a failure, because it may contain a
+//! project's `.npmrc` with credentials.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -49,8 +49,8 @@ impl NpmStagingDir {
         Path::new(STAGING_DIR).join("node_modules")
     }
 
-    /// Removes the staging directory. Returns the error in `result` if there is one, and otherwise the result
-    /// of the removal.
+    /// Removes the staging directory. `result` is the result of the work that was done in the directory. If
+    /// `result` is an error, that error is returned. Otherwise the result of the removal is returned.
     pub fn remove(self, b: &mut ImageBuilder, result: Result<(), VaggaError>) -> Result<(), VaggaError> {
         let removed = b.root.remove_all(STAGING_DIR).with_path("remove", STAGING_DIR);
         result.and(removed)

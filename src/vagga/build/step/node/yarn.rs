@@ -16,7 +16,8 @@ const INSTALL_DIR: &str = "/usr/share/yarn";
 /// Path of Yarn's cache in the container.
 pub const CACHE_DIR: &str = "/tmp/yarn-cache";
 
-/// The last Yarn 1 release. Its package is verified against `DEFAULT_INTEGRITY`, regardless of the registry.
+/// The default Yarn version, which is the last Yarn 1 release. The downloaded package is verified against the
+/// checksum `DEFAULT_INTEGRITY`, whichever npm registry it comes from.
 const DEFAULT_VERSION: &str = "1.22.22";
 const DEFAULT_INTEGRITY: &str =
     "sha512-prL3kGtyG7o9Z9Sv8IPfBNrWTDmXB4Qbes8A9rEzt6wkJV8mUvoirjU0Mp3GGAU06Y0XQyA3/2/RQFVuK7MTfg==";
@@ -60,7 +61,7 @@ fn resolve_version(requested: Option<&str>) -> Result<String, VaggaError> {
     }
 }
 
-/// Returns the Yarn version that an earlier step installed.
+/// Returns the Yarn version that an earlier build step installed.
 fn installed_version(b: &ImageBuilder) -> Option<String> {
     let file = b
         .root

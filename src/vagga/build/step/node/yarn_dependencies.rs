@@ -28,8 +28,9 @@ keys! {
 }
 
 impl BuildStep for YarnDependenciesStep {
-    /// Hashes the `production` flag, the enabled dependency groups and then the raw contents of `yarn.lock`.
-    /// The lock file must list every dependency in these groups.
+    /// Adds these inputs to the container's version hash: the `production` flag, the enabled dependency
+    /// sections of `package.json` and the raw contents of `yarn.lock`. The lock file must list every
+    /// dependency in those sections.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("production", self.production);
         let lock_path = self.dir.join("yarn.lock");
@@ -104,8 +105,8 @@ impl YarnDependenciesStep {
         stage: &NpmStagingDir,
     ) -> Result<InContainerBuildCommand, VaggaError> {
         let dir = Path::new("/work").join(&self.dir);
-        // Yarn defaults to its own registry. Use npm's registry instead, which follows the host's
-        // configuration.
+        // Yarn defaults to its own package registry. Use the registry that npm uses instead, because npm's
+        // setting comes from the host's configuration.
         let registry = if npm.is_available() {
             let mut query = npm.command(&["config", "get", "registry"]);
             query.work_dir = dir.clone();

@@ -19,7 +19,8 @@ impl BuildStep for InstallStep {
         b.with_distribution(|d, b| d.install(b, &self.0))
     }
 
-    /// Records the packages as explicitly installed, without installing anything.
+    /// Records the packages as explicitly installed, without installing anything. Used when a container is
+    /// based on an existing image that already contains the packages.
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         b.with_distribution(|d, _| {
             d.replay_install(&self.0);

@@ -1,8 +1,8 @@
 //! Sets up PHP and Composer for the PHP build steps.
 //!
-//! The steps use the container's Composer if there is one, and otherwise the distribution's package, because
-//! a downloaded installer could not be verified. Composer is removed at the end of the build unless
-//! `keep-composer` is set or it was already installed.
+//! The steps use the container's Composer if there is one. Otherwise they install the distribution's Composer
+//! package, because a downloaded Composer installer could not be verified. Composer is removed at the end of
+//! the build, unless `keep-composer` is set or the container already had Composer.
 
 use std::fs;
 use std::io::Write;
@@ -101,7 +101,8 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<DetectedComposerTool, VaggaError>
 fn provide_composer(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(), VaggaError> {
     let existing = find_composer(b).map(|composer| composer.script);
     let feature = match (config.keep_composer, &existing) {
-        // The distribution's package may have been installed as a build dependency only.
+        // The distribution's Composer package may be installed only as a build dependency, which is removed
+        // after the build. Request the package again so that it stays in the image.
         (true, Ok(script)) if script == Path::new("/usr/bin/composer") => RequiredDistroTool::ComposerToKeep,
         (_, Ok(_)) => return Ok(()),
         (true, Err(_)) => RequiredDistroTool::ComposerToKeep,
@@ -127,7 +128,7 @@ fn find_composer(b: &ImageBuilder) -> Result<DetectedComposerTool, VaggaError> {
     })
 }
 
-/// Sets Composer's environment variables for this step and all later steps.
+/// Sets Composer's environment variables for the current build step and all later steps.
 fn set_environment(b: &mut ImageBuilder, config: &ComposerConfigStep) {
     let vendor = config
         .vendor_dir
@@ -168,7 +169,7 @@ fn newest_runtime(b: &ImageBuilder) -> Option<String> {
     number(newest).map(|number| format!("/usr/bin/php{number}"))
 }
 
-/// Sets `include_path` for every installed PHP version and SAPI.
+/// Sets PHP's `include_path` for every installed PHP version and server API (such as CLI or FPM).
 fn write_settings(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(), VaggaError> {
     let path = config
         .include_path

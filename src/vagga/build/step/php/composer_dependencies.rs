@@ -47,8 +47,8 @@ keys! {
 }
 
 impl BuildStep for ComposerDependenciesStep {
-    /// Hashes selected keys of `composer.lock` and `composer.json` as compact JSON with sorted keys. Missing
-    /// keys are hashed as `null`.
+    /// Adds selected keys of `composer.lock` and `composer.json` to the container's version hash, as compact
+    /// JSON with sorted keys. Missing keys are hashed as `null`.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let dir = Path::new(self.working_dir.as_deref().unwrap_or(""));
         if let Some(lock) = self.read_lock_file(e)? {
@@ -66,8 +66,9 @@ impl BuildStep for ComposerDependenciesStep {
         for key in PROJECT_KEYS {
             hash_json_key(e, key, &project, key);
         }
-        // The hash label `require-dev` does not match the JSON key `autoload-dev`. The original vagga has
-        // this mistake, and every existing hash depends on it.
+        // The value of the JSON key `autoload-dev` is hashed under the wrong label, `require-dev`. The
+        // original vagga implementation has this mistake, and fixing it would change every existing version
+        // hash.
         hash_json_key(e, "require-dev", &project, "autoload-dev");
         self.hash_dev_packages_and_options(e)
     }
@@ -108,8 +109,8 @@ impl BuildStep for ComposerDependenciesStep {
 }
 
 impl ComposerDependenciesStep {
-    /// Hashes the inputs that the original vagga ignored: the locked development packages and the install
-    /// options.
+    /// Adds the locked development packages and the install options to the container's version hash. The
+    /// original vagga implementation ignored these inputs.
     ///
     /// Each input is hashed only if it differs from the default, so that containers with default values keep
     /// their existing hash. `require-dev` in `composer.json` is omitted because it matters only until the

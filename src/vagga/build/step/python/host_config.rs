@@ -117,7 +117,8 @@ mod tests {
             env_from_configs(&[text]),
             [pair("PIP_INDEX_URL", "https://a/simple"), extra.clone()]
         );
-        // `[install]` overrides `[global]`, regardless of the order of the files.
+        // Options in the `[install]` section override those in `[global]`, regardless of the order of the
+        // configuration files.
         let install = "[install]\nindex-url = https://i\n";
         assert_eq!(
             env_from_configs(&[install, text]),

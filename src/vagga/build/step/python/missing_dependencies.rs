@@ -1,8 +1,8 @@
 //! Installs the missing dependencies of the Python packages that a project lists.
 //!
-//! Unless `!PipConfig` sets `dependencies`, the listed packages are installed exactly as specified and their
-//! missing dependencies are added afterwards. The installed versions never change, and a conflict is only a
-//! warning.
+//! Unless `!PipConfig` sets `dependencies`, the listed packages are first installed exactly as specified, and
+//! their missing dependencies are added afterwards. Adding dependencies never changes the version of an
+//! installed package. A version conflict only causes a warning.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,15 @@ use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::step::ImageBuilder;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 
-/// Maximum number of installation rounds. Each added package may have missing dependencies of its own.
+/// Maximum number of rounds of installing missing dependencies. Several rounds may be needed, because each
+/// added package may have missing dependencies of its own.
 const MAX_ROUNDS: usize = 20;
 
 /// Temporary pip constraints file that pins the versions that are already installed.
 const CONSTRAINTS_FILE: &str = "/run/vagga/python-versions";
 
-/// Python script that prints the unsatisfied requirements. Packages that are removed after the build do not
-/// count as installed.
+/// Python script that prints the unsatisfied requirements. Build-only packages, which vagga removes after the
+/// build, do not count as installed.
 ///
 /// The first argument is the constraints file, to which the script writes the installed versions. The second
 /// lists the distribution packages that are removed after the build. The remaining arguments are the

@@ -80,7 +80,8 @@ pub fn install_requirements(
     install_all(b, family, &install_args, &requirements.lines)
 }
 
-/// Runs `pip install` with `install_args`. `requirements` lists the same packages, one per line.
+/// Runs `pip install` with `install_args`. `requirements` describes the same packages as `install_args`, as
+/// lines of a requirements file.
 ///
 /// Most packages are available as wheels, so the first attempt runs without a compiler. If pip must build a
 /// package, this function undoes that attempt, installs a compiler and starts over.
@@ -103,8 +104,8 @@ fn install_all(
     try_install(b, &pip, install_args, requirements, true).map(drop)
 }
 
-/// Makes one installation attempt. Returns false if a package must be built from source but `may_build` is
-/// false.
+/// Makes one attempt to install the packages with pip. Returns false if a package must be built from source
+/// but `may_build` is false.
 fn try_install(
     b: &mut ImageBuilder,
     pip: &DetectedPipTool,
@@ -162,13 +163,15 @@ fn prepare(
         ("git+", RequiredDistroTool::Git),
         ("hg+", RequiredDistroTool::Mercurial),
     ] {
-        // Matches `git+https://…`, `-e git+…` and `name@git+…`.
+        // `contains` matches all forms of a version control requirement: `git+https://…`, `-e git+…` and
+        // `name@git+…`.
         if requirements.iter().any(|r| r.contains(scheme)) {
             b.install_features(&[feature])?;
         }
     }
     match source_build_features(&config, family) {
-        // No compiler is installed for this step, so pip uses the tools that the container already has.
+        // This step needs no compiler of its own. Install the build tools that earlier steps postponed,
+        // because pip uses whichever tools the container has.
         [] => b.install_deferred_features()?,
         compiler => b.defer_features(compiler)?,
     }
@@ -190,17 +193,19 @@ fn prepare(
     }
 }
 
-/// Returns the distribution features that pip always needs.
+/// Returns the distribution packages, grouped as `RequiredDistroTool` values, that pip always needs.
 fn required_features(config: &PipConfigStep, family: PythonMajorVersion) -> &'static [RequiredDistroTool] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, Some(_), _) => &[],
-        // Few wheels are still available for Python 2, so the development files are always needed.
+        // Few prebuilt wheels are still available for Python 2, so the Python 2 headers are always needed to
+        // build packages from source.
         (.., PythonMajorVersion::Python2) => &[RequiredDistroTool::Python2, RequiredDistroTool::Python2Dev],
         (.., PythonMajorVersion::Python3) => &[RequiredDistroTool::Python3, RequiredDistroTool::Pip3],
     }
 }
 
-/// Returns the additional distribution features that pip needs to build packages from source.
+/// Returns the additional distribution packages, such as a compiler, that pip needs to build Python packages
+/// from source.
 fn source_build_features(
     config: &PipConfigStep,
     family: PythonMajorVersion,
@@ -219,8 +224,8 @@ fn config(b: &ImageBuilder) -> Result<PipConfigStep, VaggaError> {
     settings(&b.state.pip)
 }
 
-/// Mounts pip's caches. All builds share the download cache. The wheel cache is separate for each base
-/// system.
+/// Mounts pip's caches. All builds share the download cache. Each Linux distribution release has a separate
+/// cache of built wheels.
 fn mount_caches(b: &mut ImageBuilder, config: &PipConfigStep) -> Result<(), VaggaError> {
     for name in ["http", "http-v2"] {
         let mount_point = format!("{CACHE_DIR}/{name}");
@@ -290,9 +295,10 @@ fn shell_quote(word: &str) -> String {
 }
 
 /// Python script that runs pip but exits as soon as pip tries to build a package from source. The script
-/// detects a build when pip spawns another interpreter process.
+/// assumes that such a build starts when pip spawns another Python process.
 ///
-/// No pip option has this effect: with `--only-binary`, pip falls back to older versions.
+/// No pip option has this effect. With `--only-binary`, pip would install an older version of the package
+/// instead of failing.
 const PIP_WITHOUT_BUILDS_SCRIPT: &str = "import os, runpy, subprocess, sys\n\
     start = subprocess.Popen.__init__\n\
     def guarded(self, args, *more, **named):\n\

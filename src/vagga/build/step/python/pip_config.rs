@@ -34,7 +34,7 @@ impl BuildStep for PipConfigStep {
         e.list("find_links", &self.find_links);
         e.list("index_urls", &self.index_urls);
         e.list("trusted_hosts", &self.trusted_hosts);
-        // Hash an unset value as `false`, which was the default in earlier vagga versions.
+        // Hash an unset `dependencies` option as `false`, which was its default in earlier vagga versions.
         e.field("dependencies", self.dependencies.unwrap_or(false));
         e.field("cache_wheels", self.cache_wheels);
         e.field("install_python", self.install_python);

@@ -1,4 +1,4 @@
-//! Parses pip requirements files for version hashing.
+//! Parses pip requirements files, so that their contents can be included in a container's version hash.
 //!
 //! The parser follows "Requirements File Format" in pip's documentation, and pip's own parser for
 //! undocumented cases. Every file that pip accepts must be hashable, and every file that pip reads must
@@ -14,8 +14,8 @@ use crate::vagga::version::{strip_work_prefix, VersionHashError, VersionHashInpu
 /// Schema of a step's requirements file path, which defaults to `requirements.txt`.
 pub const REQUIREMENTS: ConfigValueSchema = ConfigValueSchema::PathDefault("requirements.txt");
 
-/// Hashes every significant line of a requirements file. Include directives are replaced by the lines of the
-/// included file.
+/// Adds the lines of a requirements file to the container's version hash, except blank lines and comment
+/// lines. Include directives are replaced by the lines of the included file.
 pub fn hash(e: &mut VersionHashInputEncoder, file: &Path) -> Result<(), VersionHashError> {
     let all = PipRequirementsFile::read(&e.work, file).map_err(VersionHashError::failed)?;
     all.raw_lines.iter().for_each(|line| e.field("line", line));
@@ -25,15 +25,15 @@ pub fn hash(e: &mut VersionHashInputEncoder, file: &Path) -> Result<(), VersionH
 /// A parsed pip requirements file, with its includes expanded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PipRequirementsFile {
-    /// The significant lines, exactly as they appear in the file.
+    /// The lines exactly as they appear in the file, except blank lines and comment lines.
     pub raw_lines: Vec<String>,
-    /// The significant lines, with comments removed and continuation lines joined.
+    /// The non-blank lines, with comments removed and continuation lines joined.
     pub lines: Vec<String>,
     /// Warnings about references to other files that pip ignores because of their position in a line. The
     /// format is `FILE, line N: …`.
     pub warnings: Vec<String>,
-    /// The files that are being read, outermost first. Used to detect cycles while still allowing a file to
-    /// be included twice.
+    /// The files that are currently being read, starting with the top-level file. Used to detect include
+    /// cycles while still allowing a file to be included twice.
     include_stack: Vec<PathBuf>,
 }
 
@@ -82,16 +82,16 @@ impl PipRequirementsFile {
         let first = names.next().filter(|_| !add_line.is_package());
         match first.as_deref().map(|name| resolve_include(file, name)) {
             Some(Some(path)) => self.include(project, &path)?,
-            // Not an include of a project file: keep the line as is. It may refer to a URL or to a file in
-            // the container.
+            // This line does not include another file from the project, so keep the line unchanged. The line
+            // may refer to a URL or to a file in the container.
             _ => {
                 self.raw_lines
                     .extend(add_line.raw_lines.iter().map(ToString::to_string));
                 self.lines.push(add_line.text.clone());
             }
         }
-        // pip silently ignores these file references, although the author of the requirements file meant them
-        // to apply. Warn about them, and hash the referenced files that exist.
+        // pip silently ignores `-r` and `-c` file references at some positions in a line, although the author
+        // meant them to apply. Warn about these references, and hash the referenced files that exist.
         let ignored = add_line
             .referenced_files()
             .into_iter()
@@ -111,8 +111,8 @@ impl PipRequirementsFile {
     }
 }
 
-/// Resolves the include `name` in `file` to a path in the project. Returns `None` for URLs and for files
-/// elsewhere in the container.
+/// Resolves `name`, which the requirements file `file` includes, to a path in the project. Returns `None` for
+/// URLs and for container paths outside the project.
 fn resolve_include(file: &Path, name: &str) -> Option<PathBuf> {
     let (scheme, rest) = name.split_once(':').unwrap_or(("", name));
     let name = match scheme.to_ascii_lowercase().as_str() {
@@ -128,7 +128,8 @@ fn resolve_include(file: &Path, name: &str) -> Option<PathBuf> {
     strip_work_prefix(&normalize(&dir.join(name))).map(Path::to_path_buf)
 }
 
-/// Removes `.` and `name/..` components, so that cycles are detected however the path is written.
+/// Removes `.` and `name/..` components, so that include cycles are detected regardless of how a path is
+/// written.
 fn normalize(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for part in path.components() {
@@ -149,7 +150,7 @@ struct PipRequirementLine<'t> {
     number: usize,
     /// The trimmed physical lines, without blank lines and comment lines.
     raw_lines: Vec<&'t str>,
-    /// The joined text, without the comment.
+    /// The text of the physical lines joined together, without any trailing comment.
     text: String,
 }
 
@@ -235,8 +236,8 @@ impl PipRequirementLine<'_> {
         !self.text.starts_with('-') || self.options().iter().any(|(name, _)| *name == "editable")
     }
 
-    /// Returns the files that the line references, requirements files before constraints files. pip reads
-    /// only the first of them.
+    /// Returns the files that the line references with `-r` and `-c`. Requirements files are listed before
+    /// constraints files. pip reads only the first file in this list.
     fn referenced_files(&self) -> Vec<String> {
         let options = self.options();
         let options_named = |option: &'static str| options.iter().filter(move |(name, _)| *name == option);
@@ -324,8 +325,8 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         line.starts_with('#') && (line.contains("coding:") || line.contains("coding="))
     };
     if bytes.split(|b| *b == b'\n').take(2).any(is_declaration) {
-        // Decode as Latin-1. For other encodings this still preserves ASCII, which is all that the parser
-        // needs.
+        // The file declares an encoding, so decode it as Latin-1. If the declared encoding is a different
+        // one, ASCII characters are still preserved, and the parser needs nothing else.
         Ok(bytes.iter().map(|b| char::from(*b)).collect())
     } else {
         Err(

@@ -99,7 +99,7 @@ fn strips_comments_and_joins_continuation_lines() {
             "x @ https://h/x#egg=x"
         ]
     );
-    // The hash uses the raw lines.
+    // The container's version hash uses the lines exactly as they are written in the file.
     let written = [
         "flask==3 \\",
         "--hash=sha256:1 \\",

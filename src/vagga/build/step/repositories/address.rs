@@ -9,7 +9,8 @@ use sha2::{Digest, Sha256};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
 
-/// Maximum length of a repository's name in the cache. Leaves space for suffixes within the file name limit.
+/// Maximum length of a repository's directory name in the cache. The value leaves space for suffixes within
+/// the file system's limit on name length.
 const MAX_CACHE_NAME_BYTES: usize = 200;
 
 /// The location of a Git repository.
@@ -59,8 +60,8 @@ impl GitRepositoryLocation {
 
     /// Resolves the URL of a submodule, which may be relative to this repository.
     ///
-    /// Only a local repository may have local submodules, and the local submodules of a repository in the
-    /// project must also be in the project.
+    /// A submodule may be on the host's file system only if this repository is too. If this repository is in
+    /// the project directory, such a submodule must also be in the project directory.
     pub fn submodule(&self, url: &str, project: &Path) -> Result<GitRepositoryLocation, VaggaError> {
         check_git_argument(url)?;
         let relative = url.starts_with("./") || url.starts_with("../");

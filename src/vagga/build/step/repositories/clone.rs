@@ -50,8 +50,8 @@ fn lock_clone(path: &Path, url: &str) -> Result<FileLock, VaggaError> {
     lock_waiting(path, on_wait).with_path("lock", path)
 }
 
-/// Resets a clone's configuration to its initial state. Git configuration can name programs to run, and a
-/// container may have modified the cache.
+/// Resets the Git configuration of a cached clone to its initial state. This is necessary because a Git
+/// configuration can name programs to run, and a container may have modified the cache.
 ///
 /// Returns false if the clone does not exist.
 fn sanitize_clone(clone: &Path) -> io::Result<bool> {
@@ -61,11 +61,12 @@ fn sanitize_clone(clone: &Path) -> io::Result<bool> {
     };
     match fs::symlink_metadata(clone) {
         Ok(m) if m.is_dir() => {}
-        // A symlink could point to an unrelated repository, so remove it.
+        // The clone's path is not a directory. Remove the entry, because a symlink could point to an
+        // unrelated repository.
         Ok(_) => return fs::remove_file(clone).map(|()| false),
         Err(e) => return ignore_missing(Err(e)).map(|()| false),
     }
-    // `commondir` would make Git read the configuration of another directory.
+    // Remove any `commondir` file, because it would make Git read the configuration of another directory.
     ignore_missing(fs::remove_file(clone.join("commondir")))?;
     let file = clone.join("config");
     let is_file = fs::symlink_metadata(&file).is_ok_and(|m| m.is_file());
@@ -162,7 +163,7 @@ fn resolve_commit(program: &GitCommandRunner, clone: &Path, name: &str) -> Resul
         None => {
             let description = match name.strip_prefix("refs/heads/") {
                 Some(branch) => format!("branch {branch}"),
-                // The repository is empty.
+                // The remote's `HEAD` cannot be resolved, which means that the repository has no commits.
                 None if name == REMOTE_HEAD_REF => "commit".into(),
                 None => format!("commit or tag {name}"),
             };

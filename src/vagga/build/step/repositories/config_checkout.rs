@@ -1,4 +1,5 @@
-//! Keeps checkouts on the host for `!SubConfig` files that come from Git repositories.
+//! Maintains Git checkouts on the host for `!SubConfig` build steps, which load a vagga configuration file
+//! from a Git repository.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -48,8 +49,8 @@ pub fn ensure_checkout(
         &commit,
         &ConfinedRootDir::open(&new_checkout).with_path("open", &new_checkout)?,
     )?;
-    // It is safe if the process is killed between the removal and the rename, because the next build fetches
-    // the repository again.
+    // The removal and the rename need not be atomic. If the process is killed between them, the next build
+    // fetches the repository again.
     remove(&dir)?;
     fs::rename(&new_checkout, &dir).with_path("rename", &new_checkout)?;
     Ok(dir)

@@ -22,8 +22,8 @@ const HARDENING_CONFIG: [&str; 3] = [
     "safe.directory=*",
 ];
 
-/// Configuration for commands on cached clones. The umask makes file modes independent of the user's
-/// settings.
+/// Git configuration for commands that run on cached clones. It sets a umask so that file modes do not depend
+/// on the user's settings.
 const CLONE_CONFIG: [&str; 5] = [
     "core.autocrlf=false",
     "core.attributesFile=/dev/null",
@@ -54,7 +54,8 @@ pub struct GitCommandRunner<'a> {
 }
 
 impl<'a> GitCommandRunner<'a> {
-    /// Creates a runner for `source`. `proxies` is the value of the `proxy-env-vars` setting.
+    /// Creates a Git command runner for `source`. `proxies` is the value of the `proxy-env-vars` setting,
+    /// which controls whether Git receives the proxy environment variables.
     pub fn new(source: &'a GitRepositoryLocation, proxies: bool) -> GitCommandRunner<'a> {
         GitCommandRunner { source, proxies }
     }
@@ -128,7 +129,8 @@ impl<'a> GitCommandRunner<'a> {
             });
         }
         if arguments.first() != Some(&"clone") {
-            // Use the bare clone itself, even if a `.git` entry has been planted in it.
+            // Point Git explicitly at the bare clone, so that Git ignores any `.git` entry that an attacker
+            // has placed in the clone.
             command.env("GIT_DIR", ".");
         }
         command
@@ -148,8 +150,8 @@ impl<'a> GitCommandRunner<'a> {
     }
 }
 
-/// Returns a Git command for reading the repository that contains `dir`. The repository's configuration
-/// cannot make it run programs.
+/// Returns a Git command for reading the repository that contains `dir`. The command is hardened so that the
+/// repository's configuration cannot make Git run other programs.
 pub fn read_only_git(dir: &Path) -> Command {
     let mut git = hardened_git();
     git.arg("-C")
@@ -160,7 +162,8 @@ pub fn read_only_git(dir: &Path) -> Command {
     git
 }
 
-/// Returns a Git command with the hardening that every invocation uses.
+/// Returns a Git command with the security settings that every invocation uses. They prevent a repository
+/// from making Git run other programs.
 fn hardened_git() -> Command {
     let mut git = Command::new("git");
     for option in HARDENING_CONFIG {

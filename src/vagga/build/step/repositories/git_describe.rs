@@ -81,7 +81,8 @@ impl GitDescribeStep {
     }
 }
 
-/// Returns the host directory of a repository under `/work`. Symlinks within the project are followed.
+/// Returns the host directory for `repo`, a path under `/work` (the project's mount point in the container).
+/// Symlinks within the project are followed.
 fn repository_host_dir(project: &VaggaProject, repo: &Path) -> Result<PathBuf, String> {
     let below = below_work(repo)
         .ok_or_else(|| format!("repository {repo:?} must be inside /work (the project directory)"))?;
@@ -94,8 +95,8 @@ fn repository_host_dir(project: &VaggaProject, repo: &Path) -> Result<PathBuf, S
     project.resolve_path(below).map_err(|e| e.message)
 }
 
-/// Returns `repo` relative to `/work`, or `None` if it is outside. A relative path is taken to be under
-/// `/work`.
+/// Returns `repo` relative to `/work` (the project's mount point), or `None` if `repo` is outside `/work`. A
+/// relative `repo` is treated as already relative to `/work`.
 fn below_work(repo: &Path) -> Option<&Path> {
     let below = repo.strip_prefix("/work").ok();
     below.or_else(|| repo.is_relative().then_some(repo))
@@ -108,7 +109,7 @@ fn describe_command(project: &VaggaProject, dir: &Path, pattern: Option<&str>) -
         git.arg(format!("--match={pattern}"));
     }
     if let Some(parent) = project.root.parent() {
-        // Stop Git from using a repository that merely encloses the project directory.
+        // Stop Git from searching for a repository in the parent directories of the project.
         git.env("GIT_CEILING_DIRECTORIES", parent);
     }
     git

@@ -1,5 +1,5 @@
 //! Restricts access to Git repositories on the host. A project may read only repositories in its own
-//! directory or in external volumes that the user has configured.
+//! directory or in external volumes, which are host directories that the user lists in the settings.
 //!
 //! Checking symlinks is not enough. A `.git` or `commondir` file redirects Git to another directory, and
 //! `alternates` adds other object stores. An untrusted project can contain any of them.
@@ -25,8 +25,9 @@ pub fn directory(address: &str) -> &Path {
     Path::new(address.strip_prefix("file://").unwrap_or(address))
 }
 
-/// Rejects a repository that is outside the project and the external volumes, or that is in the project but
-/// refers to files outside it.
+/// Checks that the build may read a repository on the host. The repository must be in the project or in an
+/// external volume (a host directory listed in the user's settings). A repository in the project must not
+/// refer to files outside the project.
 pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), VaggaError> {
     let dir = directory(address);
     let within = |root: &Path| ConfinedRootDir::open(root).and_then(|root| root.canonicalize_inside(dir));
@@ -73,8 +74,8 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
     })
 }
 
-/// Checks every location in which Git looks for the repository of `dir`, because Git tries the next location
-/// if one is invalid.
+/// Checks every location in which Git looks for the repository of `dir`. All locations matter, because Git
+/// tries the next location if one is invalid.
 ///
 /// Fails with `EXDEV` if any of them refers to a path outside `root`.
 fn check_git_dir_candidates(root: &ConfinedRootDir, dir: &Path) -> io::Result<()> {

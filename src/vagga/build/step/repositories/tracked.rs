@@ -1,5 +1,5 @@
-//! Detects storage files that are tracked by Git. A cloned project may contain images, layers and downloads
-//! that vagga did not create.
+//! Detects whether files in vagga's storage directories are tracked by Git. If they are, a cloned project may
+//! contain images, layers and downloads that vagga did not create.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,8 +14,8 @@ const FALLBACK_CACHE_DIR: &str = ".cache.own";
 
 /// Returns true if the image in `dir` is tracked by Git.
 ///
-/// Git does not preserve the sticky bit, so an image whose `/tmp` has that bit did not come from a checkout.
-/// This rules out most images without running Git.
+/// Git does not preserve the sticky bit, so an image whose `/tmp` has that bit did not come from a Git
+/// checkout. For most images, this check gives the result without running Git.
 pub fn is_tracked_image(dir: &Path) -> bool {
     let sticky = |m: fs::Metadata| m.is_dir() && m.mode() & 0o1000 != 0;
     !fs::symlink_metadata(dir.join("root/tmp")).is_ok_and(sticky) && is_tracked(dir)
@@ -47,8 +47,8 @@ pub fn is_tracked(dir: &Path) -> bool {
     git.output().is_ok_and(|listed| !listed.stdout.is_empty())
 }
 
-/// Returns a copy of `storage` whose cache directory is not tracked by Git. A repository could otherwise
-/// supply cache files, and vagga would trust them in place of downloads that have no checksum.
+/// Returns a copy of `storage` whose cache directory is not tracked by Git. Otherwise a malicious repository
+/// could supply its own cache files, and vagga would use them in place of downloads that have no checksum.
 pub fn with_untracked_cache(storage: &ProjectStorage) -> Result<ProjectStorage, VaggaError> {
     let mut checked = storage.clone();
     checked.create_shared_cache();

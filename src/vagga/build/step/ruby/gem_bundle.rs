@@ -28,15 +28,15 @@ keys! {
 }
 
 impl BuildStep for GemBundleStep {
-    /// Hashes the following inputs, in order:
+    /// Adds the following inputs to the container's version hash, in order:
     ///
     /// 1. The path of the Gemfile.
     /// 2. The raw contents of the Gemfile, if `Gemfile.lock` exists next to it. This is a mistake of the
-    ///    original vagga, kept for hash compatibility.
-    /// 3. Each significant line of the Gemfile.
+    ///    original vagga implementation, which is kept so that existing hashes do not change.
+    /// 3. Each line of the Gemfile, except blank lines and comments.
     /// 4. The step's options.
     /// 5. The lock file, and the path and lines of each file that the Gemfile references. The original vagga
-    ///    ignored these.
+    ///    implementation ignored these inputs.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.path("gemfile", &self.gemfile);
         let mut files = read_gemfiles(&e.work, &self.gemfile)
@@ -128,8 +128,9 @@ impl GemBundleStep {
         ]
         .map(|(name, value)| (name.to_string(), value.to_string()))
         .into();
-        // Up to Bundler 3, `BUNDLE_BIN` creates binstubs that load the whole Gemfile. Gems from Git need
-        // these binstubs, but they fail if groups are excluded.
+        // Up to Bundler 3, `BUNDLE_BIN` creates binstubs (wrapper scripts) that load the whole Gemfile. Gems
+        // that are installed from Git need these binstubs. However, the binstubs fail if any Gemfile group is
+        // excluded.
         all.push(if self.without.is_empty() {
             ("BUNDLE_BIN".into(), BIN_DIR.into())
         } else {

@@ -14,7 +14,7 @@ pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
 /// Returns the path and contents of the Gemfile, followed by each existing file that it references.
 ///
 /// A Gemfile references other files through `eval_gemfile "…"`, through `gemspec`, and through gems with a
-/// `path`. The last two refer to `*.gemspec` files, which declare the dependencies of those gems.
+/// `path` option. `gemspec` and `path` refer to `*.gemspec` files, which declare further dependencies.
 pub fn read_gemfiles(project: &ConfinedRootDir, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;

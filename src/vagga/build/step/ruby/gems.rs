@@ -79,8 +79,8 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
     Ok(gem)
 }
 
-/// Returns true if the base system uses apt. On Debian and Ubuntu, RubyGems can be updated only through its
-/// package.
+/// Returns true if the container's Linux distribution uses apt. On Debian and Ubuntu, RubyGems can be updated
+/// only through the distribution's package.
 fn is_apt(b: &mut ImageBuilder) -> bool {
     let distribution = b.state.distribution.as_mut();
     distribution.is_some_and(|d| d.as_apt().is_some())
@@ -104,8 +104,9 @@ pub fn rubygems_version(b: &mut ImageBuilder, gem: &str) -> Result<String, Vagga
     Ok(String::from_utf8_lossy(&text).trim().to_string())
 }
 
-/// Installs Bundler if it is missing. Uses the distribution's package, or the gem if the container provides
-/// its own Ruby. Bundler stays in the image because its generated wrapper scripts (binstubs) load it.
+/// Installs Bundler if it is missing. Uses the distribution's package, or the `bundler` gem if the container
+/// provides its own Ruby. Bundler stays in the image, because the wrapper scripts (binstubs) that it
+/// generates load it at run time.
 pub fn provide_bundler(b: &mut ImageBuilder, gem: &str) -> Result<(), VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     if guest::find_program(&b.root, Path::new("bundle"), &path).is_ok() {

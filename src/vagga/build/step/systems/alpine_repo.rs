@@ -26,8 +26,8 @@ keys! {
 }
 
 impl BuildStep for AlpineRepoStep {
-    /// Hashes the repository location. The trust settings (`keys` and `trusted`) are hashed only if they are
-    /// set.
+    /// Adds the repository location to the container's version hash. The trust settings (`keys` and
+    /// `trusted`) are hashed only if they are set.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.opt("url", &self.url);
         e.opt("branch", &self.branch);
@@ -47,7 +47,8 @@ impl BuildStep for AlpineRepoStep {
         with_alpine(b, |system, b| system.add_repository(b, self))
     }
 
-    /// Restores the repository's trust settings. The repository entry itself is already in the image.
+    /// Restores the repository's trust settings (`keys` and `trusted`) for a container that is based on an
+    /// existing image. That image already has the repository in its package manager configuration.
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         with_alpine(b, |system, b| system.trust(b, self))
     }

@@ -6,8 +6,8 @@ use crate::vagga::build::debian::mirror::AptDistroFamily;
 use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::{ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder};
 
-/// Runs `call` with the base system if it uses apt. Otherwise, returns an error that names the step and the
-/// distribution.
+/// Runs `call` with the container's apt package manager. If the container's distribution does not use apt,
+/// returns an error that names the build step and the distribution.
 pub fn with_apt(
     b: &mut ImageBuilder,
     step: &str,

@@ -34,7 +34,8 @@ keys! {
 }
 
 impl BuildStep for DebianReleaseStep {
-    /// Hashes all options except the mirror, which depends only on where the build runs.
+    /// Adds all options except the mirror URL to the container's version hash. The mirror is omitted because
+    /// it depends only on where the build runs.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         e.field("codename", &self.codename);
         e.opt("arch", &self.arch);

@@ -1,4 +1,4 @@
-//! The `!Ubuntu` build step, and Ubuntu-specific setup that `!UbuntuRelease` shares.
+//! The `!Ubuntu` build step, and the Ubuntu-specific setup code that it shares with `!UbuntuRelease`.
 
 use std::path::Path;
 
@@ -47,8 +47,8 @@ pub fn with_locales(mut release: DebianBootstrapSpec) -> DebianBootstrapSpec {
     release
 }
 
-/// Generates the `en_US.UTF-8` locale. Unless `keep_chfn` is set, also replaces `chfn` with a no-op, because
-/// it fails without certain host services.
+/// Generates the `en_US.UTF-8` locale. Unless `keep_chfn` is set, also replaces the `chfn` program with a
+/// no-op, because `chfn` fails without certain host services.
 pub fn finish(b: &mut ImageBuilder, keep_chfn: bool) -> Result<(), VaggaError> {
     if b.root.exists("/usr/sbin/locale-gen") {
         let mut command = InContainerBuildCommand::new(["locale-gen", "en_US.UTF-8"]);

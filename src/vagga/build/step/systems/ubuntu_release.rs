@@ -99,8 +99,8 @@ impl UbuntuReleaseStep {
         Ok(release)
     }
 
-    /// Unpacks the base system from a tarball, skipping device nodes and resolver files, and prepares it for
-    /// apt.
+    /// Unpacks the Ubuntu root file system from a tarball and prepares it for apt. Device nodes and name
+    /// resolution files, such as `/etc/resolv.conf`, are skipped.
     fn unpack_root(&self, b: &mut ImageBuilder, url: &str) -> Result<(), VaggaError> {
         let skip = ["dev", "sys", "proc", "run", "etc/resolv.conf", "etc/hosts"];
         let options = ArchiveUnpackOptions {
@@ -128,7 +128,7 @@ fn codename_of(version: &str) -> Result<&'static str, VaggaError> {
     })
 }
 
-/// Reads the release codename from `/etc/lsb-release` in the build root.
+/// Reads the Ubuntu release codename from `/etc/lsb-release` in the image being built.
 fn codename_in_root(b: &ImageBuilder) -> Result<String, VaggaError> {
     let text = b
         .root

@@ -29,8 +29,8 @@ impl BuildStep for UbuntuRepoStep {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        // Some configurations append the suite to `url` and put a component in `suite`. The result is still a
-        // valid `sources.list` line.
+        // Some configurations append the apt suite to `url` and put an apt component in the `suite` option.
+        // Joining these values still gives a valid `sources.list` line.
         let url_includes_suite = self.url.as_deref().is_some_and(|url| url.trim().contains(' '));
         let is_flat = self.suite.as_deref().is_some_and(|suite| suite.ends_with('/'));
         if self.components.is_empty() && !url_includes_suite && !is_flat {

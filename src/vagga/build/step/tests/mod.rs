@@ -1,5 +1,5 @@
-//! Tests of step descriptions and serialization. Layer names are derived from the steps' options as JSON, so
-//! the serialization must not change.
+//! Tests of the descriptions and serialization of build steps. The names of cached layers are derived from
+//! the steps' options as JSON, so the serialization must not change.
 
 use super::*;
 use crate::config::load_text;

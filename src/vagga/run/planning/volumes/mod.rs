@@ -43,17 +43,19 @@ pub struct ContainerMountPlanParams<'a> {
     pub resolv_conf: Option<DnsConfigFileOrigin<'a>>,
     /// The source of `/etc/hosts`, or `None` if the host has no such file.
     pub hosts: Option<DnsConfigFileOrigin<'a>>,
-    /// Returns the root of the current image of the named container.
+    /// Callback that returns the root file system of the named container's current image.
     pub image: &'a dyn Fn(&str) -> Result<BindMountSource, VaggaError>,
-    /// Returns the directory to mount for a persistent volume, given its mount point.
+    /// Callback that returns the host directory to mount for a persistent volume, given the volume's mount
+    /// point.
     pub persistent: &'a dyn Fn(&Path, &PersistentVolumeOptions) -> Result<BindMountSource, VaggaError>,
     /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
     pub image_volumes: &'a BTreeMap<PathBuf, PersistentVolumeOptions>,
-    /// The directory to mount at `~/.cache` when the command uses the fallback home directory.
+    /// The directory to mount at `~/.cache` if the command's `HOME` falls back to `/tmp`.
     pub home_cache: Option<BindMountSource>,
-    /// The storage directories that are hidden or protected inside the project mount.
+    /// vagga's storage directories inside the project, such as `.vagga`, which must be hidden or made
+    /// read-only under `/work`.
     pub cover: &'a MaskedProjectDirs,
-    /// Whether the command gets read access to the hidden storage directories.
+    /// Whether the command gets read access to vagga's storage directories, which are otherwise hidden.
     pub reads_storage: bool,
     /// Whether root in the container is the host's root. If so, the parts of `/proc` that could modify the
     /// host are protected.
@@ -146,8 +148,8 @@ pub fn mount_operations(
 }
 
 /// Returns the operations that mount the persistent `~/.cache` inside the volume at `path`. The list is empty
-/// unless that volume is the tmpfs used as the fallback home directory. It is also empty if the configuration
-/// already puts something at the cache's location.
+/// unless that volume is the `/tmp` tmpfs, which serves as the fallback home directory. The list is also
+/// empty if the configuration already puts something at the location of `~/.cache`.
 fn home_cache(
     path: &Path,
     volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
@@ -238,7 +240,8 @@ fn standard_mounts(sources: &ContainerMountPlanParams<'_>) -> Vec<MountOperation
     ops
 }
 
-/// Replaces a snapshot with an empty tmpfs if its directory does not exist in the image.
+/// Replaces a `!Snapshot` mount, which copies a directory from the image, with an empty tmpfs if that
+/// directory does not exist in the image.
 fn tmpfs_if_source_missing(op: MountOperation) -> MountOperation {
     match op {
         MountOperation::Snapshot {
@@ -300,7 +303,7 @@ fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
     ])
 }
 
-/// Rejects mount points that would hide the root or the project.
+/// Rejects mount points that would hide the container's root directory or the project at `/work`.
 fn check_target(path: &Path) -> Result<(), VaggaError> {
     if path == Path::new("/") || path == Path::new(PROJECT_MOUNT_POINT) {
         return Err(setup_error(format!(
@@ -349,8 +352,8 @@ fn mount(
     })
 }
 
-/// Returns the operations that bind-mount a host directory writable, except for any protected storage
-/// directories in it.
+/// Returns the operations that bind-mount a host directory writable. Any of vagga's storage directories
+/// inside it, such as `.vagga`, are hidden or made read-only.
 fn writable_bind(
     target: &Path,
     source: BindMountSource,
@@ -361,7 +364,8 @@ fn writable_bind(
         BindMountSource::Host(path) => Some(path.clone()),
         BindMountSource::Root(_) | BindMountSource::Detached(_) => None,
     };
-    // Resolve symlinks, because they can also lead into a protected directory.
+    // Resolve symlinks first, because a symlink can lead into a storage directory that containers must not
+    // modify.
     let host = host.map(|path| std::fs::canonicalize(&path).unwrap_or(path));
     let bind = MountOperation::Bind {
         source,
@@ -399,8 +403,8 @@ fn bind_source(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<Bi
         dir: dir.into(),
         path: path.into(),
     };
-    // Resolve `/vagga/root/work` to the project directory too. A bind mount through the container's root
-    // would leave out the mounts inside the project.
+    // Resolve `/vagga/root/work` to the project directory, like `/work`. A bind mount whose source is
+    // resolved through the container's root would omit any mounts inside the project.
     let in_project = [PROJECT_MOUNT_POINT, "/vagga/root/work"].map(|dir| path.strip_prefix(dir));
     if let Some(rest) = in_project.into_iter().find_map(Result::ok) {
         return Ok(beneath(sources.project, rest));

@@ -1,5 +1,6 @@
-//! The lifecycle of the services in a group. Services start when their dependencies are ready, restart
-//! according to their restart policy, and are stopped together.
+//! The lifecycle of the services in a service group. Services start when their dependencies are ready,
+//! restart according to their restart policy, and are stopped together. The table shows how a service in each
+//! state reacts to each event.
 //!
 //! | Event | Waiting or starting | Running | Terminating | Backoff |
 //! |---|---|---|---|---|
@@ -24,7 +25,8 @@ use crate::vagga::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
 use crate::vagga::failure::exit;
 
 impl ServiceGroupStateMachine {
-    /// Adds a service and returns its index. The `Begin` event starts the services that have no dependencies.
+    /// Adds a service and returns its index. Services without dependencies start when the state machine
+    /// receives `ServiceGroupEvent::Begin`.
     pub fn add(&mut self, name: &str, rules: ServiceSupervisionRules) -> usize {
         self.members.push(ServiceGroupMember::new(name, rules));
         self.members.len() - 1
@@ -35,14 +37,15 @@ impl ServiceGroupStateMachine {
         self.members.iter().position(|m| m.pid == pid && m.is_running())
     }
 
-    /// Returns whether the launcher should still start the service. A shutdown cancels pending starts.
+    /// Returns whether the service with the index `child` should still be started. A shutdown cancels pending
+    /// starts.
     pub fn may_start(&self, child: usize) -> bool {
         self.members
             .get(child)
             .is_some_and(|m| m.state == ServiceLifecyclePhase::Starting)
     }
 
-    /// Returns whether the shutdown has begun.
+    /// Returns whether the service group has begun to shut down.
     pub fn is_stopping(&self) -> bool {
         self.exit_code.is_some()
     }
@@ -52,7 +55,7 @@ impl ServiceGroupStateMachine {
         !self.is_stopping() && self.members.iter().all(ServiceGroupMember::satisfies_dependents)
     }
 
-    /// Returns the group's exit code once all services have exited.
+    /// Returns the service group's exit code, or `None` until all services have exited.
     pub fn exit_code(&self) -> Option<u8> {
         let all_exited = self.members.iter().all(ServiceGroupMember::has_exited);
         all_exited.then(|| self.exit_code.unwrap_or(0))
@@ -89,7 +92,8 @@ impl ServiceGroupStateMachine {
         actions
     }
 
-    /// Returns the comma-separated names of the dependencies that `child` is still waiting for, if any.
+    /// Returns the comma-separated names of the dependencies that the service `child` is still waiting for,
+    /// if any.
     pub(super) fn pending_dependencies(&self, child: usize) -> Option<String> {
         let after = self.members.get(child).map_or(&[][..], |m| &m.rules.after);
         let dependencies = after.iter().filter_map(|index| self.members.get(*index));
@@ -202,8 +206,8 @@ impl ServiceGroupStateMachine {
     }
 
     /// Returns a message for each service that was unfinished when the service `child` exited successfully. A
-    /// service is unfinished if it never started, or if it depends on `child` and was still running. Any such
-    /// service prevents the group from succeeding.
+    /// service is unfinished if it never started, or if it depends on `child` and was still running. Any
+    /// unfinished service makes the whole service group fail.
     fn report_unfinished_services(&self, child: usize) -> Vec<ServiceGroupAction> {
         let exited_name = self.name(child);
         let mut unfinished = Vec::new();
@@ -224,7 +228,7 @@ impl ServiceGroupStateMachine {
         unfinished
     }
 
-    /// Returns whether `child` depends on `other`, directly or transitively.
+    /// Returns whether the service `child` depends on the service `other`, directly or transitively.
     fn depends_on(&self, child: usize, other: usize) -> bool {
         let mut needed = vec![child];
         let mut next = 0;
@@ -302,8 +306,8 @@ impl ServiceGroupStateMachine {
                 vec![ServiceGroupAction::Start(child)]
             }
             ServiceLifecyclePhase::Terminating => {
-                // Keep sending SIGKILL, because the first one only targets the command and not its whole
-                // container.
+                // Send SIGKILL again after another timeout. The first SIGKILL targets only the service's
+                // command, and a repeated one targets its whole container.
                 member.timeout_at = Some(now + grace + KILL_MARGIN);
                 vec![ServiceGroupAction::Signal(child, libc::SIGKILL)]
             }
@@ -341,7 +345,7 @@ pub(super) fn interactive_note(child: usize, text: String) -> ServiceGroupAction
     }
 }
 
-/// Describes an exit status for the shutdown message.
+/// Describes a service's exit status for the message that explains why the service group shuts down.
 fn describe_exit(status: ChildWaitStatus) -> String {
     match status {
         ChildWaitStatus::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),

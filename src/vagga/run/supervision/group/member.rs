@@ -1,5 +1,5 @@
-//! The state of one service in a group: its configuration, its lifecycle state and its restart backoff.
-//! Decisions that involve other services are made by the group.
+//! The state of one service in a service group: its configuration, its lifecycle state and its restart
+//! backoff. `ServiceGroupStateMachine` makes the decisions that involve other services.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +22,8 @@ pub struct ServiceSupervisionRules {
     pub readiness_timeout: Option<Duration>,
     /// The TCP port or address of the readiness check, as written in the configuration.
     pub port: Option<String>,
-    /// Whether the service is a one-off job. Its dependents start after it exits with code 0, and its exit
-    /// does not stop the group.
+    /// Whether the service is a job that runs once to completion. Services that depend on it start after it
+    /// exits with code 0, and its exit does not stop the service group.
     pub job: bool,
     /// The restart policy.
     pub restart: ServiceRestartPolicy,
@@ -34,7 +34,7 @@ pub struct ServiceSupervisionRules {
 pub enum ServiceLifecyclePhase {
     /// The service is waiting for its dependencies to become ready.
     Waiting,
-    /// The launcher has been asked to start the service.
+    /// The service's start has been requested, but its process is not running yet.
     Starting,
     /// The service has a running process.
     Running {
@@ -57,11 +57,11 @@ pub enum ServiceLifecyclePhase {
     },
 }
 
-/// One service of a group, with its supervision state.
+/// One service of a service group, with its supervision state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceGroupMember {
     pub name: String,
-    /// PID of the most recent process, or 0 before the first start.
+    /// PID of the service's most recent process, or 0 before the first start.
     pub pid: i32,
     pub state: ServiceLifecyclePhase,
     pub rules: ServiceSupervisionRules,
@@ -69,13 +69,13 @@ pub struct ServiceGroupMember {
     pub waits_for_terminal: bool,
     /// Deadline for becoming ready or, while the service is terminating, for exiting.
     pub timeout_at: Option<Instant>,
-    /// Description of the last exit status.
+    /// Description of the exit status of the service's most recent process.
     pub last_exit: Option<String>,
     /// A stop or restart request to complete when the process has exited.
     pub pending_request: Option<ServiceControlRequest>,
     /// Number of times the service has been started.
     pub start_count: u32,
-    /// Number of restarts since the last stable run.
+    /// Number of restarts since the service last stayed up for `STABLE_UPTIME`.
     consecutive_restarts: u32,
     started_at: Option<Instant>,
 }
@@ -137,7 +137,8 @@ impl ServiceGroupMember {
     }
 
     /// Returns whether the restart policy restarts the service after it exited with `status`. If `timed_out`
-    /// is true, the exit counts as a failure regardless of the status.
+    /// is true, the service missed its readiness timeout, and the exit counts as a failure regardless of the
+    /// status.
     pub fn should_restart(&self, status: ChildWaitStatus, timed_out: bool) -> bool {
         match self.rules.restart {
             ServiceRestartPolicy::never => false,
@@ -164,7 +165,7 @@ impl ServiceGroupMember {
         delay
     }
 
-    /// Marks the service as exited and cancels its timer.
+    /// Marks the service as exited and cancels its pending readiness or termination timeout.
     pub fn mark_exited(&mut self, success: bool) {
         self.timeout_at = None;
         self.state = ServiceLifecyclePhase::Exited { success };

@@ -1,5 +1,6 @@
-//! The state machine that decides how the launcher handles child processes, signals and the terminal. It does
-//! no I/O, and is used for both single commands and service groups.
+//! The state machine that decides how the launcher (the vagga process that supervises containers) handles
+//! child processes, signals and the terminal. It does no I/O, and is used for both single commands and
+//! service groups.
 //!
 //! | Event | Single command | Service group |
 //! |---|---|---|
@@ -31,7 +32,7 @@ pub use request::ServiceControlRequest;
 use shutdown::ShutdownEscalationTimer;
 pub use status::ServiceStatusSnapshot;
 
-/// Selects whether the launcher supervises a single command or a service group.
+/// Selects whether vagga supervises a single command or a service group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LauncherSupervisionMode {
     /// A single command. No status messages are printed, and the command is only killed if vagga itself has
@@ -39,7 +40,7 @@ pub enum LauncherSupervisionMode {
     Single,
     /// A `!Supervise` command.
     Supervise {
-        /// Determines which service exits stop the group.
+        /// Determines whether the exit of one service stops the whole service group.
         mode: ServiceGroupStopMode,
         /// Grace period between SIGTERM and SIGKILL.
         grace: Duration,
@@ -53,7 +54,8 @@ pub enum ServiceGroupEvent {
     Begin,
     /// vagga received this signal.
     Signal(i32),
-    /// A service was suspended by this signal, which vagga did not send.
+    /// A service was suspended by a signal that vagga did not send. The fields are the service index and the
+    /// signal.
     Stopped(usize, i32),
     /// A service exited with this status.
     Exited(usize, ChildWaitStatus),
@@ -65,33 +67,33 @@ pub enum ServiceGroupEvent {
     Ready(usize),
     /// Another program is listening on the port of a service's readiness check.
     PortInUse(usize),
-    /// A control client requested that a service be stopped or restarted.
+    /// `vagga _stop` or `vagga _restart` requested that a service be stopped or restarted.
     Requested(usize, ServiceControlRequest),
-    /// vagga has to exit because of this signal. SIGTERM is also used when no command needs the group any
-    /// more.
+    /// vagga has to exit because of this signal. The event is also sent with SIGTERM when no command needs
+    /// the service group any more.
     Terminate(i32),
     /// A timer may have expired.
     Deadline,
 }
 
-/// An action that the service group state machine asks the launcher to perform. Actions are performed in
-/// order.
+/// An action that the service group state machine returns for the event loop to perform. Actions are
+/// performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceGroupAction {
     /// Start a service if `may_start` still allows it, and report the result as an event.
     Start(usize),
-    /// Send a signal to a service. The first SIGKILL targets its command, and the second targets its whole
-    /// container.
+    /// Send a signal to a service. The first SIGKILL targets only the service's command. A second SIGKILL
+    /// targets every process in its container.
     Signal(usize, i32),
     /// Make the service's process group the terminal's foreground group, and resume it.
     GiveTerminal(usize),
     /// Make vagga's process group the terminal's foreground group again.
     TakeTerminal,
-    /// Suspend vagga with this signal. If the boolean is `true`, vagga's whole process group is suspended,
-    /// and otherwise only this process.
+    /// Suspend vagga with this signal. If the boolean is `true`, vagga's whole process group is suspended.
+    /// Otherwise only this process is suspended.
     ///
-    /// The kernel ignores the signal if no process could resume vagga. In that case, the caller must report a
-    /// `SIGCONT` event.
+    /// The kernel ignores the signal if no process could resume vagga. In that case, the caller must pass a
+    /// `SIGCONT` event to the state machine.
     SuspendSelf(i32, bool),
     /// Print a status message about a service.
     Note {
@@ -124,7 +126,7 @@ pub struct ServiceGroupStateMachine {
 }
 
 impl ServiceGroupStateMachine {
-    /// Creates a group without any services.
+    /// Creates the state machine for a service group that has no services yet.
     pub fn new(policy: LauncherSupervisionMode) -> ServiceGroupStateMachine {
         ServiceGroupStateMachine {
             policy,
@@ -199,8 +201,8 @@ impl ServiceGroupStateMachine {
     }
 
     /// Starts the shutdown because vagga has to exit. If the cause is SIGHUP, the service that owns the
-    /// terminal receives SIGHUP, as it would from the kernel. SIGTERM is not enough, because shells ignore
-    /// it.
+    /// terminal receives SIGHUP, as it would from the kernel. SIGTERM would not be enough, because
+    /// interactive shells ignore it.
     fn on_terminate(&mut self, signal: i32, now: Instant) -> Vec<ServiceGroupAction> {
         let hangup_target = self.terminal_owner.filter(|_| signal == libc::SIGHUP);
         let initial_signal = hangup_target.map_or(libc::SIGTERM, |_| signal);
@@ -257,7 +259,7 @@ impl ServiceGroupStateMachine {
         }
         let single = self.policy == LauncherSupervisionMode::Single;
         if !single && !wants_terminal && self.terminal_owner != Some(child) {
-            // Someone deliberately suspended only this service, so the rest of the group keeps running.
+            // Another process deliberately suspended only this service, so the other services keep running.
             return Vec::new();
         }
         self.suspended_at = Some(now);
@@ -275,8 +277,8 @@ impl ServiceGroupStateMachine {
         actions
     }
 
-    /// Releases the terminal after `child` has exited. The terminal returns to vagga or goes to a service
-    /// that is waiting for it.
+    /// Releases the terminal after the service `child` has exited. The terminal returns to vagga or goes to a
+    /// service that is waiting for it.
     fn free_terminal(&mut self, child: usize) -> Vec<ServiceGroupAction> {
         if self.previous_terminal_owner == Some(child) {
             self.previous_terminal_owner = None;

@@ -1,5 +1,5 @@
-//! Handles `vagga _stop SERVICE` and `vagga _restart SERVICE` for a running group. Neither request shuts down
-//! the other services, regardless of the group's `mode`.
+//! Handles `vagga _stop SERVICE` and `vagga _restart SERVICE` for a running service group. Neither request
+//! shuts down the other services, regardless of the group's `mode` key.
 
 use std::time::Instant;
 
@@ -86,8 +86,8 @@ impl ServiceGroupStateMachine {
         })
     }
 
-    /// If all remaining services are waiting for dependencies, marks them as exited. Their dependencies can
-    /// never become ready.
+    /// If all remaining services are waiting for dependencies, marks them as exited, because no running
+    /// service is left that could satisfy those dependencies.
     pub(super) fn cancel_blocked_services(&mut self) {
         let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecyclePhase::Waiting;
         if self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {

@@ -1,5 +1,5 @@
-//! Signal escalation during the shutdown of a group. Services that ignore a terminal signal receive SIGTERM,
-//! and services that ignore SIGTERM receive SIGKILL.
+//! Signal escalation during the shutdown of a service group. Services that ignore a terminal signal such as
+//! SIGINT receive SIGTERM, and services that ignore SIGTERM receive SIGKILL.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use super::{LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachin
 /// process can kill the command and then give the remaining processes their own grace period.
 pub(super) const KILL_MARGIN: Duration = Duration::from_secs(1);
 
-/// The next escalation step of a shutdown, and the time at which it is due.
+/// The next signal to send during a service group's shutdown, and the time at which it is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShutdownEscalationTimer {
     next: ShutdownEscalationStep,
@@ -22,12 +22,13 @@ enum ShutdownEscalationStep {
     /// press and not as a request to exit.
     Terminate,
     Kill,
-    /// Kill all remaining processes in the containers, not only the commands.
+    /// Kill all remaining processes in the containers, not only each service's main process.
     KillAll,
 }
 
 impl ShutdownEscalationTimer {
-    /// Returns the timer to start after sending `signal` to the services.
+    /// Returns the timer for the next shutdown signal, given that `signal` has just been sent to the
+    /// services.
     fn after(signal: i32, now: Instant, grace: Duration) -> ShutdownEscalationTimer {
         let next = match signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => ShutdownEscalationStep::Terminate,
@@ -39,7 +40,7 @@ impl ShutdownEscalationTimer {
         }
     }
 
-    /// Returns the time at which the next step is due.
+    /// Returns the time at which the next shutdown signal is due.
     pub fn deadline(self) -> Instant {
         self.at
     }
@@ -54,13 +55,13 @@ impl ShutdownEscalationTimer {
 }
 
 impl ServiceGroupStateMachine {
-    /// Starts the shutdown after `signal` was sent to the services. The first call determines the group's
-    /// exit code. Services that are not running will no longer be started.
+    /// Starts the service group's shutdown after `signal` was sent to the services. The first call determines
+    /// the group's exit code. Services that are not running will no longer be started.
     pub(super) fn begin_shutdown(&mut self, exit_code: u8, signal: i32, now: Instant) {
         let timer = ShutdownEscalationTimer::after(signal, now, self.grace());
         match self.shutdown_timer {
-            // The services received SIGTERM before the shutdown timer would have sent it, so the timer's next
-            // step is SIGKILL.
+            // The shutdown timer was going to send SIGTERM next, but the services have just received that
+            // signal. Make the timer send SIGKILL instead.
             Some(ShutdownEscalationTimer {
                 next: ShutdownEscalationStep::Terminate,
                 ..

@@ -1,4 +1,4 @@
-//! Read-only, human-readable status of the services in a group.
+//! Read-only, human-readable status of the services in a service group.
 
 use std::time::Instant;
 

@@ -1,8 +1,9 @@
 //! The status block, which shows the state of each service in the bottom lines of the terminal.
 //!
-//! A scrolling region (DECSTBM) keeps service output above the block. The [`rows`] and [`screen`] modules
-//! compute the text and the escape sequences. This module decides when to redraw and writes each update in
-//! one call. The block is only redrawn when something changes, so it shows start times rather than uptimes.
+//! A scrolling region (the DECSTBM escape sequence) keeps service output above the block. The [`rows`] and
+//! [`screen`] modules compute the text and the escape sequences. This module decides when to redraw and
+//! writes each update in one call. The block is redrawn only when something changes, so it shows start times
+//! rather than uptimes.
 //!
 //! The block is hidden whenever vagga releases the terminal: before a service takes it, before vagga is
 //! suspended, and on exit.
@@ -32,8 +33,8 @@ pub struct TerminalStatusBlock {
 }
 
 impl TerminalStatusBlock {
-    /// Creates the status block of the group `name`. Returns `None` if stderr is not a terminal or the
-    /// terminal lacks cursor control.
+    /// Creates the status display for the service group `name`. Returns `None` if stderr is not a terminal or
+    /// the terminal lacks cursor control.
     pub fn new(name: &str) -> Option<TerminalStatusBlock> {
         let is_dumb = |term: std::ffi::OsString| term.is_empty() || term == "dumb";
         let terminal = std::env::var_os("TERM").is_some_and(|term| !is_dumb(term));
@@ -48,12 +49,12 @@ impl TerminalStatusBlock {
         })
     }
 
-    /// Returns whether the block is currently displayed.
+    /// Returns whether the service status lines are currently displayed.
     pub fn is_shown(&self) -> bool {
         self.screen.is_some()
     }
 
-    /// Redraws the block if its contents have changed and vagga owns the terminal.
+    /// Redraws the service status lines if they have changed and vagga owns the terminal.
     pub fn refresh(&mut self, group: &ServiceGroupStateMachine, terminal: &ControllingTerminal) {
         let lines = self.lines(group);
         if lines == self.shown || group.terminal_owner().is_some() || !terminal.is_foreground() {
@@ -70,8 +71,8 @@ impl TerminalStatusBlock {
         self.shown = lines;
     }
 
-    /// Removes the block and restores full-screen scrolling. The next call to `refresh` draws the block
-    /// again.
+    /// Removes the service status lines and restores full-screen scrolling. The next call to `refresh` draws
+    /// them again.
     pub fn hide(&mut self) {
         self.shown.clear();
         if self.screen.take().is_some() {
@@ -89,8 +90,8 @@ impl TerminalStatusBlock {
     }
 }
 
-/// Maps monotonic instants to wall-clock times. Each instant is converted only once, because the monotonic
-/// clock stops while a laptop is asleep.
+/// Maps monotonic instants to wall-clock times. Each instant is converted only once. The monotonic clock
+/// stops while a laptop is asleep, so a later conversion would give a different time.
 #[derive(Debug, Default)]
 struct WallClockTimeCache(BTreeMap<Instant, SystemTime>);
 
@@ -107,7 +108,7 @@ impl WallClockTimeCache {
     }
 }
 
-/// Restores the terminal regardless of how the group exits.
+/// Restores the terminal regardless of how the service group exits.
 impl Drop for TerminalStatusBlock {
     fn drop(&mut self) {
         self.hide();

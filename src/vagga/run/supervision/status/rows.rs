@@ -5,8 +5,8 @@ use std::time::Instant;
 use crate::cli::columns::table;
 use crate::vagga::run::supervision::group::ServiceStatusSnapshot;
 
-/// Returns a heading with the group's name, followed by one line per service with its name, state, start time
-/// and restart count.
+/// Returns a heading with the service group's name, followed by one line per service with its name, state,
+/// start time and restart count.
 ///
 /// `format_time` formats an instant as a time of day. The names come from the configuration, so control
 /// characters are replaced with `?`.

@@ -11,22 +11,23 @@ const MIN_OUTPUT_LINES: u16 = 4;
 /// DECSC and DECRC, which save and restore the cursor position and attributes.
 const SAVE_CURSOR: &str = "\x1b7";
 const RESTORE_CURSOR: &str = "\x1b8";
-/// Resets the scrolling region and erases everything below the cursor. This removes the status block even if
-/// a resize has moved it.
+/// Resets the scrolling region and erases everything below the cursor. This removes the service status lines
+/// at the bottom of the terminal, even if a resize has moved them.
 pub const REMOVE_BLOCK: &str = "\x1b7\x1b[r\x1b8\x1b[J";
 
-/// The division of the terminal into an output area and the status block.
+/// The division of the terminal into an area for service output and a block of service status lines at the
+/// bottom.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusBlockLayout {
     height: u16,
     width: u16,
-    /// Height of the status block, in lines.
+    /// Height of the service status area at the bottom of the terminal, in lines.
     block_height: u16,
 }
 
 impl StatusBlockLayout {
-    /// Computes the layout for a block of `lines` lines, which may use at most half of the terminal. Returns
-    /// `None` if the terminal is too small.
+    /// Computes the layout for `lines` service status lines, which may use at most half of the terminal.
+    /// Returns `None` if the terminal is too small.
     pub fn new((width, height): (u16, u16), lines: usize) -> Option<StatusBlockLayout> {
         let max_height = (height / 2).min(height.saturating_sub(MIN_OUTPUT_LINES));
         let block_height = max_height.min(u16::try_from(lines).unwrap_or(u16::MAX));
@@ -37,11 +38,12 @@ impl StatusBlockLayout {
         })
     }
 
-    /// Returns the escape sequence that reserves the block's lines. Existing output scrolls up as needed, and
-    /// the cursor moves with it.
+    /// Returns the escape sequence that reserves the bottom lines of the terminal for the service status.
+    /// Existing output scrolls up as needed, and the cursor moves with it.
     pub fn reserve(&self) -> String {
         let above = self.height - self.block_height;
-        // IND scrolls only on the bottom line, and preserves the column.
+        // The IND escape sequence moves the cursor down one line and keeps its column. It scrolls only if the
+        // cursor is on the bottom line.
         let down = "\x1bD".repeat(self.block_height.into());
         format!(
             "{down}\x1b[{}A{SAVE_CURSOR}\x1b[1;{above}r{RESTORE_CURSOR}",
@@ -49,8 +51,8 @@ impl StatusBlockLayout {
         )
     }
 
-    /// Returns the escape sequence that draws `lines` in the block. Lines that do not fit are replaced by a
-    /// count.
+    /// Returns the escape sequence that draws `lines` in the status area at the bottom of the terminal. Lines
+    /// that do not fit are replaced by a count of the omitted lines.
     pub fn draw(&self, lines: &[String]) -> String {
         let mut out = format!("{SAVE_CURSOR}\x1b[?7l");
         for (line, row) in self

@@ -11,7 +11,8 @@ fn new_monitor(timeout: Duration) -> RolloutMonitor {
     RolloutMonitor::new(&sample_manifest("v2"), timeout, at(0))
 }
 
-/// Returns a status in which alpha and beta have the image and run their scheduled `versions`.
+/// Returns a rollout status in which the nodes alpha and beta have the complete image. Each node runs its
+/// entry of `versions`, as scheduled.
 fn status_with(versions: [&str; 2]) -> ReleaseRolloutStatus {
     let node = |version: &str| NodeRolloutStatus {
         image_fraction: 1.0,

@@ -10,7 +10,8 @@ use crate::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode}
 use crate::sys::fs::space;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
-/// Checks that there is space in `images` for the files that cannot be hard-linked from `base_images`.
+/// Checks that the disk of the directory `images` has enough free space for a new image. Files that can be
+/// hard-linked from the existing `base_images` need no space.
 ///
 /// The check is skipped if the download has already started.
 pub fn check_space_for_image(
@@ -38,7 +39,8 @@ pub fn check_space_for_image(
     )
 }
 
-/// Checks that `needed` bytes fit into `images` without using the reserve.
+/// Checks that `needed` bytes can be written to the directory `images` while the disk keeps the free space
+/// that `reserve` requires.
 pub fn check_free_space(
     images: &Path,
     name: &str,

@@ -22,7 +22,7 @@ const FUEL_PER_MS: u64 = 200_000;
 /// The maximum number of elements in a module's tables, which hold the targets of indirect calls.
 const MAX_TABLE_ELEMENTS: usize = 1 << 20;
 
-/// The per-module state that host functions can access.
+/// The state of a WebAssembly module that the host functions (its imports) can access.
 struct WasmLimitsAndPanic {
     limits: StoreLimits,
     /// The message that the module passed to `log_panic` before it aborted.

@@ -144,7 +144,7 @@ fn module_returns_schedule_log_and_responses() {
         (&*outcome.log, &outcome.responses["7"]),
         ("one\ntwo\n", &json!("done"))
     );
-    // Memory after the JSON value is ignored.
+    // The host reads one JSON value from the module's memory, and ignores the bytes after it.
     let outcome = run(
         &module_returning(&["scheduler"], "{\"schedule\": {}} and more"),
         &json!({}),

@@ -48,7 +48,8 @@ keys! {
 }
 
 impl BuildStep for CopyStep {
-    /// Hashes the file contents if the source is under `/work`, and otherwise only the options.
+    /// Adds the step's options to the container's version hash. If the source is in the project directory
+    /// (`/work`), also adds the contents of the copied files.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         match strip_work_prefix(&self.source) {
             Some(relative) => self.hash_files(e, relative)?,
@@ -94,8 +95,9 @@ impl BuildStep for CopyStep {
         Ok(())
     }
 
-    /// Returns the revision of this step, which invalidates older cached layers. Earlier vagga versions did
-    /// not preserve timestamps that were later than `source-date-epoch`.
+    /// Returns the implementation revision, which is part of the layer cache key so that layers cached by
+    /// older vagga versions are not reused. Those versions did not preserve file timestamps later than the
+    /// `source-date-epoch` setting.
     fn revision(&self) -> u32 {
         u32::from(self.preserve_times)
     }
@@ -120,8 +122,8 @@ impl BuildStep for CopyStep {
     }
 }
 
-/// Returns the target of `source` if it is a symlink to a file or directory in the project. Symlinks into
-/// `.vagga` (images) are not followed.
+/// Returns the target of `source` if it is a symlink to a file or directory in the project. Symlinks into the
+/// `.vagga` directory, which holds container images, are not followed.
 fn project_symlink_target(project: &ConfinedRootDir, source: &Path) -> Option<PathBuf> {
     link_target(project, source).filter(|target| !target.starts_with(".vagga"))
 }

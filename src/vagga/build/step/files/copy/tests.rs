@@ -1,4 +1,5 @@
-//! Tests of file selection and file attributes, based on the acceptance scenarios of `!Copy`.
+//! Tests which files the `!Copy` build step selects and which attributes the copies get. The cases are based
+//! on the step's acceptance tests.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;

@@ -43,7 +43,8 @@ pub fn checkout_request<'a>(
     })
 }
 
-/// Writes the files of a revision, including its submodules, to `path` in the build root.
+/// Writes the files of a revision, including its submodules, to `path` in the root file system of the image
+/// being built.
 pub fn check_out(b: &mut ImageBuilder, request: &GitCheckoutRequest, path: &Path) -> Result<(), VaggaError> {
     check_out_recursively(b, request, path, MAX_SUBMODULE_DEPTH)
 }
@@ -89,7 +90,7 @@ fn check_out_recursively(
     Ok(())
 }
 
-/// A commit in a cached clone.
+/// A commit in one of the bare clones in vagga's Git cache.
 pub struct CachedGitCommit {
     pub clone: PathBuf,
     pub id: String,

@@ -22,8 +22,8 @@ fn events() -> impl Strategy<Value = ServiceGroupEvent> {
     ]
 }
 
-/// Generates rules in which services depend only on earlier services, because the configuration never has
-/// dependency cycles.
+/// Generates supervision rules in which each service depends only on earlier services, because a valid
+/// configuration never has dependency cycles.
 fn rules() -> impl Strategy<Value = Vec<ServiceSupervisionRules>> {
     let rules_for = |index: usize| {
         let after = proptest::collection::vec(0..index.max(1), 0..2);
@@ -138,7 +138,8 @@ proptest! {
             prop_assert!(g.exit_code().is_none() || !alive);
             prop_assert!(!g.is_stopping() || alive || g.exit_code().is_some());
             prop_assert!(alive || !world.terminal_given);
-            // Without a running process, a timer or an exit code, the launcher would hang.
+            // There must be a running process, a timer or an exit code. Otherwise vagga's event loop would
+            // wait forever.
             prop_assert!(alive || g.deadline().is_some() || g.exit_code().is_some());
             for (n, rules) in rules.iter().enumerate() {
                 let waited = rules.after.iter().all(|other| world.started[*other] > 0);
@@ -147,7 +148,8 @@ proptest! {
         }
     }
 
-    /// Checks that after any number of failures, SIGTERM ends the group as soon as its services have exited.
+    /// Checks that SIGTERM stops the service group as soon as its services have exited, however many services
+    /// failed before.
     #[test]
     fn sigterm_always_stops_group(rules in rules(), broken in proptest::option::of(0usize..6), codes in proptest::collection::vec(0u8..3, 0..20)) {
         let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode: ServiceGroupStopMode::stop_on_failure, grace: GRACE });

@@ -183,8 +183,8 @@ fn successful_exit_fails_group_if_other_services_are_unfinished() {
         ("report", after(&[1])),
         ("other", ServiceSupervisionRules::default()),
     ];
-    // Each case lists the service that exits, whether the database is ready by then, and the services
-    // reported as unfinished.
+    // Each test case has three values: the index of the service that exits, whether the database service is
+    // ready by then, and the indices of the services that must be reported as unfinished.
     for (child, ready, expected) in [
         (3, false, vec![1, 2]),
         (3, true, vec![]),

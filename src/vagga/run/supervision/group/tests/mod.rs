@@ -23,8 +23,8 @@ fn group(mode: ServiceGroupStopMode, names: &[&str]) -> (ServiceGroupStateMachin
     (g, t)
 }
 
-/// Creates a group and starts its unblocked services with the PIDs 100, 101 and so on. Also returns the start
-/// time and the actions so far.
+/// Creates a service group and starts the services that have no pending dependencies, with the PIDs 100, 101
+/// and so on. Returns the group, the start time and the actions so far.
 fn started_group(
     mode: ServiceGroupStopMode,
     rules: &[(&str, ServiceSupervisionRules)],
@@ -231,7 +231,7 @@ fn single_command_is_killed_only_when_vagga_must_exit() {
         }
     };
     assert_escalation(false, &[SIGTERM, SIGKILL, SIGKILL]);
-    // A shell exits on SIGHUP, so the terminal's owner receives that signal first.
+    // A shell exits on SIGHUP, so the service that owns the terminal receives that signal first.
     assert_escalation(true, &[libc::SIGHUP, SIGTERM, SIGKILL]);
 }
 
