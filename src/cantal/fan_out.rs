@@ -215,7 +215,7 @@ impl FanOutResponseFormat {
             let values = node_result.and_then(|body| extract_json_values(&body));
             match (self, values) {
                 (FanOutResponseFormat::Json, Ok(values)) => {
-                    drop(merged.insert(id, json!({"name": name, "values": values})))
+                    merged.insert(id, json!({"name": name, "values": values}));
                 }
                 (FanOutResponseFormat::Json, Err(reason)) => {
                     drop(merged.insert(id, json!({"name": name, "error": reason})))

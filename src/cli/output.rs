@@ -64,7 +64,7 @@ pub fn replace_line(text: &str) {
 /// Like `eprintln!`, but sanitizes the text with `print_stderr` and does not panic if stderr is closed.
 #[macro_export]
 macro_rules! tell {
-    ($($words:tt)*) => { $crate::cli::output::print_stderr(&(format!($($words)*) + "\n")) };
+    ($($arguments:tt)*) => { $crate::cli::output::print_stderr(&(format!($($arguments)*) + "\n")) };
 }
 
 /// Returns the error message for a failed write to stdout.

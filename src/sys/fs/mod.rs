@@ -182,8 +182,8 @@ pub fn collapse_range(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u6
 /// Deallocates a byte range of `file` without changing its size (`FALLOC_FL_PUNCH_HOLE`). Fails with
 /// `Unsupported` on the few file systems that lack this operation.
 pub fn punch_hole(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
-    use nix::fcntl::FallocateFlags as How;
-    let flags = How::FALLOC_FL_PUNCH_HOLE | How::FALLOC_FL_KEEP_SIZE;
+    use nix::fcntl::FallocateFlags;
+    let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     fallocate(file, flags, offset, length)
 }
 

@@ -479,7 +479,7 @@ impl LeaderElectionStateMachine {
     ) {
         let next = self.epoch + 1;
         let ElectionRole::PreCandidate {
-            requested_at: asked,
+            requested_at,
             votes,
             cluster_size: known,
             refused,
@@ -487,7 +487,7 @@ impl LeaderElectionStateMachine {
         else {
             return;
         };
-        if *asked != sent || !self.members.contains(from) {
+        if *requested_at != sent || !self.members.contains(from) {
             return;
         }
         match granted {

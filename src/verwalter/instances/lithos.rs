@@ -15,7 +15,7 @@ use super::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use super::{InstancesByRole, ServiceInstanceStatus};
 use crate::cluster::ClockReading;
 use crate::daemon::pid_file;
-use crate::metrics::instance::{self, InstanceStateMetric as Known};
+use crate::metrics::instance::{self, InstanceStateMetric};
 use crate::metrics::reader::RawMetricFiles;
 use crate::metrics::values::MetricValue;
 use crate::sys::proc::running_name;
@@ -39,7 +39,7 @@ pub struct LithosInstanceStatusReader {
 
 #[derive(Debug, Clone, Copy)]
 struct ObservedInstancePhase {
-    instance: Known,
+    instance: InstanceStateMetric,
     /// The time at which the instance entered this state.
     since: UnixTime,
     /// The monotonic time at which this state was first observed.

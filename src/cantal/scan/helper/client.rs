@@ -202,12 +202,12 @@ impl ScanHelperProcess {
 /// Starts the helper by executing `/proc/self/exe`, which works even if the binary was replaced on disk. A
 /// plain fork would keep a copy of the agent's memory.
 #[cfg(not(test))]
-fn start(passage: FdPassingSocket) -> io::Result<ChildProcess> {
+fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
     crate::sys::process::spawn(&crate::sys::process::ProcessSpawnOptions {
         program: std::path::Path::new("/proc/self/exe"),
         argv: &[server::HELPER_PROCESS_NAME.into()],
         env: &[],
-        descriptors: &[(passage.as_fd(), HELPER_SOCKET_FD)],
+        descriptors: &[(socket.as_fd(), HELPER_SOCKET_FD)],
         signals_to_reset: 0,
     })
 }

@@ -25,7 +25,7 @@ use super::output::ServiceOutputForwarder;
 use super::process_handle::next_report;
 pub use super::process_handle::ContainerProcessHandle;
 use super::relay::ReplacementOutputStreams;
-use super::status::TerminalStatusBlock as Block;
+use super::status::TerminalStatusBlock;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::setup::init_process;
@@ -68,7 +68,7 @@ pub struct RunningCommandEventLoop {
     /// The connection to each prerequisite service group, and the message to print if that group exits.
     prerequisites: Vec<(OwnedFd, String)>,
     /// The status display at the bottom of the terminal.
-    status_block: RefCell<Option<Block>>,
+    status_block: RefCell<Option<TerminalStatusBlock>>,
     /// Captures and forwards the output of the services. If `None`, the services write directly to vagga's
     /// stdout and stderr.
     output: RefCell<Option<ServiceOutputForwarder>>,
@@ -80,7 +80,7 @@ impl RunningCommandEventLoop {
     /// Creates the event loop for a command and starts receiving signals. If `status_block` is given, it
     /// displays the state of the services in the terminal. If `output` is given, it captures their output.
     pub fn new(
-        status_block: Option<Block>,
+        status_block: Option<TerminalStatusBlock>,
         output: Option<ServiceOutputForwarder>,
     ) -> Result<RunningCommandEventLoop, VaggaError> {
         let mut signals = HANDLED_SIGNALS.to_vec();
@@ -490,7 +490,11 @@ impl RunningCommandEventLoop {
                     interactive_only: detail,
                 } => {
                     let is_terminal = tty::is_terminal(io::stderr().as_fd());
-                    let in_block = self.status_block.borrow().as_ref().is_some_and(Block::is_shown);
+                    let in_block = self
+                        .status_block
+                        .borrow()
+                        .as_ref()
+                        .is_some_and(TerminalStatusBlock::is_shown);
                     if !detail || (is_terminal && !in_block) {
                         let note = format_note(group.name(child), &text, is_terminal);
                         print_stderr_colored(&self.on_fresh_line(io::stderr().as_fd(), &note));

@@ -166,7 +166,7 @@ impl ServiceGroupStateMachine {
             ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
             ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
             ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
-            ServiceGroupEvent::Requested(child, wish) => self.on_request(child, wish, now),
+            ServiceGroupEvent::Requested(child, request) => self.on_request(child, request, now),
             ServiceGroupEvent::Exited(child, status) => self.on_exited(child, status, now),
             ServiceGroupEvent::StartFailed(child) => self.on_start_failed(child, now),
             ServiceGroupEvent::Terminate(signal) => self.on_terminate(signal, now),

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::{ConfigValueSchema as Form, ABSOLUTE};
+use crate::config::schema::{ConfigValueSchema, ABSOLUTE};
 use crate::sys::fs::{
     copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
     FileStatMetadata, FileTimestamp,
@@ -23,7 +23,7 @@ use crate::vagga::version::tree::{link_target, FileAttributesToHash, FileTreeToH
 pub const FIXED_TIME: FileTimestamp = FileTimestamp { sec: 1, nsec: 0 };
 
 /// Schema of the `umask` key, limited to the permission bits that a umask can clear.
-const UMASK: Form = Form::Mode { max: 0o777 };
+const UMASK: ConfigValueSchema = ConfigValueSchema::Mode { max: 0o777 };
 
 keys! {
     /// Copies a file or directory into the container, preserving hard links. With `preserve-permissions`,
