@@ -235,7 +235,8 @@ fn parse_kind(word: &str, parameter: Option<&str>) -> Result<MetricFieldKind, &'
         ("level", Some("signed")) => MetricFieldKind::Signed,
         ("level", Some("unsigned")) => MetricFieldKind::Unsigned,
         ("level", Some("float")) => MetricFieldKind::Float,
-        ("level", _) => return Err("a level must be signed, unsigned or float"),
+        ("level", _) => return Err("the type of a `level` (gauge) metric must be signed, unsigned or float; \
+            fix the program that writes this file"),
         ("state", _) => MetricFieldKind::State,
         ("pad", _) => MetricFieldKind::Pad,
         _ => MetricFieldKind::Unknown,
@@ -247,7 +248,7 @@ fn parse_kind(word: &str, parameter: Option<&str>) -> Result<MetricFieldKind, &'
 fn validate_description(json: &str) -> Result<String, &'static str> {
     serde_json::from_str::<serde::de::IgnoredAny>(json)
         .map(|_| json.to_string())
-        .map_err(|_| "the field description is not valid JSON")
+        .map_err(|_| "the metric's description is not valid JSON; fix the program that writes this file")
 }
 
 #[cfg(test)]

@@ -72,8 +72,8 @@ fn whole_disk((major, minor): BlockDeviceNumber, block_dir: &Path) -> io::Result
         .and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
         .ok_or_else(|| {
             io::Error::other(format!(
-                "{}/../dev contains no device number, so the disk of this partition is unknown; give the \
-             path of the whole disk (such as /dev/sda) instead",
+                "cannot find the disk that holds the partition {}: sysfs reports no device number for the \
+                 disk; give the path of the whole disk (such as /dev/sda) instead",
                 device_dir.display()
             ))
         })

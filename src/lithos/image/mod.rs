@@ -111,7 +111,8 @@ pub fn open(
     let content = ImageDirOrFile::open(&dir, image).map_err(|e| fail(&e))?;
     if matches!(content, ImageDirOrFile::File(..)) && !sandbox.image_files {
         return Err(fail(
-            &"is a file; set `image-files: true` in the sandbox to allow image files",
+            &"is a file, but the sandbox allows only directories as images; set `image-files: true` in the \
+                sandbox file",
         ));
     }
     if !sandbox.image_keys.is_empty() {

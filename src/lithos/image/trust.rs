@@ -31,7 +31,8 @@ pub fn read_signature(dir: &ConfinedRootDir, name: &str) -> Result<ImageSignatur
         .and_then(|found| found.take(MAX_SIGNATURE_FILE_BYTES).read_to_end(&mut bytes));
     read.map_err(|e| match e.kind() {
         io::ErrorKind::NotFound => {
-            format!("is not signed: {file} not found next to the image; create it with lithos crypt sign")
+            format!("is not signed: {file} not found next to the image; copy that file with the image, or \
+                create it with `lithos crypt sign -i PRIVATE_KEY IMAGE`")
         }
         _ => format!("{file}: {e}"),
     })?;
@@ -90,7 +91,7 @@ fn signed_by_one_of(keys: &[PathBuf], signature: &ImageSignature) -> Result<Stri
         }
     }
     Err(format!(
-        "is not signed with any of the sandbox's image-keys{unusable}; sign it with lithos crypt sign and a \
-         matching private key, or add the signer's public key to image-keys"
+        "is not signed with any of the sandbox's image-keys{unusable}; add the signer's public key file to \
+         `image-keys` in the sandbox file, or sign the image with a listed key"
     ))
 }

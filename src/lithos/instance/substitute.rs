@@ -66,7 +66,8 @@ impl InstanceTemplateVariables<'_> {
                 .values
                 .get(name)
                 .cloned()
-                .ok_or_else(|| format!("variable @{{{name}}} has no value in the processes file")),
+                .ok_or_else(|| format!("variable @{{{name}}} has no value in the processes file; set it \
+                    there under `variables` of this process")),
         }
     }
 }

@@ -138,7 +138,8 @@ impl ContainerLauncher {
             // exit. This newer `lithos_knot` does not support standby and must refuse, because two containers
             // with the same name must not run at once.
             return Err(
-                "the running lithos_tree is older than lithos_knot; reload it with lithos tree --reload"
+                "the running lithos_tree is older than lithos_knot, the installed container launcher; run \
+                 `lithos tree --reload` to finish the upgrade"
                     .into(),
             );
         }
@@ -564,7 +565,8 @@ impl ContainerLauncher {
         let ids = &self.spec.ids;
         if ids.is_mapped() {
             write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapWriteMethod::Direct)
-                .map_err(|e| format!("cannot set up the user namespace: {e}; check uid-map and gid-map"))?;
+                .map_err(|e| format!("cannot set up the user namespace: {e}; check that `uid-map` and \
+                    `gid-map` in the sandbox or container file have no overlapping ranges"))?;
         }
         if let Some(cgroup) = cgroup {
             cgroup.add_process(pid).map_err(|e| {

@@ -125,9 +125,9 @@ fn warn_about_edited_files(sandbox: &str, master: &Path) {
         entries.filter(|entry| entry.split_once('/').is_some_and(|(first, _)| first == sandbox));
     for entry in sandbox_entries.collect::<BTreeSet<_>>() {
         print_stderr(&format!(
-            "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, which \
-             takes effect only at the next start; give the changed image a new name, or restart the \
-             containers\n"
+            "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, in \
+             the existing image; to apply the edit, restart the containers or deploy the image under a new \
+             name\n"
         ));
     }
 }
@@ -304,8 +304,8 @@ fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<Ow
         }
         opened => opened.map_err(|e| {
             format!(
-                "process {pid} cannot be inspected: {e}; fix this and run lithos tree --reload to apply the \
-                 file"
+                "the supervisor (process {pid}) cannot be inspected: {e}; run `lithos tree --reload` as \
+                 root to apply the file"
             )
         })?,
     };

@@ -44,8 +44,8 @@ pub fn compute_preview(
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(last_good_entries) => lifecycle.restore(last_good_entries),
         Err(e) => problems.push(format!(
-            "cannot read the last good configuration (last-good/entries.json in runtime-dir): {e}; the \
-             preview may be wrong for sandboxes with invalid files, so run lithos check to find them"
+            "cannot read the last good configuration (last-good/entries.json in runtime-dir): {e}; this \
+             preview is reliable only if `lithos check` reports no errors"
         )),
     }
     let knot = executable::sibling("lithos_knot").unwrap_or_default();

@@ -257,8 +257,8 @@ impl SupervisorMetricsPublisher {
         self.instances = instances.into_iter().map(|name| (name, None)).collect();
         self.writer = Some(MetricsWriter::open(&self.prefix, &metrics).map_err(|e| {
             format!(
-                "cannot create the metrics files: {e}; containers keep running, but their status \
-                     is not reported to cantal and verwalter"
+                "cannot create the metrics files, so cantal and verwalter cannot see the status of \
+                 containers: {e}; check free space and permissions in runtime-dir (default /run/lithos)"
             )
         })?);
         Ok(())

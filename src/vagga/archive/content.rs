@@ -75,8 +75,8 @@ fn check_capacity(file: &mut File, size: u64) -> io::Result<()> {
     Err(io::Error::new(
         ErrorKind::FileTooLarge,
         format!(
-            "the file ({size} bytes) does not fit on the file system, whose total capacity is smaller; \
-             check that the archive is not corrupt, or set `storage-dir` to a larger file system"
+            "the file ({size} bytes) is larger than the whole destination file system; check that the \
+             archive is not corrupt, or set `storage-dir` to a larger file system"
         ),
     ))
 }

@@ -54,7 +54,8 @@ impl SparsePaxRecords {
             (Some(1), Some(name), Some(size)) => Ok(Some(SparseFileHeader { name, size })),
             _ if !self.has_records => Ok(None),
             _ => Err(invalid(
-                "unsupported sparse file format; recreate the archive with tar --sparse-version=1.0",
+                "unsupported sparse file format; recreate the archive with `tar --format=posix \
+                 --sparse-version=1.0`",
             )),
         }
     }

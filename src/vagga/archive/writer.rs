@@ -57,7 +57,8 @@ impl OpenParentDir {
         match chown(uid, gid) {
             Err(e) if owners == UnpackedFileOwnership::KeepWherePossible && is_unmapped(&e) => Ok(()),
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
-                "owner {uid}:{gid} is not mapped in this container; check the container's `uids` and `gids`"
+                "owner {uid}:{gid} is not mapped in this container; add these IDs to the container's `uids` \
+                 and `gids` in vagga.yaml"
             ))),
             result => result,
         }
@@ -402,8 +403,8 @@ impl<'a> ArchiveEntryWriter<'a> {
             _ => Err(ArchiveError::entry(
                 path,
                 &format!(
-                    "hard link to {target:?}, which was not unpacked; unpack a part of the archive \
-                     that includes the link's target"
+                    "hard link to {target:?}, which is outside the unpacked part of the archive; if you set \
+                     `subdir`, choose a directory that contains both the link and its target"
                 ),
             )),
         }

@@ -95,7 +95,8 @@ pub fn generate_files(
             (Some(true), Some(file)) if can_mount => file.target = Some(format!("/etc/{name}").into()),
             (Some(true), Some(_)) => {
                 return Err(format!(
-                    "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty one"
+                    "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty \
+                     /etc/{name} and rebuild the image"
                 ))
             }
             (Some(true), None) => {

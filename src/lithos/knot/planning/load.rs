@@ -200,8 +200,8 @@ fn read_with_mode(path: &Path) -> io::Result<(Vec<u8>, u32)> {
 pub fn public_hostname_entry() -> Result<String, String> {
     let name = nix::unistd::gethostname().map_err(|e| {
         format!(
-            "cannot get the hostname: {e}; public-hostname needs it, so check that uname(2) is allowed or \
-         turn that setting off"
+            "public-hostname: cannot get the hostname: {e}; set `public-hostname: false` under `hosts-file` \
+             in the container file"
         )
     })?;
     let name = name.to_string_lossy().into_owned();
@@ -214,8 +214,9 @@ pub fn public_hostname_entry() -> Result<String, String> {
     match hosts::public_address(addresses.iter().map(SocketAddr::ip)) {
         Some(ip) => Ok(format!("{ip} {name}")),
         None => Err(format!(
-            "public-hostname: the hostname {name} does not resolve to an address that can be used in \
-             /etc/hosts; give it an address that is not IPv6 link-local, or turn public-hostname off"
+            "public-hostname: the hostname {name} does not resolve to an address that containers can use \
+             (IPv6 link-local addresses are ignored); add the name with the host's IP address to /etc/hosts \
+             on the host"
         )),
     }
 }

@@ -82,8 +82,8 @@ impl ContainerTimeZone {
             .or_else(|| posix_tz_rule(&self.content));
         value.map(|value| TimeZoneMechanism::Variable(value.into())).ok_or_else(|| {
             format!(
-                "timezone: the image has no {LOCALTIME_PATH}, and the configured zone cannot be passed in TZ; \
-                 add an empty file {LOCALTIME_PATH} to the image, and lithos will mount the zone file over it"
+                "timezone: cannot set the time zone because the image has no {LOCALTIME_PATH}; add an empty \
+                 file {LOCALTIME_PATH} to the image, and lithos will mount the zone file over it"
             )
         })
     }

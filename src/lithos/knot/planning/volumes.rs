@@ -152,8 +152,8 @@ fn host_owner(ids: &ContainerUidGidSettings, uid: u32, gid: u32) -> Result<(u32,
     let mapped = ids.outside_uid(uid).zip(ids.outside_gid(gid));
     mapped.ok_or_else(|| {
         format!(
-            "user {uid} or group {gid} is not in uid-map or gid-map; choose a mapped owner for the volume, \
-         or extend the maps"
+            "user {uid} or group {gid} is not in uid-map or gid-map; set the volume's `user` and `group` to \
+             IDs that these maps include (the maps are in the sandbox or container file)"
         )
     })
 }
@@ -257,7 +257,7 @@ fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<Hos
             beneath: s.sandbox.image_dir.clone(),
             path: s.image.into(),
         }),
-        None => Err("is neither / nor the mount point of a volume".into()),
+        None => Err("is neither / nor the mount point of a volume; use / or a path listed in `volumes`".into()),
     }
 }
 

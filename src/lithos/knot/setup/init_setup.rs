@@ -98,8 +98,9 @@ impl ContainerInitSetup {
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
                 return Err(io::Error::other(
-                    "the supervisor or lithos cmd exited while the container was starting, so the start \
-                     was cancelled; check the log of the supervisor",
+                    "the container start was cancelled because the process that requested it (the \
+                     supervisor or `lithos cmd`) exited; if this was unexpected, check the log of that \
+                     process",
                 ));
             }
         }
@@ -162,7 +163,10 @@ impl ContainerInitSetup {
         capability::keep_across_setuid()?;
         process::set_ids(uid, gid, Some(&[])).map_err(|e| {
             with_context(
-                "cannot set the user and group of the init process (check uid-map and gid-map)",
+                &format!(
+                    "cannot switch the container's init process to user {uid} and group {gid} (`uid-map` \
+                     and `gid-map` in the sandbox or container file must include these container IDs)"
+                ),
                 e,
             )
         })?;

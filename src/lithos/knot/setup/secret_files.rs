@@ -27,8 +27,8 @@ pub fn create(
 ) -> io::Result<(OwnedFd, MountOperation)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
         return Err(io::Error::other(
-            "the container's user is not mapped in uid-map, or its group in gid-map, so it cannot own \
-             the secret files; extend the maps, or change user-id or group-id",
+            "cannot make the container's user and group own the secret files; set `user-id` and `group-id` \
+             in the container file to IDs that `uid-map` and `gid-map` include",
         ));
     };
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;

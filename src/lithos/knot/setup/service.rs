@@ -202,8 +202,8 @@ fn prepare(
         // Without a new session, the service could signal `lithos_tree` and all its containers that way.
         nix::unistd::setsid().map_err(|e| {
             step(
-                "cannot create a session for the container's process (setsid; check for a seccomp filter or \
-             security module that blocks it)",
+                "cannot create a session for the container's process (a seccomp filter on the host may \
+                 block setsid)",
             )(e.into())
         })?;
     }
@@ -213,15 +213,16 @@ fn prepare(
     }
     rlimits::apply(process).map_err(step("cannot set resource limits"))?;
     process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
-        "cannot switch to user {uid} and group {gid} (check user-id and group-id against uid-map \
-             and gid-map)"
+        "cannot switch to user {uid} and group {gid} (`uid-map` and `gid-map` in the sandbox or container \
+         file must include these container IDs)"
     )))?;
     capability::restrict_to(process.capabilities, process.ambient)
         .map_err(step("cannot drop capabilities"))?;
     // Changing the user and group IDs may have made this process dumpable. That would expose its copy of the
     // memory of the container's init process.
     set_non_dumpable().map_err(step(
-        "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
+        "cannot protect the container's process from debuggers (a seccomp filter on the host may block \
+         prctl(PR_SET_DUMPABLE))",
     ))?;
     enter_workdir(process)?;
     let file = open_configured_output(process)?;
@@ -242,7 +243,8 @@ fn prepare(
     fd_map.push((error_fd, error_fd.as_raw_fd()));
     let arranged = remap_for_exec(&fd_map).and_then(|()| inheritable(error_fd, false));
     let arranged = arranged.map_err(step(
-        "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
+        "cannot set up file descriptors (in the container file, each `fd` in `tcp-ports` must be lower than \
+         `fileno-limit`)",
     ));
     // Do not close the file, because its descriptor number may have been reassigned to a socket.
     std::mem::forget(file);

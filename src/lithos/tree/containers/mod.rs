@@ -423,9 +423,8 @@ impl ContainerManager {
         };
         if let Err(e) = self.records.write(&record) {
             journal.error(&format!(
-                "cannot write the container record of {name}: {e}; the container keeps running, but a \
-                 restarted supervisor uses this file to find it, so check free space and permissions \
-                 in runtime-dir"
+                "cannot write the container record of {name} (used to find the container after a supervisor \
+                 restart): {e}; check free space and permissions in runtime-dir (default /run/lithos)"
             ));
         }
     }
@@ -435,8 +434,8 @@ impl ContainerManager {
     pub fn clean(&mut self, name: &str, permanently: bool, journal: &DaemonLogger) {
         if let Err(e) = self.records.remove(name) {
             journal.warn(&format!(
-                "cannot remove the container record of {name}: {e}; the container has exited; check that \
-                 runtime-dir is writable, then delete knots/{name}.json in it"
+                "cannot remove the record of the exited container {name}: {e}; delete knots/{name}.json in \
+                 runtime-dir (default /run/lithos)"
             ));
         }
         if let Err(e) = self.cleaner.clean(name, permanently) {
@@ -495,9 +494,9 @@ impl ContainerManager {
         for (name, _) in &unrecorded {
             if let Err(e) = self.records.prepare(name) {
                 journal.error(&format!(
-                    "cannot create the container record of {name}: {e}; the container keeps running, \
-                     but a restarted supervisor uses this file to find it, so check free space and \
-                     permissions in runtime-dir"
+                    "cannot create the container record of {name} (used to find the container after a \
+                     supervisor restart): {e}; check free space and permissions in runtime-dir (default \
+                     /run/lithos)"
                 ));
             }
         }

@@ -398,9 +398,8 @@ impl NodeContainerSupervisor {
         let actions = self.lifecycle.configure(&read.readings, MonotonicTime::now());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
             self.journal.error(&format!(
-                "cannot save the last good configuration: {e}; the new configuration is active, \
-                     but a restarted supervisor cannot fall back to it, so check free space and \
-                     permissions in runtime-dir"
+                "cannot save the last good configuration (the fallback for invalid files after a supervisor \
+                 restart): {e}; check free space and permissions in runtime-dir (default /run/lithos)"
             ));
         }
         // Publish the metrics before writing the report of the configuration reload. `lithos_switch --wait`

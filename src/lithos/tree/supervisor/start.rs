@@ -102,8 +102,8 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
     init_warnings.iter().for_each(|warning| journal.warn(warning));
     if let Err(e) = log::umask::publish(&loaded.master.runtime_dir) {
         journal.error(&format!(
-            "cannot save the log umask for lithos cmd: {e}; log files that lithos cmd creates may get \
-             different permissions, so check free space and permissions in runtime-dir"
+            "cannot save the umask for log files, so `lithos cmd` may create logs with other permissions: \
+             {e}; check free space and permissions in runtime-dir (default /run/lithos)"
         ));
     }
     let problems = handover_error.iter().chain(&missing);

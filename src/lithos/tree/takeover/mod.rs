@@ -23,8 +23,8 @@ pub fn restore(lifecycle: &mut ContainerSupervisionStateMachine, runtime: &Path,
     match last_good::read(runtime) {
         Ok(entries) => lifecycle.restore(entries),
         Err(e) => journal.error(&format!(
-            "cannot read the last good configuration: {e}; a sandbox with invalid files has no saved \
-             configuration to fall back to, so check the files with lithos check"
+            "cannot read the last good configuration: {e}; the supervisor has no fallback for invalid \
+             configuration files, so run `lithos check` and fix any errors"
         )),
     }
 }
@@ -56,8 +56,8 @@ pub fn adopt(
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
             journal.warn(&format!(
-                "cannot remove the container record of {name}: {e}; the container has exited; check that \
-                 runtime-dir is writable, then delete knots/{name}.json in it"
+                "cannot remove the record of the exited container {name}: {e}; delete knots/{name}.json in \
+                 runtime-dir (default /run/lithos)"
             ));
         }
     }
@@ -99,9 +99,8 @@ fn adopt_one(
     }
     if let Err(e) = legacy::rename_standby_files(containers.state_dir(), containers.records().dir(), &name) {
         journal.warn(&format!(
-            "container {name} was taken over from the previous supervisor and stays supervised, \
-                 but its files {name}~* in state-dir and runtime-dir cannot be renamed: {e}; restart \
-                 the container to recreate them"
+            "cannot rename the files {name}~* that an older lithos left in state-dir and runtime-dir: {e}; \
+             container {name} keeps running; restart it to recreate these files"
         ));
     }
     Some((name, pid))
