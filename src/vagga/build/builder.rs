@@ -134,8 +134,8 @@ impl<'a> ImageBuilder<'a> {
             // From now on, `chown` calls by this process and its children succeed without any effect.
             seccomp::fake_ownership().map_err(|e| {
                 VaggaError::new(format!(
-                    "cannot install the seccomp filter: {e}; vagga needs it to emulate file \
-                     ownership, because you have no subordinate IDs"
+                    "cannot install the seccomp filter that emulates chown(2): {e}; vagga needs the filter \
+                     because your user has no ID range in /etc/subuid or /etc/subgid"
                 ))
                 .with_hint(
                     "use a kernel with CONFIG_SECCOMP_FILTER, or add your user to /etc/subuid and \

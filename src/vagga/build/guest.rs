@@ -145,7 +145,8 @@ impl BuildCommandLauncher<'_> {
     fn enter_and_start(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
-            "cannot make the build command exit together with vagga (PR_SET_PDEATHSIG)",
+            "cannot start the build command: prctl(PR_SET_PDEATHSIG) failed, possibly because a seccomp \
+             policy on this host blocks it",
         ))?;
         if let Some(fd) = self.network {
             namespace::setns(fd, NamespaceFlags::NET).map_err(what(
@@ -170,8 +171,8 @@ impl BuildCommandLauncher<'_> {
             .extend(repository.iter().flat_map(GitRepositoryMounts::ops));
         plan.enter().map_err(|e| e.to_string())?;
         lock_mounts(self.ids, true).map_err(what(
-            "cannot lock the mounts for the command (`vagga _doctor` checks whether this host can \
-             run containers)",
+            "cannot protect the mounts from changes by the build command (run `vagga _doctor` to check \
+             whether this host can run containers)",
         ))?;
         match privileges::fork().map_err(what("cannot fork"))? {
             ForkParentOrChild::Child => {
@@ -208,8 +209,8 @@ impl BuildCommandLauncher<'_> {
         if c.skip_sync {
             seccomp::deny_syscalls(&SYNC_CALLS, 0).map_err(|e| {
                 format!(
-                    "cannot install the seccomp filter: {e}; vagga uses it to skip disk syncs \
-                 (`eatmydata`), which needs a kernel with CONFIG_SECCOMP_FILTER"
+                    "cannot install the seccomp filter that skips fsync during the build: {e}; use a \
+                     kernel with CONFIG_SECCOMP_FILTER"
                 )
             })?;
         }

@@ -95,7 +95,8 @@ impl ContainerBuildJob<'_> {
                 .and_then(|writer| input_state.send(writer));
             sent.map_err(|e| {
                 VaggaError::new(format!(
-                    "the build process cannot report the build result: {e}; run the build again"
+                    "internal error: the build process cannot send its result to vagga: {e}; please report \
+                     this bug"
                 ))
             })
         });

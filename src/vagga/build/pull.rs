@@ -78,7 +78,8 @@ impl PrebuiltImageVerifyMethod {
             return if is_valid {
                 Ok(PrebuiltImageVerifyMethod::Digest(digest))
             } else {
-                Err("image-cache-sha256 must be 64 hex digits".into())
+                Err("`image-cache-sha256` in vagga.yaml must be 64 hex digits, as printed by \
+                     `sha256sum`".into())
             };
         }
         match settings.image_cache_unsigned {
@@ -87,12 +88,12 @@ impl PrebuiltImageVerifyMethod {
                 Ok(PrebuiltImageVerifyMethod::TrustedSource)
             }
             UnsignedImagePolicy::https => Err(format!(
-                "{url}: an image downloaded over plain HTTP must be verified; set image-cache-keyring or \
-                 image-cache-sha256 (or image-cache-unsigned: always in your settings)"
+                "{url}: an image downloaded over plain HTTP must be verified; use an https:// URL, or add \
+                 `image-cache-sha256` with the checksum of the archive to the container in vagga.yaml"
             )),
             UnsignedImagePolicy::never => Err(format!(
-                "{url}: your settings reject unverified images (image-cache-unsigned: never); set \
-                 image-cache-keyring or image-cache-sha256"
+                "{url}: your settings reject unverified images (image-cache-unsigned: never); add \
+                 `image-cache-sha256` with the checksum of the archive to the container in vagga.yaml"
             )),
         }
     }
@@ -175,8 +176,7 @@ impl ContainerBuildJob<'_> {
             if actual != expected {
                 return Err(VaggaError::new(format!(
                     "checksum mismatch: expected {expected} but got {actual} ({url}); the download is \
-                     corrupt, or the expected checksum (from the signed manifest or image-cache-sha256) \
-                     is out of date"
+                     corrupt, or the archive was replaced after its checksum was recorded"
                 )));
             }
             file.seek(SeekFrom::Start(0)).with_path("read", &path)?;

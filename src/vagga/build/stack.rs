@@ -399,8 +399,8 @@ impl BuildOverlayLayerStack {
                 Some(position) => before.swap_remove(position).1,
                 None => self.store.open_verified(id).ok_or_else(|| {
                     io::Error::other(
-                        "a layer was removed while it was in use; run the build again, and do not \
-                         delete cached layers while it runs",
+                        "a cached image layer was deleted or modified while this build was using it; run \
+                         the build again",
                     )
                 })?,
             };

@@ -63,7 +63,7 @@ pub fn remove_all_projects(
     for entry in list_entries(storage_dir)? {
         if !projects.contains(&entry.path) {
             log::warn!(
-                "keeping {:?}: it is not a project's storage directory",
+                "keeping {:?}: it is not a directory in which vagga stores the data of a project",
                 entry.path
             );
         }

@@ -46,8 +46,8 @@ pub fn remove(
 pub fn remove_idle(storage: &ProjectStorage) {
     if let Err(e) = try_remove_idle(storage) {
         log::warn!(
-            "cannot remove old layers: {e}; the build is not affected, and `vagga _clean --layers` \
-             removes the layers that no image uses"
+            "cannot remove old layers from the build cache: {e}; the build is not affected. To free the \
+             space, run `vagga _clean --layers`"
         );
     }
 }

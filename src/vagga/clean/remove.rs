@@ -256,8 +256,8 @@ fn supervise_removal(
                 .to_string(),
         )),
         Some((_, ChildWaitStatus::Exited(EXIT_PERMISSION_DENIED))) => Err(removal_failure(text).with_hint(
-            "only root can remove files owned by subordinate IDs that you no longer have; use `sudo rm \
-             -r`, or restore your entry in /etc/subuid",
+            "the files probably belong to container user IDs that /etc/subuid no longer assigns to you; \
+             remove them with `sudo rm -r`",
         )),
         _ => Err(removal_failure(text)),
     }

@@ -54,8 +54,8 @@ impl StaticApkTool {
         let options = ArchiveUnpackOptions::default();
         let unpack_error = |e: String| {
             VaggaError::new(format!(
-                "cannot unpack package {APK_TOOLS_PACKAGE}: {e}; vagga needs it to install Alpine packages, so check \
-                 free disk space or try another `alpine-mirror`"
+                "cannot unpack {APK_TOOLS_PACKAGE} (Alpine's package manager): {e}; if the disk is not \
+                 full, choose another mirror with `alpine-mirror` in ~/.vagga.yaml"
             ))
         };
         let cache_mount = Path::new(PACKAGE_CACHE_MOUNT);

@@ -84,7 +84,8 @@ impl ApkRepositoryListParser {
             }
             Some("ndx") => {
                 return Err(
-                    "`ndx` index URLs are not supported; to use one, run `apk` in a `!Sh` step".into(),
+                    "repository lines that start with `ndx` (a direct URL of a package index) are not \
+                     supported; to use one, run `apk` in a `!Sh` step".into(),
                 )
             }
             _ => {}

@@ -219,7 +219,7 @@ impl AlpinePackageManager {
             let trusted = self.trusted_urls.contains(&repository.url);
             if trusted {
                 b.progress.warn(&format!(
-                    "signatures of {} are not verified (trusted: true)",
+                    "signatures of {} are not verified, because `trusted: true` is set for this repository",
                     repository.url
                 ));
             }

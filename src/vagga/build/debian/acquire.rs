@@ -79,7 +79,7 @@ pub fn fetch_suites(
             }),
             None if archive.required => return Ok(None),
             None => log::warn!(
-                "{} has no suite {:?}; continuing without its updates",
+                "mirror {} has no suite {:?}; continuing without the package updates from that suite",
                 archive.site.url,
                 archive.suite
             ),
@@ -110,7 +110,8 @@ fn load_suite_release(
             let date = cached
                 .date
                 .map_or("unknown date".to_string(), release::format_date);
-            log::warn!("{reason}; using the cached Release file dated {date}");
+            log::warn!("{reason}; continuing with the cached repository metadata (Release file dated \
+                {date})");
             return Ok(Some(cached));
         }
     };
@@ -349,8 +350,8 @@ fn fetch_index(
     }
     store.fetch_by_digest(&plain_url, expected, path).map_err(|e| {
         VaggaError::from(e).with_hint(
-            "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
-             `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
+            "the mirror may be unreachable or in the middle of an update; try again later, or choose \
+             another mirror with `debian-mirror` or `ubuntu-mirror` in ~/.vagga.yaml",
         )
     })
 }
@@ -395,8 +396,8 @@ pub fn fetch_packages(
     }
     store.fetch_all_by_digest(&files, progress).map_err(|e| {
         VaggaError::from(e).with_hint(
-            "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
-             `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
+            "the mirror may be unreachable or in the middle of an update; try again later, or choose \
+             another mirror with `debian-mirror` or `ubuntu-mirror` in ~/.vagga.yaml",
         )
     })?;
     Ok(choices.iter().map(|c| store.blob_path(&c.sha256)).collect())

@@ -142,7 +142,8 @@ fn validate_spec(release: &DebianBootstrapSpec) -> Result<(), VaggaError> {
         |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_valid_name(&release.codename) || !is_valid_name(&release.arch) {
         return Err(VaggaError::new(format!(
-            "invalid codename or architecture: {:?}, {:?}",
+            "invalid codename {:?} or architecture {:?}: both must consist of letters, digits, `-`, `.` \
+             and `_`",
             release.codename, release.arch
         ))
         .with_hint(format!(
@@ -206,7 +207,7 @@ fn install_base_system(
     let suites = find_suites(&mut store, release, &mirrors, &trust)?;
     if let Some(suite) = suites.first().filter(|_| release.trusted) {
         b.progress.warn(&format!(
-            "signatures of {} are not verified (trusted: true)",
+            "signatures of {} are not verified, because `trusted: true` is set for this repository",
             suite.archive.site.url
         ));
     }

@@ -36,7 +36,8 @@ pub fn unpack(
     temp_dir: &Path,
 ) -> Result<Vec<UnpackedDebPackage>, VaggaError> {
     create_dpkg_layout(root)
-        .map_err(|e| VaggaError::new(format!("cannot prepare the root file system: {e}")))?;
+        .map_err(|e| VaggaError::new(format!("cannot create dpkg's directories and files in the new image: \
+            {e}; check the free disk space")))?;
     let mut queues = distribute_packages(choices, worker_count());
     // Unpack `base-files` first, because it defines the modes of the standard directories and may contain the
     // merged-/usr symlinks.
@@ -60,7 +61,8 @@ pub fn unpack(
         ));
     }
     write_database(root, choices, &unpacked)
-        .map_err(|e| VaggaError::new(format!("cannot write the dpkg database: {e}")))?;
+        .map_err(|e| VaggaError::new(format!("cannot write the dpkg database in the new image: {e}; check \
+            the free disk space")))?;
     Ok(unpacked)
 }
 
@@ -114,7 +116,8 @@ fn merge_usr(
     for name in MERGED_USR_DIRS.iter().chain(multilib) {
         root.mkdir_all(format!("usr/{name}"), 0o755)
             .and_then(|()| root.symlink(format!("usr/{name}"), name))
-            .map_err(|e| VaggaError::new(format!("cannot create the symlink /{name}: {e}")))?;
+            .map_err(|e| VaggaError::new(format!("cannot create the symlink /{name} -> usr/{name} in the \
+                new image: {e}")))?;
     }
     Ok(())
 }
@@ -177,7 +180,8 @@ fn run_workers(
         let outcome = process::wait(Some(pid), ChildWaitOptions::default())
             .map_err(|e| {
                 VaggaError::new(format!(
-                    "cannot wait for a process that unpacks packages: {e}; run the build again"
+                    "internal error: cannot wait for a process that unpacks packages: {e}; please report \
+                     this bug"
                 ))
             })
             .and_then(|_| collect_report(read, results));
@@ -192,7 +196,8 @@ fn collect_report(
 ) -> Result<(), VaggaError> {
     let text = read().map_err(|e| {
         VaggaError::new(format!(
-            "cannot read the result of a process that unpacks packages: {e}; run the build again"
+            "internal error: cannot read the result of a process that unpacks packages: {e}; please report \
+             this bug"
         ))
     })?;
     match serde_json::from_slice(&text) {

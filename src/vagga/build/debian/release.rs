@@ -43,8 +43,8 @@ pub struct DebianReleaseFile {
 pub fn parse(text: &[u8]) -> Result<DebianReleaseFile, String> {
     let stanzas = deb822::parse(text).map_err(|e| {
         format!(
-            "the Release file is malformed: {e}; the mirror's repository metadata is invalid, so try \
-         again later or use another mirror"
+            "the Release file (repository metadata) from the mirror is malformed: {e}; try again later or \
+             use another mirror"
         )
     })?;
     let [stanza] = stanzas.as_slice() else {

@@ -50,8 +50,9 @@ pub fn resolve(
         };
         let package = selection.best_candidate(&relation).ok_or_else(|| {
             format!(
-                "package {name:?} is not available for {arch}; check the package name and that its \
-                 repository component is enabled; if both are correct, the mirror is incomplete"
+                "package {name:?}, which the base system needs, is not available for {arch} on this \
+                 mirror; use another mirror, or add `main` to `components` if you set that key in \
+                 !DebianRelease"
             )
         })?;
         selection.add(package, false);

@@ -208,7 +208,8 @@ impl AptPackageManager {
         if !b.root.exists(APT_GET) {
             return Err(
                 VaggaError::new("apt-get is not installed in the container").with_hint(
-                    "the `essential` variant does not include apt; use `variant: apt` or `variant: minbase`",
+                    "a base system with `variant: essential` has no apt; set `variant: minbase` in the \
+                     !DebianRelease step",
                 ),
             );
         }

@@ -89,7 +89,8 @@ impl<'a> DebPackageUnpacker<'a> {
             .map_err(|e| VaggaError::new(format!("cannot unpack {}: {e}", unpacked.info_name)))?;
         self.write_info(&unpacked, &control, &list).map_err(|e| {
             VaggaError::new(format!(
-                "cannot add {} to the dpkg database: {e}",
+                "cannot add package {} to the dpkg database in the new image: {e}; check the free disk \
+                 space",
                 unpacked.info_name
             ))
         })?;

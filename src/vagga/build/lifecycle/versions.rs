@@ -110,7 +110,8 @@ impl ContainerBuildCoordinator<'_> {
             Ok(false) => None,
             Err(e) => {
                 if e.kind() != io::ErrorKind::NotFound {
-                    log::warn!("cannot read the ID maps of {dir:?}: {e}; this image will not be reused");
+                    log::warn!("cannot read the uid_map or gid_map file of the existing image {dir:?}: \
+                        {e}; this image will not be reused");
                 }
                 None
             }
@@ -186,8 +187,8 @@ impl ContainerBuildCoordinator<'_> {
                 _ => String::new(),
             };
             return Err(fail(format!(
-                "cannot compute the version of container {name:?} even after building it, because a file \
-                 that its steps depend on is missing or out of date{reason}"
+                "cannot compute the version of container {name:?} (a hash of its build inputs) even after \
+                 building it, because an input file is missing or out of date{reason}"
             )));
         }
         let is_outdated = dependencies

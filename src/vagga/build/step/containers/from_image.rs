@@ -231,8 +231,8 @@ fn apply_image_config(b: &mut ImageBuilder, configuration: &OciImageConfig) {
     if !config.on_build.is_empty() {
         let text = config.on_build.join("; ");
         b.progress.warn(&format!(
-            "the base image has ONBUILD instructions, which are not run here; add them to your \
-             Dockerfile, or add equivalent steps after !FromImage: {text}"
+            "the ONBUILD instructions of the base image are not run; if you need them, add equivalent \
+             steps after !FromImage or to your Dockerfile. Skipped instructions: {text}"
         ));
     }
     b.state.startup = ImageStartupConfig {

@@ -29,8 +29,8 @@ impl BuildStep for EnsureDirStep {
             .collect();
         for mount in enclosing_volumes {
             b.progress.warn(&format!(
-                "directory {path:?} is inside the volume {mount:?}, which will hide it at run time; \
-                 create the directory in the volume instead, for example with `subdirs` of !Tmpfs"
+                "directory {path:?} is inside the volume {mount:?}, which will hide it at run time; create \
+                 it in the volume instead (for a !Tmpfs volume, list it under `subdirs`)"
             ));
         }
         finish::ensure_dir(&b.root, path)?;

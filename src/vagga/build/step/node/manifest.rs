@@ -26,7 +26,7 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
             .into_iter()
             .collect()),
         Some(_) => Err(format!(
-            "{group:?} in the package.json file must be a mapping from package names to versions"
+            "{group:?} in the package.json file must be a JSON object that maps package names to versions"
         )),
     }
 }

@@ -101,8 +101,8 @@ fn link_program(b: &mut ImageBuilder, target: &Path, link_path: &Path) -> Result
     match b.root.lstat(link_path) {
         Ok(stat) if stat.kind() != FileKind::Symlink => {
             b.progress.warn(&format!(
-                "not creating a symlink to {target:?} because {link_path:?} already exists; the existing program \
-                 is kept, so run the npm package's program by its full path"
+                "{link_path:?} already exists and is not replaced by the npm program of the same name; to \
+                 run the npm program, use its full path {target:?}"
             ));
             return Ok(());
         }

@@ -162,7 +162,8 @@ fn detect_npm(b: &mut ImageBuilder, config: &NpmConfigStep) -> Result<DetectedNp
         .capture_output(&npm.command(&["prefix", "--global"]))
         .map_err(|e| {
             e.or_hint(
-                "check `npm-exe` in !NpmConfig; with `install-node: false`, an earlier step must install npm",
+                "check that `npm-exe` of !NpmConfig names an installed npm; if you set `install-node: \
+                 false`, install npm in an earlier step",
             )
         })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());

@@ -54,8 +54,8 @@ fn resolve_version(requested: Option<&str>) -> Result<String, VaggaError> {
     } else {
         Err(
             VaggaError::new(format!("yarn-version {text:?} is not a Yarn 1 release")).with_hint(
-                "use a version such as 1.22.22; Yarn 2 and later store packages in the project, so run \
-                 them from a vagga command instead",
+                "set `yarn-version` to a 1.x version such as 1.22.22; build steps do not support Yarn 2 or \
+                 later",
             ),
         )
     }

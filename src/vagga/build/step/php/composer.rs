@@ -177,7 +177,7 @@ fn write_settings(b: &mut ImageBuilder, config: &ComposerConfigStep) -> Result<(
         .unwrap_or(".:/usr/local/lib/composer");
     if path.contains(['\n', '"']) {
         return Err(VaggaError::new(format!(
-            "include-path {path:?} must not contain a newline or a double quote"
+            "`include-path` of !ComposerConfig must not contain a newline or a double quote: {path:?}"
         )));
     }
     for dir in settings_directories(b) {

@@ -73,8 +73,8 @@ impl GitDescribeStep {
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         Err(format!(
-            "git describe failed in repository {:?} (!GitDescribe needs a git repository with an annotated \
-             tag, which must match `pattern` if that is set): {}",
+            "git describe failed in repository {:?}: {}; !GitDescribe needs a git repository with an \
+             annotated tag (`git tag -a`) that matches `pattern`, if set",
             self.repo,
             stderr.lines().next().unwrap_or("git failed").trim()
         ))

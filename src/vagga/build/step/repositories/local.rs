@@ -128,7 +128,8 @@ fn check_object_dirs(root: &ConfinedRootDir, objects: &Path) -> io::Result<()> {
                 // Git removes the quotes, so it would read another path than the one that is checked here.
                 Some(b'"') => {
                     return Err(io::Error::other(
-                        "quoted paths in objects/info/alternates are not supported",
+                        "quoted paths in git's objects/info/alternates file are not supported (a copy made \
+                         with `git clone --no-local` does not have that file)",
                     ))
                 }
                 Some(_) => pending.push(dir.join(OsStr::from_bytes(line))),

@@ -60,8 +60,8 @@ pub fn prepare(b: &mut ImageBuilder) -> Result<String, VaggaError> {
         .capture_output(&InContainerBuildCommand::new([gem.as_str(), "env", "gemdir"]))
         .map_err(|e| {
             e.or_hint(
-                "check `gem-exe` in !GemConfig; with `install-ruby: false`, an earlier step must install \
-                 Ruby",
+                "check that `gem-exe` of !GemConfig names an installed `gem` program; if you set \
+                 `install-ruby: false`, install Ruby in an earlier step",
             )
         })?;
     let dir = PathBuf::from(String::from_utf8_lossy(&dir).trim());

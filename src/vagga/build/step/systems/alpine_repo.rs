@@ -71,7 +71,8 @@ fn with_alpine(
         match distribution.as_alpine() {
             Some(system) => call(system, b),
             None => Err(VaggaError::new(format!(
-                "this step only works on Alpine, but the container is based on {name}"
+                "this step only works on Alpine, but the container is based on {name}; remove the step, or \
+                 use !Alpine as the base system"
             ))),
         }
     })

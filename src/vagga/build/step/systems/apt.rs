@@ -18,7 +18,8 @@ pub fn with_apt(
         match distribution.as_apt() {
             Some(system) => call(system, b),
             None => Err(VaggaError::new(format!(
-                "step !{step} requires Ubuntu or Debian, but the container is based on {name}"
+                "step !{step} requires Ubuntu or Debian, but the container is based on {name}; remove the \
+                 step, or change the base system"
             ))),
         }
     })
@@ -33,7 +34,8 @@ pub fn with_ubuntu(
     with_apt(b, step, |system, b| match system.family() {
         AptDistroFamily::Ubuntu => call(system, b),
         AptDistroFamily::Debian => Err(VaggaError::new(format!(
-            "step !{step} requires Ubuntu, but the container is based on Debian {}",
+            "step !{step} requires Ubuntu, but the container is based on Debian {}; remove the step, or \
+             use !Ubuntu as the base system",
             system.codename()
         ))),
     })

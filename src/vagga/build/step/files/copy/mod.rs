@@ -142,7 +142,7 @@ impl CopyStep {
         if let Ok(target) = project.read_link(relative) {
             b.progress.warn(&format!(
                 "{:?} is copied as a symbolic link because its target {target:?} is not a file in the \
-                 project; the link is broken in the container unless its target exists there",
+                 project; to copy the contents instead, move the target into the project",
                 self.source
             ));
         }
