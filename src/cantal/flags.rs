@@ -192,7 +192,8 @@ impl CantalAgentOptions {
         let networks = IpSubnet::parse_options(&parsed.values(CantalAgentFlag::Network))?;
         if cluster.is_none() && (key_file.is_some() || !join.is_empty() || !networks.is_empty()) {
             return Err(
-                "--join, --network and --cluster-key need a --cluster-name, the same on all nodes".into(),
+                "--join, --network and --cluster-key need a --cluster-name; add --cluster-name NAME, with \
+                 the same name on all nodes".into(),
             );
         }
         check_networks(&networks, host, &join)?;

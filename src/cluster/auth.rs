@@ -160,7 +160,8 @@ fn verify_signature<'a>(
     let authorization = request.headers.get("authorization");
     let header = authorization.and_then(|value| value.strip_prefix(AUTH_SCHEME));
     let token = header.or(request.headers.get(LOGIN_HEADER)).ok_or(
-        "this request requires the cluster key; pass --cluster-key FILE to cantal or verwalter, or for a browser run cantal login or verwalter login",
+        "this request requires the cluster key; pass --cluster-key FILE on the command line, or run `cantal \
+         login` or `verwalter login` to get a login URL for a browser",
     )?;
     let (validity, mac) = token.split_once('.').unwrap_or_default();
     let parts = SignedRequestParts {

@@ -136,8 +136,9 @@ pub fn generate_next_key(file: &Path) -> Result<(), String> {
         .find(|path| path.symlink_metadata().is_ok())
     {
         return Err(format!(
-            "{}: a key rotation is already in progress; run the rest of the script that `verwalter \
-             rotate-key` printed, or remove this file on all nodes if no node signs with the new key yet",
+            "a cluster key rotation is already in progress ({} exists); to finish it, run the remaining \
+             commands of the script that `verwalter rotate-key` printed. If you never started that script, \
+             delete this file instead",
             existing.display()
         ));
     }

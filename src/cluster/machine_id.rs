@@ -30,7 +30,7 @@ impl MachineId {
         let id = text.and_then(|text| text.trim_end().parse());
         id.map_err(|e| {
             format!(
-                "{}: {e}; systemd-machine-id-setup creates this file",
+                "{}: {e}; to create this file, run systemd-machine-id-setup as root",
                 path.display()
             )
         })

@@ -391,7 +391,8 @@ fn check_type_condition(type_name: &str, name: &str, at: Pos) -> Result<(), Grap
         Ok(())
     } else {
         Err(GraphqlError(
-            format!("a fragment on \"{name}\" cannot be used in \"{type_name}\""),
+            format!("a fragment for type \"{name}\" cannot be used in \"{type_name}\"; declare it with `on \
+                {type_name}`, or move it to a field of type \"{name}\""),
             Some(at),
         ))
     }

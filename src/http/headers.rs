@@ -80,7 +80,8 @@ impl HttpHeaders {
             }
             _ => Err(HttpRejection(
                 400,
-                "the length of the body is ambiguous: check Content-Length and Transfer-Encoding",
+                "the length of the body is ambiguous: send exactly one header, either Content-Length or \
+                 (with HTTP/1.1) Transfer-Encoding",
             )),
         }
     }

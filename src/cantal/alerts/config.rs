@@ -152,7 +152,8 @@ pub fn decode(name: &str, file: YamlDocument) -> Result<AlertsConfig, String> {
     for entry in &config.ignore {
         let rule = entry
             .get("rule")
-            .ok_or(format!("{name}: each entry of `ignore` needs `rule`"))?;
+            .ok_or(format!("{name}: each entry of `ignore` needs `rule`, the name of the alert rule to \
+                ignore, such as `rule: disk-full`"))?;
         let known = || {
             config
                 .rules

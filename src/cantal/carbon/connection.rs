@@ -271,7 +271,8 @@ impl CarbonConnection {
                     .into(),
             ),
             Ok(_) => {
-                Err("the server sent data, so it is not a carbon server; check `host` and `port`".into())
+                Err("the server sent a response, which a carbon (Graphite) server never does; check `host` \
+                    and `port` in the carbon configuration".into())
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(e) => Err(e.to_string()),

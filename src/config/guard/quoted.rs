@@ -63,7 +63,7 @@ pub fn double(inner: &str) -> Result<String, String> {
         }
     }
     if value.contains(super::placeholders::PLACEHOLDER_PREFIX) {
-        Err("this string contains U+FDD0, and this character is not allowed; remove it".into())
+        Err("this string contains the reserved Unicode character U+FDD0; remove that character".into())
     } else {
         Ok(value)
     }
@@ -132,7 +132,8 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
 
 fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let code = digits(count, chars)?;
-    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))
+    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character; correct the \
+        escape sequence"))
 }
 
 /// Decodes the four hex digits of a `\u` escape. A UTF-16 surrogate pair, as used in JSON, yields one
@@ -140,23 +141,25 @@ fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -
 fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let high = digits(4, chars)?;
     if !(0xd800..0xdc00).contains(&high) {
-        return char::from_u32(high).ok_or_else(|| format!("U+{high:04X} is not a valid Unicode character"));
+        return char::from_u32(high).ok_or_else(|| format!("U+{high:04X} is not a valid Unicode character; \
+            correct the escape sequence"));
     }
     if chars.next() != Some('\\') || chars.next() != Some('u') {
         return Err(format!(
-            "unpaired UTF-16 surrogate U+{high:04X}; write the character itself, or use one 8-digit escape \
-             sequence"
+            "the escape sequence for U+{high:04X} is only half of a character (a UTF-16 surrogate pair); \
+             write the character itself instead"
         ));
     }
     let low = digits(4, chars)?;
     if !(0xdc00..0xe000).contains(&low) {
         return Err(format!(
-            "unpaired UTF-16 surrogate U+{high:04X}; write the character itself, or use one 8-digit escape \
-             sequence"
+            "the escape sequence for U+{high:04X} is only half of a character (a UTF-16 surrogate pair); \
+             write the character itself instead"
         ));
     }
     let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
-    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))
+    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character; correct the \
+        escape sequence"))
 }
 
 #[cfg(test)]

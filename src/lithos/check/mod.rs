@@ -172,7 +172,8 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
         Ok(files) => files,
         Err(e) => {
             return report.error(format!(
-                "cannot list the sandboxes directory {}: {e}",
+                "cannot list the sandboxes directory {}: {e}; check that it exists and is readable, or \
+                 correct sandboxes-dir in master.yaml",
                 dir.display()
             ))
         }
@@ -302,7 +303,7 @@ fn check_sandbox(
     }
     for key in &sandbox.image_keys {
         if let Err(e) = trust::read_public_key(key) {
-            report.error(format!("sandbox {name}: image-keys {}: {e}", key.display()));
+            report.error(format!("sandbox {name}: cannot use the public key {} listed in image-keys: {e}", key.display()));
         }
     }
     let processes: ProcessesFileConfig = match config::read(processes) {

@@ -178,7 +178,8 @@ fn inspect_volume_source(
         }
         Err(e) => Err(to_problem(
             &display_path,
-            "create it, or set `mkdir: true` for a !Persistent volume",
+            "create it on the host; if it is a !Persistent volume, you can set `mkdir: true` on the volume \
+             instead",
             &e,
         )),
         Ok(fd) => match at::fstat(fd.as_fd()) {
@@ -220,7 +221,8 @@ fn check_program(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), Containe
         )))?;
     }
     Err(ContainerSetupProblem::Error(format!(
-        "{}: too many nested interpreters; check its #! line",
+        "{}: too many scripts in a row name another script as their interpreter; point the #! line at a \
+         binary such as /bin/sh",
         path.display()
     )))
 }
@@ -312,7 +314,8 @@ fn check_output_file(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), Cont
     let display_path = path.display();
     match resolved.stat.as_ref().is_some_and(is_file_or_dir) {
         true if resolved.has_mount_flag(MountFlags::READ_ONLY) => Err(ContainerSetupProblem::Error(format!(
-            "cannot write to {display_path}: {} is read-only; use a path on a !Persistent or !Statedir volume",
+            "cannot write to {display_path}: {} is read-only; use a path on a writable volume (!Persistent \
+             or !Statedir)",
             resolved.mount_name()
         ))),
         true if !view.may_write(&resolved) => Err(ContainerSetupProblem::Error(format!(

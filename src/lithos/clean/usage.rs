@@ -107,8 +107,8 @@ fn find_containers(
     let from_process = |(sandbox, json): (String, String)| ContainerImageRef {
         image: parse_image_name(&json).map_err(|e| {
             format!(
-                "cannot determine the image of a running container in sandbox {sandbox}: {e}; its \
-                 images are kept, so stop or restart that container and run lithos clean again"
+                "cannot determine the image of a running container in sandbox {sandbox}: {e}; to clean up \
+                 the images of this sandbox, restart its containers and run `lithos clean` again"
             )
         }),
         sandbox,
@@ -120,9 +120,9 @@ fn find_containers(
     all.extend(read_records(&runtime.join("knots"))?);
     let last_good_entries = last_good::read(runtime).map_err(|e| {
         format!(
-            "cannot read the last good configuration in {runtime:?}: {e}; images in use cannot be \
-             identified without it. If permission is denied, run lithos clean as the supervisor's user; \
-             otherwise reload the supervisor to rewrite it"
+            "cannot determine which images are in use: cannot read the configuration that lithos saved in \
+             {runtime:?}: {e}; run `lithos clean` as root, or rewrite a damaged file with `systemctl reload \
+             lithos`"
         )
     })?;
     all.extend(last_good_entries.iter().filter_map(|(key, entry)| {
@@ -260,8 +260,8 @@ impl InUseImageFinder<'_> {
             Ok(history) => history,
             Err(e) => {
                 return image_dir.errors.push(format!(
-                    "cannot read the deployment history in {dir:?}: {e}; no images are deleted \
-                         without it, so check the files in that directory"
+                    "cannot read the deployment history in {dir:?}: {e}; no images are deleted until this \
+                     user can read the files in that directory"
                 ))
             }
         };
@@ -298,7 +298,8 @@ fn add_list(image_dir: &mut ImageDirKeepList, list: &Path) {
         Err(e) => {
             return image_dir
                 .errors
-                .push(format!("cannot read used-images-list {list:?}: {e}"))
+                .push(format!("cannot read used-images-list {list:?} (the list of images to keep): {e}; \
+                    check that path in the sandbox file"))
         }
     };
     for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {

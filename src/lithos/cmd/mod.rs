@@ -73,10 +73,12 @@ fn listed_command(file: &Path, name: &str) -> Result<(ContainerInstanceConfig, V
             entry.ip_addresses.clone(),
         )),
         Some(entry) if entry.kind == ConfiguredProcessKind::Job => Err(format!(
-            "{file}: {name} is a job: to run it again, change its `revision`"
+            "{file}: {name} is a job, which lithos runs once by itself; to run it again, change its \
+             `revision` in this file and reload lithos"
         )),
         Some(_) => Err(format!(
-            "{file}: {name} is a daemon: only a process with `kind: Command` can be run"
+            "{file}: {name} is a daemon: only a process with `kind: Command` can be run with `lithos cmd`; \
+             choose such a process from this file, or add one"
         )),
         None => Err(format!(
             "{file}: process {name} not found; to run /config/{name}.yaml from the deployed image, add \
@@ -193,7 +195,8 @@ impl OneOffCommand {
                 Ok(EXIT_FAILURE)
             }
             OneOffCommandResult::Unknown if was_oom_killed => Err(
-                "the command ran out of memory; files in !Tmpfs volumes and /dev/shm count against memory-limit".into(),
+                "the command ran out of memory; raise memory-limit in its container configuration (files in \
+                 !Tmpfs volumes and /dev/shm count against memory-limit)".into(),
             ),
             OneOffCommandResult::Unknown => {
                 Err("the command has no exit code: its container was killed, or could not be started; \
@@ -260,8 +263,8 @@ impl OneOffCommand {
         let _ = std::fs::remove_file(record);
         if let Err(e) = self.remove_cgroup(&name) {
             print_stderr(&format!(
-                "cannot remove the cgroup of {name}: {e}; find it below cgroup-name (lithos.slice by default) in \
-                 /sys/fs/cgroup, and check its cgroup.procs file for processes that are still running\n"
+                "cannot remove the cgroup of {name}: {e}; processes of the command may still be running, so \
+                 look for them with `systemd-cgls` (under lithos.slice by default)\n"
             ));
         }
     }

@@ -121,7 +121,8 @@ impl<'a> YamlScanner<'a> {
             if self.indent_levels.last() != Some(&start.indent) {
                 return Err(tokenizer_error(
                     start,
-                    "the indentation does not match any outer level",
+                    "the indentation does not match any outer level; align this line with the other keys or \
+                     items of its block",
                 ));
             }
         }

@@ -184,7 +184,7 @@ impl<'a> YamlScanner<'a> {
             return Err(error_at(
                 ConfigErrorStage::Parse,
                 start,
-                "block scalars (`|` and `>`) are not allowed inside brackets",
+                "multi-line strings (`|` and `>`) are not allowed inside brackets; put the value in quotes",
             ));
         }
         self.reader.bump();
