@@ -33,8 +33,8 @@ pub fn update(
 ) -> Result<(), VaggaError> {
     if !project.settings.run_symlinks_as_commands {
         log::warn!(
-            "the run-symlinks-as-commands setting is off, so the symlinks will run vagga itself instead \
-             of their commands"
+            "the run-symlinks-as-commands setting is off, so the symlinks will run vagga itself instead of \
+             their commands; set `run-symlinks-as-commands: true` in ~/.vagga.yaml"
         );
     }
     let names = symlink_names(project)?;
@@ -93,7 +93,8 @@ fn invalid_name_reason(name: &str) -> Option<&'static str> {
 
 fn vagga_executable() -> Result<PathBuf, VaggaError> {
     std::env::current_exe()
-        .map_err(|e| VaggaError::new(format!("cannot locate the vagga executable through /proc: {e}")))
+        .map_err(|e| VaggaError::new(format!("cannot locate the vagga executable through /proc: {e}; check \
+            that /proc is mounted")))
 }
 
 /// Opens the directory `relative` under `base`, creating it if necessary.

@@ -205,8 +205,8 @@ impl OciManifestOrIndex {
                 Ok(OciManifestOrIndex::Manifest(manifest))
             }
             (None, None) => Err(VaggaError::new(
-                "the document is neither an image manifest nor an image index (schema version 1 manifests \
-                 are not supported); use a newer tag, or push the image again with a current tool",
+                "the image manifest has an unsupported format, probably Docker's obsolete schema version 1; \
+                 use a newer tag, or push the image again with a current Docker",
             )),
         }
     }

@@ -82,8 +82,8 @@ impl OciLayoutDir {
             }
         }
         Err(VaggaError::new(
-            "image indexes are nested too deeply; export the image for a single platform, for example \
-             with `skopeo copy` without `--all`",
+            "the archive has too many levels of multi-platform indexes; export the image for a single \
+             platform, for example with `skopeo copy` without `--all`",
         ))
     }
 

@@ -87,15 +87,15 @@ impl RegistryAuthenticator {
         }
         let parsed: RegistryTokenResponse = serde_json::from_slice(&response.body).map_err(|e| {
             FileFetchError::Other(format!(
-                "cannot log in to the registry: {realm}: invalid token response: {e}; try again \
-                 later, or check the registry's authentication service"
+                "cannot log in to the registry: its token service {realm} sent an invalid response: {e}; try \
+                 again later, or check the registry's authentication service"
             ))
         })?;
         let token = parsed.token.or(parsed.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
             None => Err(FileFetchError::Other(format!(
-                "cannot log in to the registry: {realm}: the response contains no token; try again \
+                "cannot log in to the registry: its token service {realm} sent no valid token; try again \
                  later, or check the registry's authentication service"
             ))),
         }

@@ -60,8 +60,9 @@ impl RegistryImageRef {
                 _ => match registry {
                     Some(registry) => (registry, rest),
                     None => return Err(invalid("no registry specified").with_hint(
-                        "set `image-registry: HOST` in ~/.vagga.yaml, or run `docker login` so that vagga \
-                         finds Docker Hub in Docker's configuration",
+                        "start the image name with the registry's host, as in HOST/library/debian, or set a \
+                         default with `image-registry: HOST` in ~/.vagga.yaml; after `docker login`, the \
+                         default is Docker Hub",
                     )),
                 },
             };

@@ -73,7 +73,8 @@ impl<'a> OciRegistryClient<'a> {
             }
         }
         Err(self.with_image_name(VaggaError::new(
-            "image indexes are nested too deeply; use the digest of the image for a single platform",
+            "the image has too many levels of multi-platform indexes; name the image for your platform by \
+             its digest, as NAME@sha256:DIGEST",
         )))
     }
 

@@ -55,9 +55,10 @@ impl GitAlternates {
         );
         if !vagga_created.is_ok_and(|created| UNIX_EPOCH + Duration::new(seconds, nanoseconds) <= created) {
             log::warn!(
-                "not mounting the Git alternate object directories listed in {:?}: the file is newer than \
-                 the project's first container, so a program in a container could have written it. To make \
-                 the repository self-contained, run `git repack -ad` and then remove that file",
+                "git may fail in the container: the directories listed in {:?} are not mounted, because that \
+                 file is newer than the project's first container and a container could have written it. To \
+                 copy their Git objects into this repository, run `git repack -ad` on the host and then \
+                 remove that file",
                 objects.join(ALTERNATES_FILE)
             );
             return None;

@@ -65,8 +65,8 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
                 Ok(signals) => {
                     let outcome = wait_for_child(child.pid, &signals).map_err(|e| {
                         failed(
-                            "cannot wait for vagga's worker process, so the operation may be \
-                             incomplete (run the command again)",
+                            "the operation may be incomplete, so run the command again; cannot wait for \
+                             vagga's worker process",
                             e,
                         )
                     });

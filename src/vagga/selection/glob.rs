@@ -38,8 +38,8 @@ impl GlobRuleList {
         let anchored = body.starts_with('/');
         if include && !anchored {
             return Err(format!(
-                "invalid rule {text:?}: only exclude rules may be relative; use \"/{text}\", or \
-                 \"/**/{text}\" to match in any directory"
+                "invalid rule {text:?}: only exclude rules may be relative, and this include rule has no \
+                 leading `/`; use \"/{text}\", or \"/**/{text}\" to match in any directory"
             ));
         }
         let directory = body.ends_with('/');

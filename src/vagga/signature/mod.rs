@@ -91,8 +91,8 @@ pub fn verify(
     let message = read(file)?;
     let signed = split(&message).ok_or_else(|| {
         SignatureVerifyError::Bad(
-            "it is not a single clear-signed message; expected one `BEGIN PGP SIGNED MESSAGE` block with \
-             its signature"
+            "the file is not a valid signed message; expected exactly one `BEGIN PGP SIGNED MESSAGE` block \
+             with its signature"
                 .into(),
         )
     })?;

@@ -134,8 +134,8 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, VaggaError> {
         Some(actual) if same_dir(&actual, target) => Ok(false),
         Some(actual) => Err(
             fail(format!("{link:?} points to {actual:?}, not to {target:?}")).with_hint(format!(
-                "remove {link:?} if its current target is no longer needed; if the target is another \
-                 project that should share the directory, pass --allow-multiple instead"
+                "if {actual:?} is no longer needed, remove the symlink {link:?}; if it is another project \
+                 that should share the storage directory, pass --allow-multiple"
             )),
         ),
         None => Ok(true),
@@ -152,8 +152,8 @@ fn shared_dir(
     let name = env(var).map(|value| sanitize(&value)).unwrap_or_default();
     if name.is_empty() {
         return Err(fail(format!(
-            "cannot choose a subdirectory of storage-dir: environment variable {var} (from the \
-             storage-subdir-from-env-var setting) is not set"
+            "cannot choose a subdirectory of storage-dir: environment variable {var} is not set; set it to a \
+             directory name for this project, or remove storage-subdir-from-env-var from your settings"
         )));
     }
     let dir = storage.join(name);

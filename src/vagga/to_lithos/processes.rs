@@ -245,8 +245,8 @@ fn check_names(candidates: &[LithosExportableCommand]) -> Result<(), VaggaError>
         if !fits || matches!(name.as_str(), "" | "." | "..") || name.starts_with("cmd.") {
             let message = format!("{name:?} is not a valid lithos process name");
             return Err(fail(message).with_hint(format!(
-                "use a name of at most {MAX_PROCESS_NAME_BYTES} bytes that has no `/` and does not start with \
-                 `cmd.`, or list only the other commands to export"
+                "rename the command or service in vagga.yaml; the name must have at most \
+                 {MAX_PROCESS_NAME_BYTES} bytes, contain no `/` and not start with `cmd.`"
             )));
         }
         if !taken.insert(name) {

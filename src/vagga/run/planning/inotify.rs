@@ -59,11 +59,12 @@ fn raise(expected: u64) {
         return;
     }
     let setting = format!("{SYSCTL_NAME}={expected}");
-    log::warn!("running: sudo -k sysctl {setting}");
+    log::warn!("raising the inotify limit by running: sudo -k sysctl {setting}");
     match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
         Ok(status) if status.success() => {}
         Ok(status) => {
-            log::warn!("sudo sysctl {setting}: {status}; the inotify limit is unchanged, so raise it as root")
+            log::warn!("cannot raise the inotify limit: sudo failed ({status}); \
+                run `sysctl {setting}` as root")
         }
         Err(e) => log::warn!(
             "cannot run sudo: {e}; the inotify limit is unchanged, so run `sysctl {setting}` as root"

@@ -86,7 +86,8 @@ impl ServiceGroupNetwork {
         if isolate {
             return Err(VaggaError::new(
                 "isolate-network cannot be combined with services that set `network`, or with a \
-                 !BridgeCommand; run this group without isolate-network",
+                 !BridgeCommand; remove `isolate-network` from the command in vagga.yaml, and do not pass \
+                 --isolate-network or --no-net",
             ));
         }
         let topology = ServiceNetworkTopology::new(

@@ -44,8 +44,8 @@ pub fn move_to_file(
     let file = Path::new(GENERATED_FILES_DIR).join(VARIABLES_FILE_NAME);
     let reader = program.with_sourced_file(&file).ok_or_else(|| {
         fail(format!("the kernel's limit is {MAX_VARIABLE_BYTES} bytes")).with_hint(
-            "write `run` as a string, because the shell can load larger values, or use \
-             `accepts-arguments: true` instead of `options`",
+            "write `run` as a string instead of a list in vagga.yaml, so that a shell loads the value from a \
+             file; if the value comes from `options`, you can use `accepts-arguments: true` instead",
         )
     })?;
     write(&file, variables.iter().filter(is_long))

@@ -43,8 +43,8 @@ impl PendingVolumeInit {
             .and_then(|root| root.rename(&self.temporary, &self.name))
             .map_err(|e| {
                 setup_error(format!(
-                    "cannot rename volume {:?} to {:?}: {e}; if the target already exists, move it away and \
-                     run the command again",
+                    "cannot rename the newly initialized volume {:?} to {:?}: {e}; if that name already \
+                     exists in the same directory, move it away and run the command again",
                     self.volumes.join(&self.temporary).full_path(),
                     self.name
                 ))

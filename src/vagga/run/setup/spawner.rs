@@ -50,7 +50,7 @@ pub fn start(
             );
             if let Err(e) = &result {
                 crate::tell!(
-                    "vagga: cannot start the container in the isolated or service group network: {e}"
+                    "vagga: cannot start the container in its network namespace: {e}"
                 );
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
@@ -67,8 +67,7 @@ pub fn start(
                 Some((_, ChildWaitStatus::Exited(0))) => read_result.map_err(spawn_error)?,
                 _ => {
                     return Err(VaggaError::new(
-                        "cannot start the container in the isolated or service group network; see the \
-                     error above",
+                        "cannot start the container in its network namespace; see the error above",
                     ))
                 }
             }
@@ -123,7 +122,7 @@ fn spawn(
 
 fn spawn_error(e: io::Error) -> VaggaError {
     VaggaError::new(format!(
-        "cannot start the container in the isolated or service group network: {e}; check the \
-         process and open file limits (`ulimit -a`)"
+        "cannot start the container in its network namespace: {e}; check the process and open file limits \
+         (`ulimit -a`)"
     ))
 }

@@ -158,8 +158,8 @@ fn set_owner(root: &ConfinedRootDir, name: &PathBuf, uid: u32, gid: u32) -> io::
     match root.chown(name, uid, gid) {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
             log::warn!(
-                "the owner {uid}:{gid} of {name:?} does not exist in this container, so the owner \
-                 was not changed; add these IDs to the container's `uids` and `gids`"
+                "cannot change the owner of {name:?} to {uid}:{gid}: the container has no such user or group \
+                 ID; add the IDs to the container's `uids` and `gids` in vagga.yaml"
             );
             Ok(())
         }

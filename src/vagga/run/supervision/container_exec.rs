@@ -252,7 +252,8 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
         .with_action("read the status of the service's process")?;
     let ids = |name| find_field(&text, name).into_iter().flat_map(parse_numbers);
     let id = |name| ids(name).next().and_then(|id| u32::try_from(id).ok());
-    let missing = || VaggaError::new("the status of the service's process has no user or group ID");
+    let missing = || VaggaError::new("internal error: /proc/PID/status of the service has no Uid or Gid \
+        line; please report this bug");
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
