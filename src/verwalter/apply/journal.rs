@@ -72,8 +72,8 @@ impl DeploymentJournal {
     fn record_error(&mut self, written: io::Result<()>) {
         if let Err(e) = written {
             log::warn!(
-                "cannot write the deployment log: {e}; roles are still applied, but check free space \
-                 and permissions in the log directory"
+                "cannot write the deployment log: {e}; deployments continue, but check free space and \
+                 permissions in the daemon's --log-dir (default /var/log/verwalter)"
             );
             self.error = Some(format!("cannot write the deployment logs: {e}"));
         }

@@ -163,8 +163,8 @@ impl RoleHistoryStore {
         };
         states.unwrap_or_else(|e| {
             log::warn!(
-                "cannot load the rollback history {}: {e}; this node cannot restore the role's earlier \
-                 states",
+                "cannot load the rollback history {}: {e}; this node cannot roll the role back to its \
+                 earlier states, so deploy the earlier version again if you need it",
                 file.display()
             );
             AppliedRoleHistory::default()

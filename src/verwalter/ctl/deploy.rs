@@ -79,8 +79,8 @@ fn parse_deployment(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Resu
     };
     if !is_application_name(application) && !parsed.has(VerwalterCtlOption::Configuration) {
         return Err(format!(
-            "--application {application}: expected the name of a sandbox, which consists of lowercase \
-             letters, digits and _.-"
+            "--application {application}: invalid application name; use up to 64 lowercase letters, digits, \
+             `_`, `.` and `-`, starting with a letter or digit"
         ));
     }
     required(VerwalterCtlOption::To, "--to ADDRESS")?;

@@ -107,7 +107,7 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         ["login"] => login(&client, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
         [what, role] => run_role_command(&mut client, what, role, parsed.has(VerwalterCtlOption::All)),
-        _ => Err("no command given; see `verwalter --help`".into()),
+        _ => Err("missing command or wrong number of arguments; see `verwalter --help`".into()),
     }
 }
 
@@ -217,8 +217,8 @@ fn resolve_node_name(
     let peers = remote.get(local, "/v1/peers").map_err(explain_error);
     let peers = peers.map_err(|e| {
         format!(
-            "cannot look up node {name} through the local verwalter (pass the node's IP address to skip \
-             the lookup): {e}"
+            "cannot look up node {name} through the local verwalter: {e}; to skip the lookup, pass the \
+             node's IP address to --node"
         )
     })?;
     let has_name = |peer: &&Value| {
@@ -266,7 +266,7 @@ fn schedule_data(schedule: &Value) -> Result<Map<String, Value>, String> {
 fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result<i32, String> {
     let action = match words {
         [text] => serde_json::from_str(text)
-            .map_err(|_| "expected ROLE ACTION, or the action as JSON".to_string())?,
+            .map_err(|_| "expected ROLE ACTION, or the action as JSON; see `verwalter --help`".to_string())?,
         [role, action, more @ ..] => {
             let mut button = json!({ "role": role, "action": action });
             for word in more {

@@ -51,8 +51,8 @@ impl NodeDrainArgs<'_> {
         let is_drained = NodeDrainProgress::fetch(client, host)?.is_some();
         match (self.undo, is_drained) {
             (true, true) | (false, false) => Err(
-                "the scheduler does not support this command; it must use plan:spread of \
-                 toolbox/cluster in scheduler/v1/main.lua"
+                "the cluster's scheduler script does not support draining nodes; in scheduler/v1/main.lua of \
+                 the cluster configuration, place services with `plan:spread` from the toolbox/cluster module"
                     .into(),
             ),
             (true, false) => {

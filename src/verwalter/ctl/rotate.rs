@@ -62,7 +62,8 @@ fn partition_peers(
         .find(|name| !peers.iter().any(|peer| has_name(peer, name)))
     {
         return Err(format!(
-            "{name} is not another node of this cluster; `verwalter nodes` lists the nodes"
+            "cannot exclude {name} from the new key: the name is unknown or is this node's own; `verwalter \
+             nodes` lists the nodes"
         ));
     }
     let is_lost = |peer: &&Value| names.iter().any(|name| has_name(peer, name));

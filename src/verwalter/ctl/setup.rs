@@ -259,7 +259,8 @@ fn contact(
             Ok(())
         } else {
             Err(format!(
-            "cannot join {ip}: it is outside the cluster network {}; use that node's address in the network",
+            "cannot join {ip}: it is outside the cluster network {}; run `verwalter join` with the address \
+             that the node has in that network",
             IpSubnet::list(networks)
         ))
         }
@@ -307,7 +308,8 @@ fn fetch_welcome(
     let response = remote.send_and_wait(remote.signed_get_request(distribution_address, path));
     let response = response.map_err(|reason| {
         format!(
-            "{reason}; this port is open only on a running node that has an accept.yaml, which `verwalter init` creates"
+            "{reason}; check that verwalter is running on that node and that the node was set up with \
+             `verwalter init` or `verwalter join` (the port is open only if the node has an accept.yaml)"
         )
     })?;
     if response.status != 200 {
