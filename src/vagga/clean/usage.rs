@@ -43,7 +43,8 @@ pub fn current_versions(
         .map(|(name, container)| {
             let version = short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
                 log::warn!(
-                    "keeping all versions of {name:?} because its current version cannot be computed: {reason}"
+                    "keeping all images of container {name:?} because vagga cannot determine which image is \
+                     current: {reason}"
                 );
                 CurrentContainerVersion::Unknown
             });

@@ -73,7 +73,7 @@ fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
         return Err(VaggaError::new(message)
             .with_exit(exit::NO_COMMAND)
             .with_hint(format!(
-                "no command in {:?} sets symlink-name: {name}",
+                "add `symlink-name: {name}` to a command in the vagga.yaml of {:?}, or remove the symlink",
                 project.root
             )));
     };

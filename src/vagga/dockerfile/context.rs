@@ -75,8 +75,8 @@ impl DockerBuildContext {
             .map_err(|e| unreadable(display_path, &e))?;
         if !resolved.is_dir() {
             return Err(format!(
-                "the build context {display_path:?} is not a directory; set `context` of !Dockerfile to a \
-                 directory in the project"
+                "the build context {display_path:?} is not a directory; in vagga.yaml, set `context` of the \
+                 !Dockerfile step to a directory in the project"
             ));
         }
         let mut specific_ignore_file = dockerfile.as_os_str().to_owned();

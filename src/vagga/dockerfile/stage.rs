@@ -127,8 +127,8 @@ impl DockerfileStagePlanner<'_> {
                 if image.is_empty() {
                     return Err(DockerfileSyntaxError::new(
                         line,
-                        "FROM: the image name is empty; set the variable that it uses in `args` of \
-                         !Dockerfile",
+                        "FROM: the image name is empty, probably because an ARG has no value; give the ARG a \
+                         default, or set it in `args` of the !Dockerfile step in vagga.yaml",
                     ));
                 }
                 if self.stages.len() >= MAX_STAGES {

@@ -230,8 +230,8 @@ impl DockerWordExpander<'_, '_> {
                     ('-', false) | ('+', true) => Ok(word),
                     ('?', false) => Err(if word.is_empty() {
                         format!(
-                            "the variable {name} is not set; set it with ARG or ENV, or in `args` of \
-                             !Dockerfile"
+                            "the variable {name} is not set; set it with ARG or ENV, or in `args` of the \
+                             !Dockerfile step in vagga.yaml"
                         )
                     } else {
                         format!("the variable {name} is not set: {word}")

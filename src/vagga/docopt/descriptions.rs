@@ -123,8 +123,8 @@ fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
         None => Ok(false),
         Some(word) if lexer::positional_name(word).is_some() => Ok(true),
         Some(word) => Err(format!(
-            "{word:?} in the option description {names:?} is neither ARG nor <arg>; put two spaces \
-             before the help text"
+            "{word:?} in the option description {names:?} is neither ARG nor <arg>; if it starts the help \
+             text, put two spaces before it"
         )),
     }
 }
@@ -132,7 +132,8 @@ fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
 fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, form: &str, names: &str) -> Result<(), String> {
     if slot.replace(value).is_some() {
         return Err(format!(
-            "the option description {names:?} has two {form} forms; describe each option on its own line"
+            "the option description {names:?} lists two {form} option names; describe each option on its own \
+             line"
         ));
     }
     Ok(())
@@ -178,7 +179,7 @@ fn parse_default(line: &str) -> Result<Option<&str>, String> {
     let value = line.get(at + DEFAULT_PREFIX.len()..).unwrap_or_default();
     match value.split_once(']') {
         Some((value, _)) => Ok(Some(value.trim())),
-        None => Err(format!("`[default:` without `]` in {line:?}")),
+        None => Err(format!("the closing `]` of `[default: VALUE]` is missing in {line:?}")),
     }
 }
 
@@ -208,7 +209,8 @@ fn set_default(
         ));
     }
     if default.replace(value.to_string()).is_some() {
-        return Err(format!("the option has more than one default: {line:?}"));
+        return Err(format!("the option has more than one `[default: VALUE]`; remove the extra one from \
+            {line:?}"));
     }
     Ok(())
 }

@@ -134,7 +134,8 @@ impl<'a> DocoptUsageLineParser<'a> {
                     return Ok(DocoptUsagePattern::Sequence(list));
                 }
                 Some(DocoptUsageToken::Dots) => {
-                    return Err("`...` must follow an argument, an option or a group".to_string())
+                    return Err("in the usage line, `...` must follow an argument, an option or a group, as \
+                        in <file>...".to_string())
                 }
                 Some(DocoptUsageToken::OpenBracket) => {
                     self.position += 1;

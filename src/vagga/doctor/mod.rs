@@ -82,7 +82,7 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
     let result = probe::probe_container(&super::ids::maximal_maps().map_err(|f| setup_error(f.message))?);
     if let Err(errno) = result.clone {
         return Err(setup_error(format!(
-            "the namespace test failed: {}; run `vagga _doctor` for details",
+            "cannot create Linux namespaces: {}; run `vagga _doctor` to find the cause",
             io::Error::from_raw_os_error(errno)
         )));
     }
@@ -97,7 +97,8 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
     match errno(ContainerSetupStage::Overlay) {
         Some(errno) => Ok(errno == 0),
         None => Err(setup_error(
-            "mounting is not permitted; run `vagga _doctor` for details".into(),
+            "this host does not permit mounting file systems in a user namespace; run `vagga _doctor` to \
+             find the cause".into(),
         )),
     }
 }

@@ -207,7 +207,7 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
 fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FileFetchError> {
     if !path.is_file() {
         return Err(FileFetchError::Other(format!(
-            "cannot read {name:?}: no such file ({})",
+            "cannot read {name:?}: no such file (looked for {})",
             path.display()
         )));
     }
@@ -257,7 +257,8 @@ pub fn local_path(
         Some((host, rest)) if rest.as_os_str().is_empty() => Ok(host.clone()),
         Some((host, rest)) => resolve_beneath(host, rest, url),
         None => Err(FileFetchError::Other(format!(
-            "{url}: no such volume; add it to `external-volumes` in your settings"
+            "{url}: no such volume; a path /volumes/NAME/… requires `external-volumes: {{ NAME: \
+             /host/directory }}` in ~/.vagga.yaml"
         ))),
     })
 }
@@ -267,7 +268,8 @@ pub fn local_path(
 fn resolve_beneath(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FileFetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
         return Err(FileFetchError::Other(format!(
-            "{url}: the path must not contain `..`"
+            "{url}: the path must not contain `..`; copy the file into the project and refer to it as \
+             ./FILE"
         )));
     }
     let resolved = ConfinedRootDir::open(base).and_then(|base| base.canonicalize_inside(path));

@@ -465,7 +465,8 @@ fn too_few_ids_error(
     available: &[ConfiguredIdRange],
 ) -> VaggaError {
     fail(format!(
-        "too few {} (required [{}], allowed [{}])",
+        "too few {} (extra IDs that your user may map into containers): the container requires [{}], but \
+         your user is only allowed [{}]",
         kind.plural(),
         ranges::format_ranges(required),
         ranges::format_ranges(available)

@@ -24,8 +24,8 @@ pub fn start_with_locked_mounts(
         match mount::start_locked(&maps.uid, &maps.gid, plan) {
             Err(ExecPlanError::Clone(e)) => {
                 log::info!(
-                    "cannot lock the container's mounts: {e}; the command still runs, but cannot mount \
-                     file systems"
+                    "cannot protect the container's mounts from being changed by the command: {e}; the \
+                     command runs without permission to mount file systems"
                 );
                 start_without_mounting()
             }
@@ -51,8 +51,8 @@ pub fn lock_mounts(maps: &ContainerIdMaps, may_mount: bool) -> io::Result<()> {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {
             Ok(()) => return Ok(()),
             Err(e) => log::info!(
-                "cannot lock the container's mounts: {e}; the command still runs, but cannot mount \
-                 file systems"
+                "cannot protect the container's mounts from being changed by the command: {e}; the command \
+                 runs without permission to mount file systems"
             ),
         }
     }

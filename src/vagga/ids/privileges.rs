@@ -93,8 +93,8 @@ pub fn signals_error(e: io::Error) -> VaggaError {
 pub fn ids_error((uid, gid, groups): (u32, u32, Option<&[u32]>), e: io::Error) -> VaggaError {
     let groups = groups.unwrap_or_default();
     fail(format!(
-        "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?} (check the \
-             container's `uids` and `gids`): {e}"
+        "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?}: {e}; in vagga.yaml, \
+         the container's `uids` must include this user and its `gids` must include these groups"
     ))
 }
 
@@ -121,8 +121,8 @@ impl CommandUidAndGids {
         if let Some(external) = self.external {
             self.enter_nested_namespace(external, maps).map_err(|e| {
                 fail(format!(
-                    "cannot map external-user-id {external}: {e}; run `vagga _doctor` to check this \
-                     host's user namespace support"
+                    "cannot create the user namespace that `external-user-id: {external}` in vagga.yaml \
+                     requires: {e}; run `vagga _doctor` to check this host's user namespace support"
                 ))
             })?;
         }
@@ -134,8 +134,8 @@ impl CommandUidAndGids {
     pub fn prepare_files(&self, work_dir: &Path) -> Result<(), VaggaError> {
         std::env::set_current_dir(work_dir).map_err(|e| {
             fail(format!(
-                "cannot change to the working directory {work_dir:?}: {e}; it must exist in the container \
-                 and be accessible to the command's user (see `work-dir` and `user-id`)"
+                "cannot change to the working directory {work_dir:?} in the container: {e}; in vagga.yaml, \
+                 set the command's `work-dir` to an existing directory that its user can access"
             ))
         })?;
         if (self.uid, self.external) != (0, None) {

@@ -133,9 +133,8 @@ pub fn after_build(
         Ok(found) => candidates(found, container, replaced),
         Err(e) => {
             return log::warn!(
-                "skipping deduplication of identical files: cannot list the images in {:?} (or in other \
-                 projects under `storage-dir`, if shared): {e}; the new image works, but may use more disk \
-                 space",
+                "the new image works, but its files are not deduplicated: cannot list the other images: {e}; \
+                 check that you can read {:?} and any shared `storage-dir`",
                 storage.roots()
             )
         }
@@ -243,8 +242,8 @@ fn open_with_index(dir: &Path) -> Option<(HardLinkableImageDir, ImageIndex)> {
         Ok(index) => index.filter(is_compatible)?,
         Err(reason) => {
             log::info!(
-                "{dir:?}: cannot use the image index: {reason}; this image is not deduplicated until you run \
-                 `vagga _hardlink` in its project"
+                "not deduplicating image {dir:?}: cannot read its index (list of file checksums): {reason}; \
+                 run `vagga _hardlink` in its project to recreate the index"
             );
             return None;
         }

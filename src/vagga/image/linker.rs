@@ -147,8 +147,8 @@ impl ImageHardLinker {
         let intact = digests.iter().eq(content.digests.chunks(DIGEST_BYTES));
         if !intact {
             log::warn!(
-                "not hard-linking {path:?}: its checksum does not match the image's index; the file \
-                 changed after the build, so rebuild its container with `vagga _build --force CONTAINER`"
+                "not deduplicating {path:?} because the file was modified after its image was built; to \
+                 restore the file, run `vagga _build --force CONTAINER`"
             );
         }
         self.checked.insert(key, intact);

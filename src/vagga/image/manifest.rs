@@ -41,14 +41,15 @@ impl PackedImageManifest {
     /// Parses a serialized manifest. Errors are one-line messages.
     pub fn parse(text: &[u8]) -> Result<PackedImageManifest, String> {
         let text = std::str::from_utf8(text).map_err(|_| {
-            "the manifest is not valid UTF-8; publish the image again with a push-image-script that \
-             signs $manifest_path unchanged"
+            "the signed manifest is not valid UTF-8; the image's publisher must run `vagga _push_image` \
+             again and sign the file $manifest_path without editing it"
         })?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(HEADER) {
             return Err(format!(
-                "the manifest does not begin with {HEADER:?}, so the signed file is not a vagga image \
-                 manifest"
+                "the signed file is not a vagga image manifest (it does not begin with {HEADER:?}); the \
+                 image's publisher must run `vagga _push_image` again and sign the file $manifest_path \
+                 without editing it"
             ));
         }
         let mut field = |name: &str| {
@@ -57,8 +58,8 @@ impl PackedImageManifest {
                 .and_then(|line| line.strip_prefix(name)?.strip_prefix(": "));
             value.map(String::from).ok_or_else(|| {
                 format!(
-                    "the manifest has no {name:?} field; publish the image again with a push-image-script \
-                     that signs $manifest_path unchanged"
+                    "the signed manifest has no {name:?} field; the image's publisher must run `vagga \
+                     _push_image` again and sign the file $manifest_path without editing it"
                 )
             })
         };
@@ -67,8 +68,8 @@ impl PackedImageManifest {
             short_hash: field("version")?,
             sha256: field("sha256")?,
             size: field("size")?.parse().map_err(|_| {
-                "the manifest has an invalid size; publish the image again with a push-image-script that \
-                 signs $manifest_path unchanged"
+                "the signed manifest has an invalid size; the image's publisher must run `vagga _push_image` \
+                 again and sign the file $manifest_path without editing it"
             })?,
         })
     }
@@ -85,7 +86,8 @@ impl PackedImageManifest {
             OpenPgpVerifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
         if !keyring.is_file() {
             return Err(format!(
-                "the keyring {keyring:?} is missing; check `image-cache-keyring`"
+                "the keyring {keyring:?} is missing; set `image-cache-keyring` to the file with the public \
+                 key of the image's publisher"
             ));
         }
         let text = verify(&verifier, &OpenPgpKeyring::Files(vec![keyring]), file, scratch).map_err(|e| {

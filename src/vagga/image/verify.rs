@@ -148,8 +148,12 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
         }
         Err(reason) => {
             return Err(fail(format!(
-                "cannot use the index {path:?}: {reason}; to create a new index, run `vagga _build --force \
-                 {name}` and then `vagga _hardlink` (--against expects the index.ds1 file of an image)"
+                "cannot read the index (list of file checksums) {path:?}: {reason}; {}",
+                if against.is_some() {
+                    format!("check the --against path: it must be a copy of .vagga/{name}/../index.ds1")
+                } else {
+                    format!("replace the damaged image with `vagga _build --force {name}`")
+                }
             )))
         }
     };

@@ -12,12 +12,12 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
                 let word = word.get_or_insert_default();
                 loop {
                     match chars.next() {
-                        None => return Err(format!("the closing {c} is missing")),
+                        None => return Err(format!("the closing quote ({c}) is missing")),
                         Some(end) if end == c => break,
                         Some('\\') if c == '"' => match chars.next() {
                             Some(next @ ('"' | '\\' | '$' | '`')) => word.push(next),
                             Some(next) => word.extend(['\\', next]),
-                            None => return Err("the closing \" is missing".into()),
+                            None => return Err("the closing quote (\") is missing".into()),
                         },
                         Some(other) => word.push(other),
                     }

@@ -155,7 +155,8 @@ pub fn check_owner(dir: &Path) -> io::Result<()> {
         Ok(())
     } else {
         Err(io::Error::other(
-            "the directory must be owned by you and not writable by other users",
+            "the directory must be owned by you and not writable by other users; fix it with chown and \
+             `chmod 700`",
         ))
     }
 }
@@ -292,12 +293,12 @@ fn as_root(
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(setup_failure(format!(
-            "sudo: {status}; `vagga {builtin}` runs its privileged step with sudo, so see the error above \
-             and check that you may use sudo"
+            "sudo: {status}; `vagga {builtin}` needs root to change the host's network, so check the error \
+             above and that you may use sudo"
         ))),
         Err(e) => Err(setup_failure(format!("sudo: {e}")).with_hint(format!(
-            "install sudo and try again; run `vagga {builtin}` as root only if you also run the services \
-             as root, because each user has separate namespaces"
+            "install sudo, which `vagga {builtin}` needs to change the host's network, and try again as the \
+             same user"
         ))),
     }
 }

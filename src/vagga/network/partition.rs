@@ -86,8 +86,8 @@ fn load_nodes() -> Result<Vec<BridgeAttachedService>, VaggaError> {
     match fs::read_to_string(NETWORK_TABLE_FILE) {
         Ok(text) => Ok(text.lines().filter_map(parse_node).collect()),
         Err(_) if !Path::new("/work").is_dir() => Err(VaggaError::new(
-            "_network: must run inside a !BridgeCommand, but this is not a vagga container (/work does \
-             not exist)",
+            "_network: this command cannot run on the host; call it from a !BridgeCommand (a service with \
+             access to the other services' network) of a !Supervise group in vagga.yaml",
         )
         .with_exit(exit::CONFIG)),
         Err(e) => Err(fail(format!(
@@ -141,7 +141,7 @@ fn parse_partition(
         "split" if !args.is_empty() => Ok(connect_groups(nodes, &groups)),
         "fullmesh" | "isolate" | "disjoint" | "split" => Err(NetworkCommandError::Usage),
         _ => Err(NetworkCommandError::Failed(format!(
-            "unknown kind {kind:?}: expected fullmesh, isolate, disjoint, split or run"
+            "unknown kind {kind:?} of network operation: expected fullmesh, isolate, disjoint, split or run"
         ))),
     }
 }

@@ -314,7 +314,8 @@ fn claim_uplink(netlink: &mut NetlinkSocket, bridge: BorrowedFd<'_>) -> io::Resu
         }
     }
     Err(io::Error::other(format!(
-        "all {} gateway subnets are in use; stop another service group first",
+        "all {} subnets for service groups are in use (each running group with a network uses one); stop \
+         another service group first",
         GatewayUplink::MAX_COUNT
     )))
 }

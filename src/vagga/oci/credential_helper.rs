@@ -34,8 +34,8 @@ pub fn query(name: &str, server: &str) -> Option<RegistryCredentials> {
     };
     if !error.starts_with("credentials not found") {
         log::warn!(
-            "{program} returned no credentials for {server}: {error}; continuing without \
-             logging in; if the image is private, check that this program is installed and works"
+            "{program} returned no credentials for {server}: {error}; continuing anonymously. For a private \
+             image, install or repair this Docker credential helper"
         );
     }
     None

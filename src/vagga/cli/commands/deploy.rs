@@ -128,8 +128,8 @@ fn run(
         (ChildWaitStatus::Exited(VERWALTER_USAGE_EXIT_CODE), ()) => Ok(COMMAND.usage_failure("").exit),
         (ChildWaitStatus::Exited(code), ()) => Ok(code),
         (status, ()) => Err(VaggaError::new(format!(
-            "_deploy: `verwalter deploy` terminated abnormally: {status:?}; the rollout may still be \
-             running, so check `verwalter status --node ADDRESS` before you deploy again"
+            "_deploy: the rollout may still be running, but `verwalter deploy` was killed ({status:?}); \
+             check `verwalter status --node ADDRESS` before you deploy again"
         ))),
     }
 }
@@ -165,8 +165,9 @@ fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result
 fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     for job in jobs {
         log::warn!(
-            "{job}: this job is not run automatically; after the deployment, run it as root on one node that runs {sandbox} \
-             (after a rollback, replace `current` with the image name printed below): lithos cmd --image current {sandbox} {job}"
+            "{job}: this job is not run automatically. After the deployment, run the following command as \
+             root on one node that runs {sandbox}. If the release was rolled back, replace `current` with \
+             the image name printed below. Command: lithos cmd --image current {sandbox} {job}"
         );
     }
 }

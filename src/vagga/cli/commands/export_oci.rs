@@ -45,7 +45,7 @@ fn run(
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
         VaggaError::new(format!(
             "cannot read the environment variables of image {:?}: {e}; rebuild the container with `vagga \
-             _build --force CONTAINER`",
+             _build --force {container}`",
             image.dir
         ))
     })?;

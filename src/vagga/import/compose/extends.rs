@@ -68,7 +68,7 @@ pub fn resolve(
         }
         if visited.len() >= MAX_CHAIN {
             return Err(fail(format!(
-                "the chain is longer than {MAX_CHAIN} services, which is the limit; use fewer levels of \
+                "more than {MAX_CHAIN} services extend one another in a chain; use fewer levels of \
                  `extends`"
             )));
         }
