@@ -184,7 +184,8 @@ fn decompressed_body(response: ReceivedHttpResponse) -> Result<Vec<u8>, String> 
     let size = decoder.read_to_end(&mut body).map_err(|e| e.to_string())?;
     if size > MAX_SCHEDULE_BYTES {
         Err(format!(
-            "the decompressed response exceeds the limit of {} MiB",
+            "the decompressed schedule exceeds the limit of {} MiB, so the scheduler must store less data in \
+             it",
             MAX_SCHEDULE_BYTES >> 20
         ))
     } else {

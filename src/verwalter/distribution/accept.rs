@@ -312,7 +312,8 @@ impl DeployAcceptanceRules {
         };
         if application == CONFIGURATION {
             return Err(format!(
-                "{} is a deploy key; only an owner key may deploy the configuration",
+                "key {} can deploy only applications, so pass an administrator's key with --key; only an \
+                 owner key may deploy the configuration",
                 signer.name
             ));
         }

@@ -32,7 +32,8 @@ pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageBlockLayout
         // The deployment client's progress output truncates this error message at the first colon, so the
         // suggested fix must come first.
         Some((kind, path)) => Err(format!(
-            "run `chmod 700 {}` on this node; other users can enter that image-dir, and {image} contains {kind} (/{})",
+            "run `chmod 700 {}` on this node; other users can enter that image directory and could gain \
+             privileges, because {image} contains {kind} (/{})",
             dir.display(),
             path.display().to_string().escape_debug()
         )),

@@ -60,8 +60,8 @@ fn check(release: &SignedReleaseManifest, name: &str, value: &Value) -> Result<(
     }
     if PROCESS_TABLES.contains(&name) {
         let processes = value.as_object().ok_or(
-            "it must be a table of processes; set a single value instead, as in --set \
-             daemons/PROCESS/KEY=VALUE",
+            "the value must be a mapping of process names to their settings; set one setting at a time, as \
+             in --set daemons/PROCESS/KEY=VALUE",
         )?;
         for (process, settings) in processes {
             check_process(&release.manifest.application, process, settings)?;
@@ -110,7 +110,8 @@ fn check_strings(application: &str, value: &Value) -> Result<(), String> {
             format!("{text} is an image of another application; use an image of {application}"),
         ),
         Value::String(text) if adds_yaml_key(text) => Err(format!(
-            "{text:?} would add a key to a rendered YAML mapping; remove the comma or the colon after it"
+            "{text:?} contains a comma and then a colon, which could inject a key into a generated YAML \
+             file; remove one of them"
         )),
         Value::Array(items) => items.iter().try_for_each(|item| check_strings(application, item)),
         Value::Object(entries) => entries.iter().try_for_each(|(key, entry)| {

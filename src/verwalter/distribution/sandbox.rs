@@ -131,7 +131,8 @@ impl SandboxImageSettings {
         let application = &release.manifest.application;
         if layout.is_single_file() && !self.allows_image_files {
             return Err(format!(
-                "sandbox {application} does not allow single-file images; set `image-files: true` in the sandbox"
+                "sandbox {application} does not allow single-file images (squashfs or erofs); set \
+                 `image-files: true` in the sandbox"
             ));
         }
         if release
@@ -141,8 +142,8 @@ impl SandboxImageSettings {
             .is_some_and(|ids| *ids != self.id_maps)
         {
             return Err(format!(
-                "sandbox {application} has different ID maps than on the node that received {}; use the \
-                 same `uid-map` and `gid-map` on all nodes and deploy again",
+                "sandbox {application} has different ID maps here than on the node to which {} was uploaded; \
+                 set the same `uid-map` and `gid-map` in its sandbox file on all nodes and deploy again",
                 release.manifest.version
             ));
         }
@@ -165,8 +166,8 @@ impl SandboxImageSettings {
         });
         match digest {
             None => Err(format!(
-                "sandbox {application} runs only images signed with one of its image-keys; pass such a key \
-                with --sign-key"
+                "sandbox {application} runs only images signed with a key listed under `image-keys` in its \
+                 sandbox file; pass such a key with --sign-key"
             )),
             Some(digest) if digest != layout.content_digest() => Err(
                 "the .sig file does not match the content of the image; sign the image again by \

@@ -142,7 +142,8 @@ fn load_scheduler_input(source: &str) -> Result<Value, String> {
     let source_exists = source == "-" || Path::new(source).exists();
     if !source_exists {
         return Err(format!(
-            "{source}: no such file; to query a leader, pass its IP or IP:PORT"
+            "{source}: no such file; check the path, or pass the leader's IP or IP:PORT to fetch the \
+             scheduler input from it"
         ));
     }
     standalone::read_input(source.as_ref()).map_err(|e| format!("{source}: {e}"))

@@ -145,8 +145,8 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         // fatal. The only consequence is that the daemon cannot detect later changes to those files.
         report::print(session.written_files).unwrap_or_else(|e| {
             print_stderr(&format!(
-                "warning: cannot print the report: {e}; the role was applied, but later changes to its \
-                 files will not be detected until you apply it again with `verwalter render ROLE`\n"
+                "warning: the role was applied, but its list of written files cannot be printed: {e}; run \
+                 `verwalter render ROLE` so that verwalter can detect later changes to those files\n"
             ))
         });
     }

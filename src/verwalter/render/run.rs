@@ -252,8 +252,8 @@ impl RoleRenderSession<'_> {
             }
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
                 self.log_line(&format!(
-                    "Log {name:?}: this name is not in any log-dirs in sandbox/, or the log is \
-                     unreadable; add its directory to log-dirs, or check the file's permissions"
+                    "Log {name:?}: cannot read this log; check that its directory is listed under `log-dirs` \
+                     in /etc/verwalter/sandbox/*.yaml and that verwalter may read the file"
                 ));
             }
             Err(e) => self.log_line(&format!("Log {name:?}: {e}")),

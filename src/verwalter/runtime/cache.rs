@@ -132,8 +132,8 @@ impl RuntimeMetadataCache {
         let stored = text.and_then(|text| replace(path, &text, 0o600));
         stored.map_err(|e| {
             format!(
-                "{}: {e}; the cached runtime metadata will be lost on restart, so check free space and \
-                 permissions in that directory",
+                "cannot save the cache of runtime/ to {}: {e}; check free space and permissions in that \
+                 directory",
                 path.display()
             )
         })

@@ -54,7 +54,8 @@ pub fn restrict_permissions(storage: &Path) -> Result<(), String> {
                 std::fs::set_permissions(entry.path(), std::fs::Permissions::from_mode(SCHEDULE_FILE_MODE));
             result.map_err(|e| {
                 format!(
-                    "{}: {e}; other users can read this schedule and any secrets in it, so run chmod 600 on it",
+                    "cannot restrict access to {}: {e}; run chmod 600 on it, because other users can read \
+                     any secrets in this schedule",
                     entry.path().display()
                 )
             })?;

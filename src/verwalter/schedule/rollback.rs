@@ -35,8 +35,8 @@ pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) 
             }
             (Err(error), _) | (_, Err(error)) => {
                 log::warn!(
-                    "{error}; the rollback continues, but the scheduler may deploy the newer version of \
-                     this role again, so watch it with `verwalter roles`"
+                    "role {role:?} may return to its newer version after this rollback, so watch it with \
+                     `verwalter roles` ({error})"
                 )
             }
             _ => {}

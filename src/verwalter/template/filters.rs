@@ -137,7 +137,8 @@ fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<S
     let available = length.checked_sub(if is_tera { 0 } else { end.chars().count() });
     let available = available.ok_or_else(|| {
         invalid_operation(format!(
-            "truncate: {end:?} is longer than {length}; increase the length or shorten the `end` string"
+            "truncate: the suffix {end:?} is longer than the requested length of {length}; increase the \
+             length or shorten the `end` argument"
         ))
     })?;
     let prefix: String = text.chars().take(available).collect();

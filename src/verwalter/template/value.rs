@@ -109,7 +109,7 @@ impl TemplateValue {
             TemplateValue::Text(text) => text.clone(),
             TemplateValue::List(..) | TemplateValue::Object(..) => {
                 return Err(format!(
-                    "cannot print {}; loop over it with ## for",
+                    "cannot print {} directly; print its items in a `## for` loop",
                     self.type_name()
                 ))
             }

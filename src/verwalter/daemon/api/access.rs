@@ -155,8 +155,8 @@ pub fn may_read_full_schedule(
     match request.headers.get(auth::SCHEDULE_HEADER) {
         Some(_) => Err(HttpResponse::error(
             409,
-            "the requested schedule has been replaced, or the nodes have different cluster keys (compare \
-             the keys if this repeats)",
+            "the requested schedule has probably been replaced by a newer one; if this repeats, check that \
+             all nodes have the same cluster key (/etc/orchestration.key)",
         )),
         None => Ok(false),
     }

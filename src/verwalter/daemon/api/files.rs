@@ -33,7 +33,8 @@ pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
         for path in files.iter().map(|file| format!("{name}/{file}")) {
             if all.len() >= MAX_FILES || bytes > MAX_TOTAL_BYTES {
                 return Err(format!(
-                    "cannot compare more than {MAX_FILES} files or 32 MiB; use `rsync --dry-run --checksum` instead"
+                    "cannot compare the configuration between nodes: runtime/, scheduler/ and templates/ \
+                     exceed {MAX_FILES} files or 32 MiB; use `rsync --dry-run --checksum` instead"
                 ));
             }
             let digest = read_limited(&config.join(&path)).map(|text| {

@@ -473,8 +473,8 @@ fn serve_external_log(
     response.map_err(|e| match e.kind() {
         ErrorKind::PermissionDenied => HttpResponse::error(
             403,
-            "this name is not in any log-dirs in sandbox/, or the file is unreadable; add its directory \
-             to log-dirs, or check the file's permissions",
+            "cannot read this log; check that its directory is listed under `log-dirs` in \
+             /etc/verwalter/sandbox/*.yaml and that verwalter may read the file",
         ),
         _ => not_found("no such log; it may not have been written yet"),
     })

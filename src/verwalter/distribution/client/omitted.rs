@@ -49,8 +49,8 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
     let keys = files(preflight, KEYS_DIR);
     if is_ambiguous && !keys.is_empty() {
         return Err(format!(
-            "keys/ is missing, but {} has {}; to revoke all deploy keys, create an empty keys/ directory \
-             (in git, add keys/.gitkeep); to keep them, pass --partial",
+            "keys/ is missing, but {} has {} in its keys/ directory; to keep these deploy keys, pass \
+             --partial; to revoke them all, create an empty keys/ directory (in git, add keys/.gitkeep)",
             preflight.node,
             keys.join(", ")
         ));

@@ -227,7 +227,8 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
     }
     if names.is_empty() {
         return Err(io::Error::other(
-            "expected subdirectories such as sandboxes, templates and scheduler",
+            "this is not a configuration directory; pass the directory that contains sandboxes/, templates/ \
+             and scheduler/",
         ));
     }
     names.sort();

@@ -199,7 +199,8 @@ pub(super) fn handle_manifest_upload(
     if layout.id != image.id {
         return Err((
             400,
-            "the uploaded list of files (image index) does not match the release manifest; deploy again"
+            "the uploaded file list belongs to a different image than the release; deploy again, and report \
+             a bug if this repeats"
                 .into(),
         ));
     }
@@ -309,7 +310,8 @@ pub(super) fn handle_block_upload(
         ))),
         Ok(false) => Err((
             422,
-            "an uploaded block does not match its checksum; deploy again".into(),
+            "an uploaded block does not match its checksum, so it was probably corrupted in transit; deploy \
+             again".into(),
         )),
         Err(reason) => Err((507, format!("{}: {reason}", process.settings.hostname))),
     }

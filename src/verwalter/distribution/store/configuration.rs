@@ -165,8 +165,8 @@ fn install(
     let image = release.image();
     let found = store.path(&image.name).zip(rules.directories().get(name));
     let ((from, target), layout) = found.zip(store.indexes.get(image)).ok_or(
-        "cannot install the configuration because this node does not have its file list; deploy the \
-             configuration again if this error persists",
+        "cannot install the configuration because part of it is missing on this node; if this persists, send \
+         it again with `verwalter deploy --configuration DIR`",
     )?;
     let sandboxes = SandboxImageSettings::names()
         .into_iter()

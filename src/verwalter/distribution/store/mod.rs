@@ -127,7 +127,8 @@ impl ImageStore {
         application: &str,
     ) -> Result<SandboxImageSettings, String> {
         match (rules.accepts(application), application) {
-            (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
+            (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section; add one to \
+                /etc/verwalter/accept.yaml on that node".into()),
             (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
             (true, CONFIGURATION) => Ok(SandboxImageSettings::with_directory(
                 self.config_staging_dir.clone(),
@@ -421,7 +422,9 @@ impl ImageStore {
         let image = self
             .images
             .get(name)
-            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
+            .ok_or_else(|| format!("cannot continue the upload of image {name}: this node no longer has its \
+                release, which was probably cleaned up as an old version; deploy again to send the release \
+                again"))?;
         match (&image.state, &image.failure) {
             (ImageDownloadPhase::Complete, _) => Ok(Some(Vec::new())),
             (ImageDownloadPhase::Assembling(assembly), _) => Ok(assembly
@@ -440,7 +443,9 @@ impl ImageStore {
         let image = self
             .images
             .get_mut(name)
-            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
+            .ok_or_else(|| format!("cannot continue the upload of image {name}: this node no longer has its \
+                release, which was probably cleaned up as an old version; deploy again to send the release \
+                again"))?;
         let assembly = match (&mut image.state, &image.failure) {
             (ImageDownloadPhase::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
             (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),

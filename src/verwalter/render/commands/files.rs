@@ -109,8 +109,8 @@ pub fn write_sections(
         let path = dest.substitute(name);
         let path = path.ok_or_else(|| {
             format!(
-                "section name {name:?} cannot be used as a file name; it must not be empty and must match \
-             the part of `dest` in parentheses, where * matches neither a slash nor a leading dot"
+                "section name {name:?} cannot be used as a file name; change it in the template to match the \
+                 part of `dest` in parentheses (no empty name, and no slash or leading dot for *)"
             )
         })?;
         if path.is_dir() {

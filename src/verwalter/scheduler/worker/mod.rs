@@ -233,7 +233,7 @@ fn read_files(
     }
     let root = ConfinedRootDir::open(&scheduler).map_err(|e| {
         format!(
-            "{}: {e} (the scheduler must be main.lua in this directory)",
+            "{}: {e}; this directory must exist and contain the scheduler code (main.lua)",
             scheduler.display()
         )
     });

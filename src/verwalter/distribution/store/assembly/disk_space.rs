@@ -56,7 +56,7 @@ pub fn check_free_space(
     } else {
         Err(format!(
             "not enough disk space for {name}: it needs {}, but only {} is free above the reserve of {}; \
-             free some space or lower `free` in accept.yaml",
+             free some space, or lower the reserve (`free` in /etc/verwalter/accept.yaml)",
             size(needed),
             size(usable),
             size(reserved)

@@ -64,7 +64,7 @@ impl LoadedWasmModule {
         let instance = instance.and_then(|instance| instance.start(&mut store));
         let instance = instance.map_err(|e| describe_wasm_error(&e, &mut store, limits))?;
         let memory = instance.get_memory(&store, "memory");
-        let memory = memory.ok_or("the module must export its memory as `memory`")?;
+        let memory = memory.ok_or("the WebAssembly module must export its memory as `memory`")?;
         Ok(LoadedWasmModule {
             store,
             instance,
