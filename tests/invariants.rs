@@ -71,7 +71,7 @@ const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
 
 #[test]
 fn terminal_output_goes_through_sanitizer() {
-    let hint = "print by way of cli::output, or tell!";
+    let hint = "print by way of cli::output, or report!";
     assert_only_exempt_files_match(DIRECT_OUTPUT_ALLOWLIST, hint, |line| {
         let line = line
             .replace("stdout().as_fd()", "")

@@ -193,7 +193,8 @@ impl CantalAgentOptions {
         if cluster.is_none() && (key_file.is_some() || !join.is_empty() || !networks.is_empty()) {
             return Err(
                 "--join, --network and --cluster-key need a --cluster-name; add --cluster-name NAME, with \
-                 the same name on all nodes".into(),
+                 the same name on all nodes"
+                    .into(),
             );
         }
         check_networks(&networks, host, &join)?;

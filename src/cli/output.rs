@@ -63,7 +63,7 @@ pub fn replace_line(text: &str) {
 
 /// Like `eprintln!`, but sanitizes the text with `print_stderr` and does not panic if stderr is closed.
 #[macro_export]
-macro_rules! tell {
+macro_rules! report {
     ($($arguments:tt)*) => { $crate::cli::output::print_stderr(&(format!($($arguments)*) + "\n")) };
 }
 

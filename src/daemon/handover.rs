@@ -25,8 +25,10 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
     let read = handover::claim(number).and_then(|fd| handover::read_memfd(fd, MAX_STATE_BYTES));
     let state = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
     state.map(Some).map_err(|e| {
-        format!("cannot read the state saved before the reload: {e}; continuing without it, as if the \
-            daemon had just started. Report a bug if this happens again")
+        format!(
+            "cannot read the state saved before the reload: {e}; continuing without it, as if the \
+            daemon had just started. Report a bug if this happens again"
+        )
     })
 }
 

@@ -391,8 +391,10 @@ fn check_type_condition(type_name: &str, name: &str, at: Pos) -> Result<(), Grap
         Ok(())
     } else {
         Err(GraphqlError(
-            format!("a fragment for type \"{name}\" cannot be used in \"{type_name}\"; declare it with `on \
-                {type_name}`, or move it to a field of type \"{name}\""),
+            format!(
+                "a fragment for type \"{name}\" cannot be used in \"{type_name}\"; declare it with `on \
+                {type_name}`, or move it to a field of type \"{name}\""
+            ),
             Some(at),
         ))
     }

@@ -235,8 +235,12 @@ fn parse_kind(word: &str, parameter: Option<&str>) -> Result<MetricFieldKind, &'
         ("level", Some("signed")) => MetricFieldKind::Signed,
         ("level", Some("unsigned")) => MetricFieldKind::Unsigned,
         ("level", Some("float")) => MetricFieldKind::Float,
-        ("level", _) => return Err("the type of a `level` (gauge) metric must be signed, unsigned or float; \
-            fix the program that writes this file"),
+        ("level", _) => {
+            return Err(
+                "the type of a `level` (gauge) metric must be signed, unsigned or float; \
+            fix the program that writes this file",
+            )
+        }
         ("state", _) => MetricFieldKind::State,
         ("pad", _) => MetricFieldKind::Pad,
         _ => MetricFieldKind::Unknown,

@@ -46,7 +46,7 @@ mod yaml;
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::startup::init_process() {
-        crate::tell!("vagga: cannot open /dev/null: {e}");
+        crate::report!("vagga: cannot open /dev/null: {e}");
         return failure::exit::LAUNCHER.into();
     }
     cli::dispatch::main().into()

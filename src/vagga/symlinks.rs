@@ -92,9 +92,12 @@ fn invalid_name_reason(name: &str) -> Option<&'static str> {
 }
 
 fn vagga_executable() -> Result<PathBuf, VaggaError> {
-    std::env::current_exe()
-        .map_err(|e| VaggaError::new(format!("cannot locate the vagga executable through /proc: {e}; check \
-            that /proc is mounted")))
+    std::env::current_exe().map_err(|e| {
+        VaggaError::new(format!(
+            "cannot locate the vagga executable through /proc: {e}; check \
+            that /proc is mounted"
+        ))
+    })
 }
 
 /// Opens the directory `relative` under `base`, creating it if necessary.

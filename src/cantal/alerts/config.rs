@@ -150,10 +150,10 @@ pub fn load(dir: &Path) -> Result<AlertsConfig, String> {
 pub fn decode(name: &str, file: YamlDocument) -> Result<AlertsConfig, String> {
     let config: AlertsConfig = file.decode(&AlertsConfig::KIND).map_err(|e| e.first_line())?;
     for entry in &config.ignore {
-        let rule = entry
-            .get("rule")
-            .ok_or(format!("{name}: each entry of `ignore` needs `rule`, the name of the alert rule to \
-                ignore, such as `rule: disk-full`"))?;
+        let rule = entry.get("rule").ok_or(format!(
+            "{name}: each entry of `ignore` needs `rule`, the name of the alert rule to \
+                ignore, such as `rule: disk-full`"
+        ))?;
         let known = || {
             config
                 .rules

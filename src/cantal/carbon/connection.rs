@@ -270,10 +270,11 @@ impl CarbonConnection {
                  if this repeats"
                     .into(),
             ),
-            Ok(_) => {
-                Err("the server sent a response, which a carbon (Graphite) server never does; check `host` \
-                    and `port` in the carbon configuration".into())
-            }
+            Ok(_) => Err(
+                "the server sent a response, which a carbon (Graphite) server never does; check `host` \
+                    and `port` in the carbon configuration"
+                    .into(),
+            ),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(e) => Err(e.to_string()),
         }

@@ -42,8 +42,11 @@ impl GossipStateMachine {
             return Ok(());
         }
         if !self.pending_addresses.add(address, false, now.monotonic) {
-            return Err("cannot add another node while so many previously added addresses have not \
-                responded; check that cantal agents are running at those addresses, then try again".into());
+            return Err(
+                "cannot add another node while so many previously added addresses have not \
+                responded; check that cantal agents are running at those addresses, then try again"
+                    .into(),
+            );
         }
         self.ping_pending_addresses(now);
         Ok(())

@@ -102,8 +102,10 @@ impl ParsedMetricQuery {
             condition: parse_condition(series.get("condition").ok_or("\"condition\" is missing")?, budget)?,
             extract: parse_sample_selection(json.get("extract").ok_or("\"extract\" is missing")?)?,
             functions: functions
-                .ok_or("\"functions\" is missing or is not a list; to apply no functions, write \
-                    \"functions\": []")?
+                .ok_or(
+                    "\"functions\" is missing or is not a list; to apply no functions, write \
+                    \"functions\": []",
+                )?
                 .iter()
                 .map(parse_function)
                 .collect::<Result<_, _>>()?,

@@ -132,8 +132,12 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
 
 fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let code = digits(count, chars)?;
-    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character; correct the \
-        escape sequence"))
+    char::from_u32(code).ok_or_else(|| {
+        format!(
+            "U+{code:04X} is not a valid Unicode character; correct the \
+        escape sequence"
+        )
+    })
 }
 
 /// Decodes the four hex digits of a `\u` escape. A UTF-16 surrogate pair, as used in JSON, yields one
@@ -141,8 +145,12 @@ fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -
 fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let high = digits(4, chars)?;
     if !(0xd800..0xdc00).contains(&high) {
-        return char::from_u32(high).ok_or_else(|| format!("U+{high:04X} is not a valid Unicode character; \
-            correct the escape sequence"));
+        return char::from_u32(high).ok_or_else(|| {
+            format!(
+                "U+{high:04X} is not a valid Unicode character; \
+            correct the escape sequence"
+            )
+        });
     }
     if chars.next() != Some('\\') || chars.next() != Some('u') {
         return Err(format!(
@@ -158,8 +166,12 @@ fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char,
         ));
     }
     let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
-    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character; correct the \
-        escape sequence"))
+    char::from_u32(code).ok_or_else(|| {
+        format!(
+            "U+{code:04X} is not a valid Unicode character; correct the \
+        escape sequence"
+        )
+    })
 }
 
 #[cfg(test)]

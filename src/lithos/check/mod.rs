@@ -303,7 +303,10 @@ fn check_sandbox(
     }
     for key in &sandbox.image_keys {
         if let Err(e) = trust::read_public_key(key) {
-            report.error(format!("sandbox {name}: cannot use the public key {} listed in image-keys: {e}", key.display()));
+            report.error(format!(
+                "sandbox {name}: cannot use the public key {} listed in image-keys: {e}",
+                key.display()
+            ));
         }
     }
     let processes: ProcessesFileConfig = match config::read(processes) {

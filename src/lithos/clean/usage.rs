@@ -296,10 +296,10 @@ fn add_list(image_dir: &mut ImageDirKeepList, list: &Path) {
     let text = match std::fs::read_to_string(list) {
         Ok(text) => text,
         Err(e) => {
-            return image_dir
-                .errors
-                .push(format!("cannot read used-images-list {list:?} (the list of images to keep): {e}; \
-                    check that path in the sandbox file"))
+            return image_dir.errors.push(format!(
+                "cannot read used-images-list {list:?} (the list of images to keep): {e}; \
+                    check that path in the sandbox file"
+            ))
         }
     };
     for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {

@@ -196,12 +196,14 @@ impl OneOffCommand {
             }
             OneOffCommandResult::Unknown if was_oom_killed => Err(
                 "the command ran out of memory; raise memory-limit in its container configuration (files in \
-                 !Tmpfs volumes and /dev/shm count against memory-limit)".into(),
+                 !Tmpfs volumes and /dev/shm count against memory-limit)"
+                    .into(),
             ),
-            OneOffCommandResult::Unknown => {
-                Err("the command has no exit code: its container was killed, or could not be started; \
-                     see the sandbox's log-file (by default /var/log/lithos/SANDBOX.log)".into())
-            }
+            OneOffCommandResult::Unknown => Err(
+                "the command has no exit code: its container was killed, or could not be started; \
+                     see the sandbox's log-file (by default /var/log/lithos/SANDBOX.log)"
+                    .into(),
+            ),
         }
     }
 

@@ -44,8 +44,10 @@ pub fn mount(file: &File) -> Result<OwnedFd, String> {
     let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV;
     mount::detached_disk(kind, device.path(), flags).map_err(|e| match e.raw_os_error() {
         Some(libc::ENODEV) => {
-            format!("this kernel does not support {kind} images; run `modprobe {kind}`, or use a directory \
-                as the image")
+            format!(
+                "this kernel does not support {kind} images; run `modprobe {kind}`, or use a directory \
+                as the image"
+            )
         }
         Some(libc::EINVAL) => format!("the {kind} file system is corrupt, or needs a newer kernel: {e}"),
         _ => fail(e),

@@ -31,8 +31,10 @@ pub fn read_signature(dir: &ConfinedRootDir, name: &str) -> Result<ImageSignatur
         .and_then(|found| found.take(MAX_SIGNATURE_FILE_BYTES).read_to_end(&mut bytes));
     read.map_err(|e| match e.kind() {
         io::ErrorKind::NotFound => {
-            format!("is not signed: {file} not found next to the image; copy that file with the image, or \
-                create it with `lithos crypt sign -i PRIVATE_KEY IMAGE`")
+            format!(
+                "is not signed: {file} not found next to the image; copy that file with the image, or \
+                create it with `lithos crypt sign -i PRIVATE_KEY IMAGE`"
+            )
         }
         _ => format!("{file}: {e}"),
     })?;

@@ -62,12 +62,12 @@ impl InstanceTemplateVariables<'_> {
             _ if !self.declared.contains_key(name) => Err(format!(
                 "variable @{{{name}}} is not declared in `variables` of the container file"
             )),
-            _ => self
-                .values
-                .get(name)
-                .cloned()
-                .ok_or_else(|| format!("variable @{{{name}}} has no value in the processes file; set it \
-                    there under `variables` of this process")),
+            _ => self.values.get(name).cloned().ok_or_else(|| {
+                format!(
+                    "variable @{{{name}}} has no value in the processes file; set it \
+                    there under `variables` of this process"
+                )
+            }),
         }
     }
 }

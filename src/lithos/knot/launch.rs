@@ -564,9 +564,12 @@ impl ContainerLauncher {
     ) -> Result<Option<PendingIpAnnouncement>, String> {
         let ids = &self.spec.ids;
         if ids.is_mapped() {
-            write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapWriteMethod::Direct)
-                .map_err(|e| format!("cannot set up the user namespace: {e}; check that `uid-map` and \
-                    `gid-map` in the sandbox or container file have no overlapping ranges"))?;
+            write_maps(pid, &ids.uid_map, &ids.gid_map, &IdMapWriteMethod::Direct).map_err(|e| {
+                format!(
+                    "cannot set up the user namespace: {e}; check that `uid-map` and \
+                    `gid-map` in the sandbox or container file have no overlapping ranges"
+                )
+            })?;
         }
         if let Some(cgroup) = cgroup {
             cgroup.add_process(pid).map_err(|e| {

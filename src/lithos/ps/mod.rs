@@ -44,7 +44,10 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
         return if terminal {
             monitor::run(scan_processes)
         } else {
-            Err("--monitor needs a terminal, but stdout is redirected; for scripts, use --json instead".to_string())
+            Err(
+                "--monitor needs a terminal, but stdout is redirected; for scripts, use --json instead"
+                    .to_string(),
+            )
         };
     }
     let snapshot = scan_processes()?;

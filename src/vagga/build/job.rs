@@ -104,7 +104,7 @@ impl ContainerBuildJob<'_> {
             Ok(()) => 0,
             Err(_) if sandbox::is_interrupted() => EXIT_BUILD_FAILED,
             Err(e) => {
-                crate::tell!("{}", e.report());
+                crate::report!("{}", e.report());
                 EXIT_BUILD_FAILED
             }
         }
@@ -186,7 +186,7 @@ impl ContainerBuildJob<'_> {
         if !self.project.settings.index_all_images {
             return Ok(());
         }
-        crate::tell!("Indexing container...");
+        crate::report!("Indexing container...");
         let root = self.dir.join("root");
         let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         image::write_index(&root, self.dir).with_path("index", root.path())?;

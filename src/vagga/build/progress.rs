@@ -101,7 +101,7 @@ impl BuildProgressReporter {
             log.step_offset = log.file.stream_position().unwrap_or_default();
         }
         match (self.verbose, self.terminal) {
-            (true, _) => crate::tell!("{}", self.prefix()),
+            (true, _) => crate::report!("{}", self.prefix()),
             (false, true) => self.draw(""),
             (false, false) => {}
         }
@@ -110,7 +110,7 @@ impl BuildProgressReporter {
     /// Prints the title and duration of the finished step.
     pub fn finish_step(&mut self) {
         self.clear();
-        crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
+        crate::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
     }
 
     /// Reports that the current step failed, and prints its output unless that was already shown.
@@ -120,7 +120,7 @@ impl BuildProgressReporter {
         if self.verbose || self.step == 0 {
             return;
         }
-        crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
+        crate::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
         let Some(log) = &self.log else { return };
         let opened = File::open(&log.path).and_then(|mut file| {
             file.seek(SeekFrom::Start(log.step_offset))?;
@@ -194,7 +194,7 @@ impl BuildProgressReporter {
             let last = self.recent_output.last_line();
             let colon = if last.is_empty() { "" } else { ": " };
             let time = duration(self.step_start.elapsed());
-            crate::tell!("{}  still running after {time}{colon}{last}", self.prefix());
+            crate::report!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
         // The command may be waiting at a prompt. Also show the preceding lines, which may list the choices.
@@ -228,7 +228,7 @@ impl BuildProgressReporter {
     /// Prints a message immediately.
     pub fn note(&mut self, text: &str) {
         self.clear();
-        crate::tell!("{text}");
+        crate::report!("{text}");
     }
 
     /// Queues a `warning: …` line, which is printed after the last step. Duplicates are ignored.
@@ -246,7 +246,7 @@ impl BuildProgressReporter {
 
     fn print_warnings(&mut self) {
         let warnings = std::mem::take(&mut self.warnings);
-        warnings.iter().for_each(|text| crate::tell!("{text}"));
+        warnings.iter().for_each(|text| crate::report!("{text}"));
     }
 
     /// Removes the live status line.

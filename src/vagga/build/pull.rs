@@ -78,8 +78,11 @@ impl PrebuiltImageVerifyMethod {
             return if is_valid {
                 Ok(PrebuiltImageVerifyMethod::Digest(digest))
             } else {
-                Err("`image-cache-sha256` in vagga.yaml must be 64 hex digits, as printed by \
-                     `sha256sum`".into())
+                Err(
+                    "`image-cache-sha256` in vagga.yaml must be 64 hex digits, as printed by \
+                     `sha256sum`"
+                        .into(),
+                )
             };
         }
         match settings.image_cache_unsigned {
@@ -106,7 +109,7 @@ impl ContainerBuildJob<'_> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("cannot use the prebuilt image: {e}; building the container locally");
+                crate::report!("cannot use the prebuilt image: {e}; building the container locally");
                 // Remove the partial image, so that it is not mistaken for an unfinished build.
                 if let Err(e) = crate::sys::fs::remove_tree(self.dir) {
                     log::warn!(

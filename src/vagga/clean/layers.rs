@@ -98,7 +98,7 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
         storage,
         selected.iter().map(|key| candidate(&dir.join(key))).collect(),
     )?;
-    crate::tell!(
+    crate::report!(
         "Removed {} cached layers ({}) that were unused for a week.",
         selected.len(),
         size(bytes)

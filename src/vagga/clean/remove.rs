@@ -78,7 +78,7 @@ impl StorageCleaner {
             return;
         }
         for path in paths {
-            crate::tell!("Removed {path:?}");
+            crate::report!("Removed {path:?}");
         }
     }
 
@@ -93,7 +93,7 @@ impl StorageCleaner {
         }
         if let (false, false, Some(first)) = (self.dry_run, self.quiet, files.first()) {
             let dir = first.parent().unwrap_or(first);
-            crate::tell!("Removed {} files from {dir:?}", files.len());
+            crate::report!("Removed {} files from {dir:?}", files.len());
         }
         Ok(())
     }

@@ -41,13 +41,14 @@ pub fn current_versions(
         .containers
         .iter()
         .map(|(name, container)| {
-            let version = short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
-                log::warn!(
+            let version =
+                short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
+                    log::warn!(
                     "keeping all images of container {name:?} because vagga cannot determine which image is \
                      current: {reason}"
                 );
-                CurrentContainerVersion::Unknown
-            });
+                    CurrentContainerVersion::Unknown
+                });
             (name.clone(), version)
         })
         .collect()

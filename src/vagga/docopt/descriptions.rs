@@ -179,7 +179,9 @@ fn parse_default(line: &str) -> Result<Option<&str>, String> {
     let value = line.get(at + DEFAULT_PREFIX.len()..).unwrap_or_default();
     match value.split_once(']') {
         Some((value, _)) => Ok(Some(value.trim())),
-        None => Err(format!("the closing `]` of `[default: VALUE]` is missing in {line:?}")),
+        None => Err(format!(
+            "the closing `]` of `[default: VALUE]` is missing in {line:?}"
+        )),
     }
 }
 
@@ -209,8 +211,10 @@ fn set_default(
         ));
     }
     if default.replace(value.to_string()).is_some() {
-        return Err(format!("the option has more than one `[default: VALUE]`; remove the extra one from \
-            {line:?}"));
+        return Err(format!(
+            "the option has more than one `[default: VALUE]`; remove the extra one from \
+            {line:?}"
+        ));
     }
     Ok(())
 }

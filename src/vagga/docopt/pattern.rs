@@ -134,8 +134,11 @@ impl<'a> DocoptUsageLineParser<'a> {
                     return Ok(DocoptUsagePattern::Sequence(list));
                 }
                 Some(DocoptUsageToken::Dots) => {
-                    return Err("in the usage line, `...` must follow an argument, an option or a group, as \
-                        in <file>...".to_string())
+                    return Err(
+                        "in the usage line, `...` must follow an argument, an option or a group, as \
+                        in <file>..."
+                            .to_string(),
+                    )
                 }
                 Some(DocoptUsageToken::OpenBracket) => {
                     self.position += 1;

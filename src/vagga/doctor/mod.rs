@@ -98,7 +98,8 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
         Some(errno) => Ok(errno == 0),
         None => Err(setup_error(
             "this host does not permit mounting file systems in a user namespace; run `vagga _doctor` to \
-             find the cause".into(),
+             find the cause"
+                .into(),
         )),
     }
 }

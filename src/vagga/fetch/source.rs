@@ -312,7 +312,7 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
 /// Locks `TARGET.lock`, waiting for any concurrent download of the same file.
 fn lock_for(target: &Path) -> Result<FileLock, FileFetchError> {
     let path = with_suffix(target, ".lock");
-    let on_wait = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
+    let on_wait = || crate::report!("Another process is downloading {}. Waiting...", target.display());
     lock_waiting(&path, on_wait)
         .map_err(|e| FileFetchError::Other(format!("cannot lock {}: {e}", path.display())))
 }

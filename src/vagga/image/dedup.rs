@@ -176,11 +176,11 @@ fn report_result(result: io::Result<ImageHardLinker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
             let size = units::size(linker.bytes);
-            crate::tell!("Found and linked {} ({size}) identical files{from}", linker.files);
+            crate::report!("Found and linked {} ({size}) identical files{from}", linker.files);
             0
         }
         Err(e) => {
-            crate::tell!(
+            crate::report!(
                 "cannot hard-link identical files: {e}; the images still work, but use more disk space"
             );
             1
@@ -209,7 +209,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
     if usable {
         return Ok(());
     }
-    crate::tell!("Indexing container {dir:?}...");
+    crate::report!("Indexing container {dir:?}...");
     let status = ImageFileIdMaps::for_image(dir)?.run(|| {
         let root = ConfinedRootDir::open(dir).and_then(|dir| dir.subroot("root"));
         match root.and_then(|root| write_index(&root, dir)) {
@@ -217,7 +217,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
             // The image was deleted concurrently.
             Err(e) if e.kind() == io::ErrorKind::NotFound && !dir.exists() => 0,
             Err(e) => {
-                crate::tell!("cannot index {dir:?}: {e}");
+                crate::report!("cannot index {dir:?}: {e}");
                 1
             }
         }

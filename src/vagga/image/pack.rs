@@ -65,7 +65,7 @@ pub fn pack(
         .with_hint(format!("rebuild it with `vagga _build --force {}`", image.name)));
     }
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
-        crate::tell!(
+        crate::report!(
             "warning: the archive does not include the environment variables that container {:?} inherits \
              from its OCI image",
             image.name
@@ -77,7 +77,7 @@ pub fn pack(
         match written {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("cannot pack {:?}: {e}", image.root());
+                crate::report!("cannot pack {:?}: {e}", image.root());
                 1
             }
         }

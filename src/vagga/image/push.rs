@@ -45,7 +45,7 @@ pub fn require_script(setting: Option<&str>) -> Result<&str, VaggaError> {
 pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), VaggaError> {
     let path = image.dir.join(ARCHIVE_FILE);
     let manifest_path = with_suffix(&path, ".manifest");
-    let on_wait = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
+    let on_wait = || crate::report!("Another process is pushing {:?}. Waiting...", image.name);
     let lock = lock_waiting(&path, on_wait).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
     // The cleanup guard is dropped before the lock is released, so it cannot delete the archive of another
     // process.
@@ -58,7 +58,7 @@ pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), Vagg
     lock.file()
         .set_len(0)
         .map_err(|e| fail(format!("cannot write {path:?}: {e}")))?;
-    crate::tell!(
+    crate::report!(
         "Packing and compressing the image of {}, this may take a while...",
         image.name
     );

@@ -191,7 +191,7 @@ fn report(
     let mut text = format!("Checking container: {:?}\n", image.dir).into_bytes();
     let code = match compared {
         Err(reason) => {
-            crate::tell!("cannot read {:?}: {reason}", image.root());
+            crate::report!("cannot read {:?}: {reason}", image.root());
             return exit::SETUP;
         }
         Ok(difference) if difference == ImageIndexDiff::default() => {
@@ -210,7 +210,7 @@ fn report(
     };
     match out.write_all(&text) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
-            crate::tell!("cannot write to stdout: {e}");
+            crate::report!("cannot write to stdout: {e}");
             exit::SETUP
         }
         _ => code,

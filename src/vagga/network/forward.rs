@@ -64,7 +64,7 @@ impl PublishedPorts {
             ForkParentOrChild::Child => {
                 let result = enter_bridge(bridge, &self).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
-                    crate::tell!(
+                    crate::report!(
                         "vagga: port forwarding to the services has stopped: {e}; restart the \
                          service group to make its published ports reachable again"
                     );

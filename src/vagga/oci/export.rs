@@ -86,7 +86,7 @@ impl OciExportParams<'_> {
         let status = view.run(|| match self.write_layout(dir) {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("cannot export {:?}: {e}", self.image.name);
+                crate::report!("cannot export {:?}: {e}", self.image.name);
                 1
             }
         })?;

@@ -149,7 +149,7 @@ fn interruption(signal: i32) -> VaggaError {
     let code = u8::try_from(signal).unwrap_or_default();
     if tty::is_terminal(io::stderr().as_fd()) {
         // Finish the current terminal line, which holds the build's progress message or the echoed `^C`.
-        crate::tell!("");
+        crate::report!("");
     }
     let message = match signal {
         libc::SIGINT => "interrupted".to_string(),
@@ -181,7 +181,7 @@ fn child_main(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
         .and_then(|()| process::set_parent_death_signal(libc::SIGKILL))
         .and_then(|()| redirect_stdio());
     if let Err(e) = result {
-        crate::tell!(
+        crate::report!(
             "cannot set up vagga's worker process in its user namespace: {e}; run `vagga _doctor` \
              to check this host"
         );

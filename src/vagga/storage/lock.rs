@@ -30,7 +30,7 @@ impl ProjectStorage {
         }
         let start = Instant::now();
         let guard = lock_waiting(&path, || {
-            crate::tell!(
+            crate::report!(
                 "Another process is building this container ({}). Waiting...",
                 dir.display()
             );
@@ -38,7 +38,7 @@ impl ProjectStorage {
         .map_err(lock_error)?;
         let waited = start.elapsed();
         if waited >= LONG_WAIT {
-            crate::tell!("Waited {} for the build lock.", units::seconds(waited.as_secs()));
+            crate::report!("Waited {} for the build lock.", units::seconds(waited.as_secs()));
         }
         Ok(guard)
     }

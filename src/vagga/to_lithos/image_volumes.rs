@@ -60,15 +60,19 @@ pub fn add_volumes(
         // If the image has files at the path of an anonymous volume, they are typically dependencies such as
         // `node_modules`. Each deployment must update them, so no volume may hide them.
         if is_anonymous && has_files == Some(true) {
-            warn("not exported, because it would hide the image's files there, so the directory will be \
+            warn(
+                "not exported, because it would hide the image's files there, so the directory will be \
                 read-only; if the program writes there, mount a named !Persistent volume at that path in \
-                vagga.yaml");
+                vagga.yaml",
+            );
             resolved.volumes.remove(&path);
             continue;
         }
         if has_files != Some(false) {
-            warn("starts empty; lithos does not copy the image's files into it, so copy them yourself if the \
-                program needs them");
+            warn(
+                "starts empty; lithos does not copy the image's files into it, so copy them yourself if the \
+                program needs them",
+            );
         }
         set_owner(&mut volume, &root, &path, resolved, ids);
         resolved

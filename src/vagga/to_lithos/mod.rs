@@ -379,7 +379,7 @@ impl LithosExportWriter<'_> {
             {
                 Ok(()) => 0,
                 Err(e) => {
-                    crate::tell!("{}: {e}", target.display());
+                    crate::report!("{}: {e}", target.display());
                     1
                 }
             }

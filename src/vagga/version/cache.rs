@@ -222,7 +222,7 @@ impl VersionHashCache {
         if !self.silent.get() && since.elapsed() > PROGRESS_MESSAGE_DELAY {
             self.silent.set(true);
             if tty::is_terminal(io::stderr().as_fd()) {
-                crate::tell!("Hashing the files that the containers depend on...");
+                crate::report!("Hashing the files that the containers depend on...");
             }
         }
     }

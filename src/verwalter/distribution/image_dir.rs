@@ -28,7 +28,11 @@ pub fn check_privileged_files(dir: &Path, image: &str, layout: &ImageBlockLayout
     if layout.is_single_file() || !is_accessible_to_others(dir) {
         return Ok(());
     }
-    match layout.entries.iter().find_map(|entry| Some((privilege_kind(entry)?, &entry.path))) {
+    match layout
+        .entries
+        .iter()
+        .find_map(|entry| Some((privilege_kind(entry)?, &entry.path)))
+    {
         // The deployment client's progress output truncates this error message at the first colon, so the
         // suggested fix must come first.
         Some((kind, path)) => Err(format!(

@@ -131,8 +131,11 @@ impl YamlToJsonBuilder {
             ));
         }
         if self.expects_key() {
-            return Err("a list or mapping cannot be a key; if the key is meant as a string, put it in \
-                quotes".into());
+            return Err(
+                "a list or mapping cannot be a key; if the key is meant as a string, put it in \
+                quotes"
+                    .into(),
+            );
         }
         self.open.push(UnfinishedYamlCollection {
             anchor,
@@ -208,8 +211,11 @@ fn key_text(value: Value) -> Result<String, String> {
         Value::String(text) => Ok(text),
         Value::Bool(_) | Value::Number(_) => Ok(canonical::to_json(&value)),
         Value::Null => Err("null cannot be a key; put it in quotes".into()),
-        Value::Array(_) | Value::Object(_) => Err("a list or mapping cannot be a key; if the key is meant as \
-            a string, put it in quotes".into()),
+        Value::Array(_) | Value::Object(_) => {
+            Err("a list or mapping cannot be a key; if the key is meant as \
+            a string, put it in quotes"
+                .into())
+        }
     }
 }
 

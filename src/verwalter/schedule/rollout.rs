@@ -23,6 +23,7 @@ type MapByNodeName<T> = BTreeMap<String, T>;
 /// `failed`, `why` and `waits`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
+#[serde(expecting = "an object")]
 pub struct RoleRolloutProgress {
     /// The last version that reached all nodes, which is the target of a rollback.
     pub from: String,

@@ -115,11 +115,18 @@ impl StandaloneScheduler {
     pub fn run(&mut self, state: &str) -> Result<SchedulerRunReport, String> {
         self.process
             .send(SchedulerWorkerMessageKind::Run, state)
-            .map_err(|e| format!("cannot send the input to the scheduler process: {e}; the process probably \
-                crashed, so check the kernel log for an out-of-memory kill"))?;
-        serde_json::from_str(&self.wait_for_message(SchedulerWorkerMessageKind::Result)?)
-            .map_err(|e| format!("the scheduler process sent an invalid result: {e}; this is a bug in \
-                verwalter, please report it"))
+            .map_err(|e| {
+                format!(
+                    "cannot send the input to the scheduler process: {e}; the process probably \
+                crashed, so check the kernel log for an out-of-memory kill"
+                )
+            })?;
+        serde_json::from_str(&self.wait_for_message(SchedulerWorkerMessageKind::Result)?).map_err(|e| {
+            format!(
+                "the scheduler process sent an invalid result: {e}; this is a bug in \
+                verwalter, please report it"
+            )
+        })
     }
 
     /// Waits for the next message of the given `kind` and returns its payload.
@@ -142,9 +149,12 @@ impl StandaloneScheduler {
                         limit.as_secs()
                     ));
                 }
-                None => (self.poller.wait(&mut EpollEventBuffer::new(), Some(deadline)))
-                    .map_err(|e| format!("cannot wait for the scheduler process: {e}; this is an internal \
-                        error, please report it"))?,
+                None => (self.poller.wait(&mut EpollEventBuffer::new(), Some(deadline))).map_err(|e| {
+                    format!(
+                        "cannot wait for the scheduler process: {e}; this is an internal \
+                        error, please report it"
+                    )
+                })?,
             }
         }
     }

@@ -80,12 +80,14 @@ impl ContainerTimeZone {
             .name_in_image
             .as_deref()
             .or_else(|| posix_tz_rule(&self.content));
-        value.map(|value| TimeZoneMechanism::Variable(value.into())).ok_or_else(|| {
-            format!(
+        value
+            .map(|value| TimeZoneMechanism::Variable(value.into()))
+            .ok_or_else(|| {
+                format!(
                 "timezone: cannot set the time zone because the image has no {LOCALTIME_PATH}; add an empty \
                  file {LOCALTIME_PATH} to the image, and lithos will mount the zone file over it"
             )
-        })
+            })
     }
 }
 

@@ -257,7 +257,9 @@ fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<Hos
             beneath: s.sandbox.image_dir.clone(),
             path: s.image.into(),
         }),
-        None => Err("is neither / nor the mount point of a volume; use / or a path listed in `volumes`".into()),
+        None => {
+            Err("is neither / nor the mount point of a volume; use / or a path listed in `volumes`".into())
+        }
     }
 }
 

@@ -85,7 +85,8 @@ impl ApkRepositoryListParser {
             Some("ndx") => {
                 return Err(
                     "repository lines that start with `ndx` (a direct URL of a package index) are not \
-                     supported; to use one, run `apk` in a `!Sh` step".into(),
+                     supported; to use one, run `apk` in a `!Sh` step"
+                        .into(),
                 )
             }
             _ => {}

@@ -110,8 +110,10 @@ fn load_suite_release(
             let date = cached
                 .date
                 .map_or("unknown date".to_string(), release::format_date);
-            log::warn!("{reason}; continuing with the cached repository metadata (Release file dated \
-                {date})");
+            log::warn!(
+                "{reason}; continuing with the cached repository metadata (Release file dated \
+                {date})"
+            );
             return Ok(Some(cached));
         }
     };

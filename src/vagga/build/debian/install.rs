@@ -35,9 +35,12 @@ pub fn unpack(
     preserve_owners: bool,
     temp_dir: &Path,
 ) -> Result<Vec<UnpackedDebPackage>, VaggaError> {
-    create_dpkg_layout(root)
-        .map_err(|e| VaggaError::new(format!("cannot create dpkg's directories and files in the new image: \
-            {e}; check the free disk space")))?;
+    create_dpkg_layout(root).map_err(|e| {
+        VaggaError::new(format!(
+            "cannot create dpkg's directories and files in the new image: \
+            {e}; check the free disk space"
+        ))
+    })?;
     let mut queues = distribute_packages(choices, worker_count());
     // Unpack `base-files` first, because it defines the modes of the standard directories and may contain the
     // merged-/usr symlinks.
@@ -60,9 +63,12 @@ pub fn unpack(
             "some packages were not unpacked; this is a bug in vagga, please report it",
         ));
     }
-    write_database(root, choices, &unpacked)
-        .map_err(|e| VaggaError::new(format!("cannot write the dpkg database in the new image: {e}; check \
-            the free disk space")))?;
+    write_database(root, choices, &unpacked).map_err(|e| {
+        VaggaError::new(format!(
+            "cannot write the dpkg database in the new image: {e}; check \
+            the free disk space"
+        ))
+    })?;
     Ok(unpacked)
 }
 
@@ -116,8 +122,12 @@ fn merge_usr(
     for name in MERGED_USR_DIRS.iter().chain(multilib) {
         root.mkdir_all(format!("usr/{name}"), 0o755)
             .and_then(|()| root.symlink(format!("usr/{name}"), name))
-            .map_err(|e| VaggaError::new(format!("cannot create the symlink /{name} -> usr/{name} in the \
-                new image: {e}")))?;
+            .map_err(|e| {
+                VaggaError::new(format!(
+                    "cannot create the symlink /{name} -> usr/{name} in the \
+                new image: {e}"
+                ))
+            })?;
     }
     Ok(())
 }

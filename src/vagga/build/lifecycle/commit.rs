@@ -143,7 +143,7 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     let status = sandbox::run(&ids, move || match crate::sys::fs::remove_tree(&path) {
         Ok(()) => 0,
         Err(e) => {
-            crate::tell!("cannot remove {path:?}: {e}");
+            crate::report!("cannot remove {path:?}: {e}");
             1
         }
     })?;

@@ -405,7 +405,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             write_extra_inputs_digest(&dir, digest)?;
         }
         let committed = self.share_and_commit(name, &version, &dir)?;
-        crate::tell!(
+        crate::report!(
             "Container {name} ({}) built in {}.",
             version.short(),
             units::duration(start.elapsed())

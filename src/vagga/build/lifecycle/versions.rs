@@ -110,8 +110,10 @@ impl ContainerBuildCoordinator<'_> {
             Ok(false) => None,
             Err(e) => {
                 if e.kind() != io::ErrorKind::NotFound {
-                    log::warn!("cannot read the uid_map or gid_map file of the existing image {dir:?}: \
-                        {e}; this image will not be reused");
+                    log::warn!(
+                        "cannot read the uid_map or gid_map file of the existing image {dir:?}: \
+                        {e}; this image will not be reused"
+                    );
                 }
                 None
             }
@@ -130,16 +132,18 @@ impl ContainerBuildCoordinator<'_> {
         };
         match metadata::same_maps(&dir, ids) {
             Ok(false) => {
-                crate::tell!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
+                crate::report!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
             }
             Ok(true) if !self.force && is_tracked_image(&dir) => {
-                crate::tell!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
+                crate::report!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
             }
             Ok(true) if !self.force && metadata::is_copy(&dir, ids) => {
-                crate::tell!("warning: {dir:?} was copied without preserving file ownership; rebuilding it");
+                crate::report!(
+                    "warning: {dir:?} was copied without preserving file ownership; rebuilding it"
+                );
             }
             Ok(true) if !self.force && !self.extra_inputs_match(name, &dir) => {
-                crate::tell!("An archive or symlink target used by container {name:?} has changed.");
+                crate::report!("An archive or symlink target used by container {name:?} has changed.");
             }
             _ => {}
         }
@@ -197,7 +201,7 @@ impl ContainerBuildCoordinator<'_> {
         let version = input_state.version(before, after).filter(|_| !is_outdated);
         if version.is_none() || after.is_some_and(|after| version != Some(after)) {
             self.outdated.borrow_mut().insert(name.to_string());
-            crate::tell!(
+            crate::report!(
                 "warning: files that container {name:?} depends on changed during the build; it will be \
                  rebuilt on next use"
             );

@@ -213,7 +213,7 @@ fn run_verwalter_ctl(
             Ok(Some((_, ChildWaitStatus::Exited(code)))) => code,
             Ok(_) => 1,
             Err(e) => {
-                crate::tell!("{}: {e}", program.display());
+                crate::report!("{}: {e}", program.display());
                 1
             }
         }

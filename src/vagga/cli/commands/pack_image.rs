@@ -69,7 +69,7 @@ fn run(
     let (image, _image_guard) =
         image_to_pack(project, &globals::with_build_mode(globals, parsed), container)?;
     if compression != PackedImageCompression::None {
-        crate::tell!("Packing and compressing the image of {container}, this may take a while...");
+        crate::report!("Packing and compressing the image of {container}, this may take a while...");
     }
     let epoch = image.max_mtime(project.settings.source_date_epoch);
     match file {

@@ -104,15 +104,21 @@ fn content_source(
         let value = variables
             .get(name)
             .map(|value| ComposeSecretContentOrigin::Text(value.into()));
-        return value
-            .ok_or_else(|| format!("comes from the environment variable {name}, which is not set in .env; \
-                set it there and import again"));
+        return value.ok_or_else(|| {
+            format!(
+                "comes from the environment variable {name}, which is not set in .env; \
+                set it there and import again"
+            )
+        });
     }
     if let Some(text) = definition.get_text("content") {
         return Ok(ComposeSecretContentOrigin::Text(text.into()));
     }
     let file = definition.get_text("file").and_then(project_relative);
     let file = file.map(|file| ComposeSecretContentOrigin::File(container_path(&file)));
-    file.ok_or_else(|| "has no `file` inside the project, so it was not imported; save its content to a \
-        project file and mount that file with `volumes` in vagga.yaml".into())
+    file.ok_or_else(|| {
+        "has no `file` inside the project, so it was not imported; save its content to a \
+        project file and mount that file with `volumes` in vagga.yaml"
+            .into()
+    })
 }

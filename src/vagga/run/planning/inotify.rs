@@ -63,8 +63,10 @@ fn raise(expected: u64) {
     match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
         Ok(status) if status.success() => {}
         Ok(status) => {
-            log::warn!("cannot raise the inotify limit: sudo failed ({status}); \
-                run `sysctl {setting}` as root")
+            log::warn!(
+                "cannot raise the inotify limit: sudo failed ({status}); \
+                run `sysctl {setting}` as root"
+            )
         }
         Err(e) => log::warn!(
             "cannot run sudo: {e}; the inotify limit is unchanged, so run `sysctl {setting}` as root"

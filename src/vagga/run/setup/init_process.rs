@@ -56,7 +56,7 @@ pub fn run(process: &VaggaProcessSpec, channel: InitProcessChannel, terminal: &C
     match try_run(process, channel, terminal) {
         Ok(code) => code,
         Err(failure) => {
-            crate::tell!("vagga: {}", failure.report());
+            crate::report!("vagga: {}", failure.report());
             failure.exit
         }
     }
@@ -350,7 +350,7 @@ fn make_group_leader(pid: i32) -> i32 {
 
 /// Prints `failure` and exits a forked child that could not execute the command.
 fn exit_with_failure(failure: &VaggaError) -> ! {
-    crate::tell!("vagga: {}", failure.report());
+    crate::report!("vagga: {}", failure.report());
     process::exit_now(failure.exit.into())
 }
 

@@ -26,7 +26,7 @@ pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
         ForkParentOrChild::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
-                crate::tell!(
+                crate::report!(
                     "vagga: cannot set up the isolated network (isolate-network) and its loopback \
                      interface: {e}"
                 );

@@ -176,7 +176,7 @@ pub fn is_initialized(storage: &ProjectStorage, name: &str) -> Result<bool, Vagg
     }
     let path = volumes.join(lock_name(name));
     let print_waiting =
-        || crate::tell!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
+        || crate::report!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
     let _lock = lock_waiting(&path, print_waiting)
         .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?;
     Ok(exists())

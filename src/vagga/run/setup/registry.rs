@@ -60,7 +60,7 @@ impl ServiceGroupRegistry {
     /// Opens and locks the project's registry of running service groups.
     pub fn open(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, VaggaError> {
         ServiceGroupRegistry::open_with_wait_callback(storage, &|path| {
-            crate::tell!(
+            crate::report!(
                 "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
             );
         })

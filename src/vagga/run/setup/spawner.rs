@@ -49,9 +49,7 @@ pub fn start(
                 File::from(pid_writer),
             );
             if let Err(e) = &result {
-                crate::tell!(
-                    "vagga: cannot start the container in its network namespace: {e}"
-                );
+                crate::report!("vagga: cannot start the container in its network namespace: {e}");
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }

@@ -254,6 +254,9 @@ fn remove_in_user_namespace(parent_dir: &ConfinedStoragePath, name: &Path) -> Re
 }
 
 fn copy_error(path: &Path, e: &io::Error) -> VaggaError {
-    VaggaError::new(format!("cannot create a temporary writable copy \
-        of the image in {path:?}: {e}")).with_exit(exit::SETUP)
+    VaggaError::new(format!(
+        "cannot create a temporary writable copy \
+        of the image in {path:?}: {e}"
+    ))
+    .with_exit(exit::SETUP)
 }

@@ -188,7 +188,7 @@ fn run_background_launcher(
         .map_err(fail)
         .and_then(run)
         .unwrap_or_else(|failure| {
-            crate::tell!("vagga: {}", failure.report());
+            crate::report!("vagga: {}", failure.report());
             failure.exit
         })
 }
@@ -239,7 +239,7 @@ impl BackgroundServiceGroupHandle {
                 });
             }
             if let (Some((process, _)), [false, false]) = (announce, &ready[..]) {
-                crate::tell!(
+                crate::report!(
                     "vagga: waiting for {:?} (started by process {process}) to become ready",
                     self.name
                 );

@@ -183,7 +183,7 @@ fn start(
             drop(pid_reader);
             let result = spawn(target, program, File::from(pid_writer));
             if let Err(e) = &result {
-                crate::tell!(
+                crate::report!(
                     "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
                      running"
                 );
@@ -230,7 +230,7 @@ fn spawn(
                 Ok(()) => program.exec(&environment(target)),
                 Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
             };
-            crate::tell!("vagga: {}", failure.report());
+            crate::report!("vagga: {}", failure.report());
             process::exit_now(failure.exit.into())
         }
     }
@@ -252,8 +252,12 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
         .with_action("read the status of the service's process")?;
     let ids = |name| find_field(&text, name).into_iter().flat_map(parse_numbers);
     let id = |name| ids(name).next().and_then(|id| u32::try_from(id).ok());
-    let missing = || VaggaError::new("internal error: /proc/PID/status of the service has no Uid or Gid \
-        line; please report this bug");
+    let missing = || {
+        VaggaError::new(
+            "internal error: /proc/PID/status of the service has no Uid or Gid \
+        line; please report this bug",
+        )
+    };
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();

@@ -350,7 +350,7 @@ impl RunningCommandEventLoop {
             let has_exited =
                 poll::wait(&[connection.as_fd()], Some(Instant::now())).is_ok_and(|r| r == [true]);
             if has_exited {
-                crate::tell!("vagga: {exit_message}");
+                crate::report!("vagga: {exit_message}");
             }
             !has_exited
         });
@@ -505,7 +505,7 @@ impl RunningCommandEventLoop {
                     &self.on_fresh_line(io::stdout().as_fd(), &format!("{line}\n")),
                 )),
                 ServiceGroupAction::PrintStderr(line) => {
-                    crate::tell!("{}", self.on_fresh_line(io::stderr().as_fd(), &line))
+                    crate::report!("{}", self.on_fresh_line(io::stderr().as_fd(), &line))
                 }
                 ServiceGroupAction::SuspendSelf(signal, whole_group) => {
                     self.suspend(group, processes, signal, whole_group)
@@ -555,7 +555,7 @@ impl RunningCommandEventLoop {
                 ServiceGroupEvent::Started(index, pid)
             }
             Err(e) => {
-                crate::tell!("vagga: {}", e.report());
+                crate::report!("vagga: {}", e.report());
                 ServiceGroupEvent::StartFailed(index)
             }
         };

@@ -311,7 +311,8 @@ pub(super) fn handle_block_upload(
         Ok(false) => Err((
             422,
             "an uploaded block does not match its checksum, so it was probably corrupted in transit; deploy \
-             again".into(),
+             again"
+                .into(),
         )),
         Err(reason) => Err((507, format!("{}: {reason}", process.settings.hostname))),
     }

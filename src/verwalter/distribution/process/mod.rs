@@ -129,8 +129,11 @@ impl ImageDistributionProcess {
         })?;
         let keys = ClusterKeyring::load(settings.key.as_deref())?;
         if keys.all().is_empty() {
-            return Err("accepting images requires a cluster key; create /etc/orchestration.key or start \
-                verwalter with --cluster-key".into());
+            return Err(
+                "accepting images requires a cluster key; create /etc/orchestration.key or start \
+                verwalter with --cluster-key"
+                    .into(),
+            );
         }
         let limits = HttpLimits {
             max_connections: 64,

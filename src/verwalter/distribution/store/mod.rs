@@ -128,7 +128,8 @@ impl ImageStore {
     ) -> Result<SandboxImageSettings, String> {
         match (rules.accepts(application), application) {
             (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section; add one to \
-                /etc/verwalter/accept.yaml on that node".into()),
+                /etc/verwalter/accept.yaml on that node"
+                .into()),
             (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
             (true, CONFIGURATION) => Ok(SandboxImageSettings::with_directory(
                 self.config_staging_dir.clone(),
@@ -419,12 +420,13 @@ impl ImageStore {
     ///
     /// Fails if this node cannot store the image.
     pub fn missing_blocks(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
-        let image = self
-            .images
-            .get(name)
-            .ok_or_else(|| format!("cannot continue the upload of image {name}: this node no longer has its \
+        let image = self.images.get(name).ok_or_else(|| {
+            format!(
+                "cannot continue the upload of image {name}: this node no longer has its \
                 release, which was probably cleaned up as an old version; deploy again to send the release \
-                again"))?;
+                again"
+            )
+        })?;
         match (&image.state, &image.failure) {
             (ImageDownloadPhase::Complete, _) => Ok(Some(Vec::new())),
             (ImageDownloadPhase::Assembling(assembly), _) => Ok(assembly
@@ -440,12 +442,13 @@ impl ImageStore {
     ///
     /// Fails if the image is unknown or cannot be written to disk.
     pub fn write_blocks(&mut self, name: &str, body: &[u8], now: MonotonicTime) -> Result<bool, String> {
-        let image = self
-            .images
-            .get_mut(name)
-            .ok_or_else(|| format!("cannot continue the upload of image {name}: this node no longer has its \
+        let image = self.images.get_mut(name).ok_or_else(|| {
+            format!(
+                "cannot continue the upload of image {name}: this node no longer has its \
                 release, which was probably cleaned up as an old version; deploy again to send the release \
-                again"))?;
+                again"
+            )
+        })?;
         let assembly = match (&mut image.state, &image.failure) {
             (ImageDownloadPhase::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
             (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),

@@ -19,9 +19,12 @@ impl BuildStep for RepoStep {
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let name = &self.0;
         if name.matches('/').count() > 1 {
-            return Err(VaggaError::new(format!("invalid repository name {name:?}"))
-                .with_hint("write `!Repo COMPONENT` or `!Repo SUITE/COMPONENT` with at most one slash, for \
-                    example `!Repo universe`"));
+            return Err(
+                VaggaError::new(format!("invalid repository name {name:?}")).with_hint(
+                    "write `!Repo COMPONENT` or `!Repo SUITE/COMPONENT` with at most one slash, for \
+                    example `!Repo universe`",
+                ),
+            );
         }
         b.with_distribution(|d, b| d.add_repo(b, name))
     }

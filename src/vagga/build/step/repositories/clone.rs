@@ -46,7 +46,7 @@ pub fn fetch_commit(
 }
 
 fn lock_clone(path: &Path, url: &str) -> Result<FileLock, VaggaError> {
-    let on_wait = || crate::tell!("Another process is updating the clone of {url}. Waiting...");
+    let on_wait = || crate::report!("Another process is updating the clone of {url}. Waiting...");
     lock_waiting(path, on_wait).with_path("lock", path)
 }
 
